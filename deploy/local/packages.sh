@@ -21,7 +21,8 @@ required=()
 optional=()
 for set in "$@"; do
   case $set in
-    build) required+=(build-essential cmake pkg-config libssl-dev zlib1g-dev) ;;
+    # librdkafka 2.12.1 includes a header of libcurl although nothing of it is linked.
+    build) required+=(build-essential cmake pkg-config libssl-dev zlib1g-dev libcurl4-openssl-dev) ;;
     clients) optional+=(mosquitto-clients) ;;
     check) required+=(git shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
@@ -40,12 +41,12 @@ elsewhere() {
   local command missing=''
   for command in cc c++ cmake; do command -v "$command" >/dev/null || missing="$missing $command"; done
   [ -n "$missing" ] || return 0
-  say "missing:$missing. The broker is compiled with Rust, a C and C++ compiler, cmake, pkg-config, and the headers of OpenSSL and zlib:"
+  say "missing:$missing. The broker is compiled with Rust, a C and C++ compiler, cmake, pkg-config, and the headers of OpenSSL, zlib and libcurl:"
   cat >&2 <<'TEXT'
   macOS           xcode-select --install; brew install cmake pkg-config openssl@3
-  Fedora          dnf install gcc-c++ make cmake pkgconf-pkg-config openssl-devel zlib-devel
-  Arch            pacman -S base-devel cmake openssl zlib
-  openSUSE        zypper install gcc-c++ make cmake pkg-config libopenssl-devel zlib-devel
+  Fedora          dnf install gcc-c++ make cmake pkgconf-pkg-config openssl-devel zlib-devel libcurl-devel
+  Arch            pacman -S base-devel cmake openssl zlib curl
+  openSUSE        zypper install gcc-c++ make cmake pkg-config libopenssl-devel zlib-devel libcurl-devel
 TEXT
   return 1
 }
