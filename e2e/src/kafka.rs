@@ -47,6 +47,27 @@ pub struct Settings {
     /// Names and passwords for SASL PLAIN and SCRAM.
     pub users: Vec<(String, String)>,
     pub access: Access,
+    pub reach: Reach,
+}
+
+/// How clients get to the brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// Through gates on loopback.
+    Gated,
+    /// Through gates on this machine's end of the link to the local cluster.
+    FromPods,
+    /// Without gates, whose cost would be measured, too. Nothing can be cut.
+    Direct,
+}
+
+impl Reach {
+    fn host(self) -> &'static str {
+        match self {
+            Self::Gated | Self::Direct => "127.0.0.1",
+            Self::FromPods => "198.18.88.1",
+        }
+    }
 }
 
 /// Who may do what.
@@ -66,6 +87,7 @@ impl Default for Settings {
             listeners: Vec::new(),
             users: Vec::new(),
             access: Access::Everybody,
+            reach: Reach::Gated,
         }
     }
 }
@@ -91,7 +113,7 @@ impl KafkaCluster {
         let mut listeners = vec![BROKERS, PLAIN];
         listeners.extend(&settings.listeners);
         let ports = listener::Ports::choose(settings.brokers, listeners.len())?;
-        let gates = Gates::open(&listeners, &ports)?;
+        let gates = Gates::open(&listeners, &ports, settings.reach)?;
         let security = listener::security(&settings, &listeners, &authority)?;
         for (id, ports) in (1..).zip(&ports) {
             let own = listener::properties(id, &listeners, ports, &gates);

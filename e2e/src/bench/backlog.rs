@@ -13,8 +13,8 @@ use tokio::time::MissedTickBehavior;
 const HEAD_BYTES: usize = 20;
 /// Unacknowledged messages of one publisher, below the receive maximum of both brokers.
 const WINDOW: u64 = 90;
-/// Sessions that are set up at the same time.
-const CONCURRENT: usize = 50;
+/// Sessions that are usually set up at the same time.
+pub const CONCURRENT: usize = 50;
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -61,10 +61,10 @@ fn publisher_id(number: u64) -> String {
 /// # Errors
 ///
 /// When one is refused.
-pub async fn leave_sessions(endpoint: &Endpoint, count: u32) -> Result<()> {
+pub async fn leave_sessions(endpoint: &Endpoint, count: u32, concurrent: usize) -> Result<()> {
     let mut opening = JoinSet::new();
     for number in 0..count {
-        if opening.len() >= CONCURRENT
+        if opening.len() >= concurrent
             && let Some(opened) = opening.join_next().await
         {
             opened??;

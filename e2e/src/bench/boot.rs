@@ -1,8 +1,9 @@
 //! Restarts a killed broker that stores many messages for absent sessions.
 
-use super::backlog::{Plan, fill, leave_sessions, session_id};
+use super::backlog::{CONCURRENT, Plan, fill, leave_sessions, session_id};
 use super::subject::Subject;
 use crate::connection::Connection;
+use crate::mosquitto::Endpoint;
 use crate::wire::kind;
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ const PAYLOAD_BYTES: usize = 64;
 const BOOT_LIMIT: Duration = Duration::from_secs(120);
 /// Pause between the last message and the kill. The owner stores its progress within a second; what it has not stored
 /// is read again at the start, however long the backlog is.
-const REST: Duration = Duration::from_secs(2);
+pub(super) const REST: Duration = Duration::from_secs(2);
 /// Between two attempts to connect.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -48,7 +49,7 @@ pub async fn run(subject: &mut Subject, messages: u64) -> Result<Boot> {
         interval: None,
         epoch: Instant::now(),
     };
-    leave_sessions(&plan.endpoint, SESSIONS).await?;
+    leave_sessions(&plan.endpoint, SESSIONS, CONCURRENT).await?;
     let (stored_before, written_before) = (subject.stored_bytes()?, subject.written_bytes()?);
     let started = Instant::now();
     fill(&plan).await?;
@@ -59,13 +60,7 @@ pub async fn run(subject: &mut Subject, messages: u64) -> Result<Boot> {
     tokio::time::sleep(REST).await;
     subject.crash().await?;
     let started = Instant::now();
-    let witness = loop {
-        match Connection::open(&plan.endpoint, "bench-witness", true).await {
-            Ok(witness) => break witness,
-            Err(error) => ensure!(started.elapsed() < BOOT_LIMIT, "no CONNACK in time: {error:#}"),
-        }
-        tokio::time::sleep(LOOK).await;
-    };
+    let witness = first_connection(&plan.endpoint).await?;
     let connack_millis = started.elapsed().as_secs_f64() * 1e3;
     drop(witness);
 
@@ -81,4 +76,16 @@ pub async fn run(subject: &mut Subject, messages: u64) -> Result<Boot> {
         written_per_stored: written / stored,
         fill_per_second,
     })
+}
+
+/// Connects a clean session as soon as a broker that starts lets it in.
+pub(super) async fn first_connection(endpoint: &Endpoint) -> Result<Connection> {
+    let started = Instant::now();
+    loop {
+        match Connection::open(endpoint, "bench-witness", true).await {
+            Ok(witness) => return Ok(witness),
+            Err(error) => ensure!(started.elapsed() < BOOT_LIMIT, "no CONNACK in time: {error:#}"),
+        }
+        tokio::time::sleep(LOOK).await;
+    }
 }

@@ -1,6 +1,6 @@
 //! A session returns to a long backlog while other clients exchange messages.
 
-use super::backlog::{Plan, Reader, fill, leave_sessions, session_id};
+use super::backlog::{CONCURRENT, Plan, Reader, fill, leave_sessions, session_id};
 use super::pair;
 use super::pairs::{self, Latencies};
 use super::subject::Subject;
@@ -46,7 +46,7 @@ pub async fn run(subject: &Subject, messages: u64, duration: Duration) -> Result
         payload_bytes: 64,
         duration,
     };
-    leave_sessions(&plan.endpoint, 1).await?;
+    leave_sessions(&plan.endpoint, 1, CONCURRENT).await?;
     fill(&plan).await?;
     let before = pairs::run(subject, live.clone()).await?.latencies;
 

@@ -1,6 +1,6 @@
 //! Sessions whose clients are away.
 
-use super::backlog::leave_sessions;
+use super::backlog::{CONCURRENT, leave_sessions};
 use super::subject::Subject;
 use anyhow::Result;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// When one is refused.
 pub async fn run(subject: &Subject, count: u32) -> Result<f64> {
     let before = subject.resident_bytes()?;
-    leave_sessions(subject.endpoint(), count).await?;
+    leave_sessions(subject.endpoint(), count, CONCURRENT).await?;
     // Allocators return the memory of connections in their own time; there is no event to wait for.
     tokio::time::sleep(Duration::from_secs(3)).await;
     Ok((subject.resident_bytes()? - before) / f64::from(count))

@@ -2,7 +2,7 @@
 
 use super::pair::Pace;
 use super::pairs::{Latencies, Outcome};
-use super::process::cpu_micros;
+use super::process::own_cpu_micros;
 use anyhow::{Context, Result, ensure};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -17,17 +17,21 @@ use std::time::{Duration, Instant};
 const PARTITIONS: i32 = 32;
 /// About what the broker stores for a payload of 64 bytes.
 const RECORD_BYTES: usize = 128;
-/// Records of the first moments do not count for the latency, because the connections are still starting.
-const WARM_UP: Duration = Duration::from_millis(500);
 /// For everything that Kafka does once.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Sends records for `duration` and reads them: at most the window of `pace` under way, or one per interval.
+/// Sends records for `duration` and reads them: at most the window of `pace` under way, or one per interval. Before that it
+/// does the same for `warm_up`, without measuring.
 ///
 /// # Errors
 ///
 /// When a record is missing, or Kafka does not answer for 20 s.
-pub async fn run(bootstrap_servers: &str, pace: Pace, duration: Duration) -> Result<Outcome> {
+pub async fn run(
+    bootstrap_servers: &str,
+    pace: Pace,
+    warm_up: Duration,
+    duration: Duration,
+) -> Result<Outcome> {
     let topic = format!("bench.pipeline.{}.{:?}", std::process::id(), Instant::now());
     let topic: String =
         topic.chars().filter(|character| character.is_ascii_alphanumeric() || *character == '.').collect();
@@ -39,8 +43,13 @@ pub async fn run(bootstrap_servers: &str, pace: Pace, duration: Duration) -> Res
     for created in admin.create_topics([&new], &options).await? {
         created.map_err(|(topic, code)| anyhow::anyhow!("{topic}: {code}"))?;
     }
-    let pipeline = Pipeline { config, topic: topic.clone(), pace, duration };
-    let outcome = tokio::task::spawn_blocking(move || pipeline.run()).await?;
+    let pipeline = Pipeline { config, topic: topic.clone(), pace };
+    let outcome = tokio::task::spawn_blocking(move || {
+        let (consumer, producer) = (pipeline.consumer()?, pipeline.producer()?);
+        pipeline.run(&consumer, &producer, warm_up)?;
+        pipeline.run(&consumer, &producer, duration)
+    })
+    .await?;
     admin.delete_topics(&[&topic], &options).await?;
     outcome
 }
@@ -49,34 +58,36 @@ struct Pipeline {
     config: ClientConfig,
     topic: String,
     pace: Pace,
-    duration: Duration,
 }
 
 impl Pipeline {
-    fn run(&self) -> Result<Outcome> {
-        let consumer = self.consumer()?;
-        let producer = self.producer()?;
+    fn run(
+        &self,
+        consumer: &BaseConsumer,
+        producer: &ThreadedProducer<DefaultProducerContext>,
+        duration: Duration,
+    ) -> Result<Outcome> {
         let window = match self.pace {
             Pace::Window(window) => usize::try_from(window)?,
             Pace::Every(_) => 1 << 20,
         };
         let (under_way, done) = sync_channel(window);
         let started = Instant::now();
-        let before = cpu_micros(std::process::id())?;
+        let before = own_cpu_micros();
         let latencies = std::thread::scope(|scope| {
-            let reading = scope.spawn(move || read(&consumer, &done, started));
-            self.send(&producer, &under_way, started)?;
+            let reading = scope.spawn(move || read(consumer, &done, started));
+            self.send(producer, &under_way, started, duration)?;
             drop(under_way);
             reading.join().expect("the reader does not panic")
         })?;
-        let used = cpu_micros(std::process::id())? - before;
+        let used = own_cpu_micros() - before;
         producer.flush(PATIENCE)?;
-        let received = f64::from(u32::try_from(latencies.received).context("a number of records")?);
+        let received = f64::from(u32::try_from(latencies.len()).context("a number of records")?);
         ensure!(received > 0.0, "nothing was sent");
         Ok(Outcome {
             received,
             cpu_micros: used / received,
-            latencies: Latencies::new(latencies.micros),
+            latencies: Latencies::new(latencies),
             acks: Latencies::default(),
         })
     }
@@ -104,9 +115,10 @@ impl Pipeline {
         producer: &ThreadedProducer<DefaultProducerContext>,
         under_way: &SyncSender<()>,
         started: Instant,
+        duration: Duration,
     ) -> Result<()> {
         let mut sent = 0_u32;
-        while started.elapsed() < self.duration {
+        while started.elapsed() < duration {
             if let Pace::Every(interval) = self.pace {
                 std::thread::sleep((interval * sent).saturating_sub(started.elapsed()));
             }
@@ -122,27 +134,17 @@ impl Pipeline {
     }
 }
 
-#[derive(Default)]
-struct Read {
-    received: u64,
-    micros: Vec<u32>,
-}
-
-/// Reads one record for each token of `under_way`, until the sender is done.
-fn read(consumer: &BaseConsumer, under_way: &Receiver<()>, started: Instant) -> Result<Read> {
-    let mut read = Read::default();
+/// Reads one record for each token of `under_way`, until the sender is done. Returns their latencies in µs.
+fn read(consumer: &BaseConsumer, under_way: &Receiver<()>, started: Instant) -> Result<Vec<u32>> {
+    let mut latencies = Vec::new();
     while under_way.recv().is_ok() {
         let record = consumer.poll(PATIENCE).context("no record for 20 s")??;
         let stamp =
             record.payload().and_then(|payload| payload.first_chunk()).context("a record with a time")?;
-        let sent_at = u64::from_le_bytes(*stamp);
-        read.received += 1;
-        if Duration::from_micros(sent_at) >= WARM_UP {
-            let took = micros(started).saturating_sub(sent_at);
-            read.micros.push(u32::try_from(took).unwrap_or(u32::MAX));
-        }
+        let took = micros(started).saturating_sub(u64::from_le_bytes(*stamp));
+        latencies.push(u32::try_from(took).unwrap_or(u32::MAX));
     }
-    Ok(read)
+    Ok(latencies)
 }
 
 fn micros(since: Instant) -> u64 {

@@ -19,6 +19,13 @@ pub fn cpu_micros(pid: u32) -> Result<f64> {
     Ok(std::time::Duration::from_nanos(nanos).as_secs_f64() * 1e6)
 }
 
+/// CPU µs that this process has used so far, with the threads that have ended.
+#[must_use]
+pub fn own_cpu_micros() -> f64 {
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    used.tv_sec as f64 * 1e6 + used.tv_nsec as f64 / 1e3
+}
+
 /// Bytes that the process has caused to be written to disk so far.
 ///
 /// # Errors

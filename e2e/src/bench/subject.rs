@@ -1,7 +1,7 @@
 //! A broker under load.
 
 use super::process::{cpu_micros, resident_bytes, written_bytes};
-use crate::broker::{free_port, metric};
+use crate::broker::{free_port, get, metric};
 use crate::environment::binary;
 use crate::mosquitto::Endpoint;
 use crate::wait::until;
@@ -67,6 +67,19 @@ impl Subject {
         })
         .await?;
         Ok(Self { command, child, endpoint, admin, folder })
+    }
+
+    /// Waits until all partition groups are open.
+    ///
+    /// # Errors
+    ///
+    /// When they are not within a minute.
+    pub async fn wait_until_ready(&self) -> Result<()> {
+        let Some(admin) = &self.admin else { return Ok(()) };
+        until("a ready broker", Duration::from_secs(60), || async {
+            Ok((get(admin, "/readyz").await?.0 == 200).then_some(()))
+        })
+        .await
     }
 
     /// Kills the broker with `kill -9` and starts it again on the same data, without waiting until it is ready. Syncs

@@ -2,15 +2,15 @@
 //! but a message that is lost, repeated or out of order ends it with an error. docs/contributing/benchmarks.md explains
 //! the rows.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use std::path::PathBuf;
 use std::time::Duration;
 use tidemill_e2e::bench::pair::{Pace, Plan};
 use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, head, lines};
-use tidemill_e2e::bench::{boot, drain, fan_in, fan_out, idle, many, offline, pairs, pipeline, route, trie};
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::bench::{boot, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie};
+use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
 /// The broker's allocator, so that the rows without a broker are comparable.
 #[global_allocator]
@@ -19,19 +19,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Measures Tidemill and mosquitto in the same run and prints a table in Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// Only rows whose name contains this.
+    /// Only rows whose name contains this; with `$` at its end, whose name ends with it.
     #[arg(long, default_value = "")]
     only: String,
-    /// Runs of each row of traffic; each is on a new process, with the brokers in turn.
-    #[arg(long, default_value_t = 3)]
-    runs: u32,
+    /// Runs of each row; each is on a new process, with the brokers in turn [default: 3, fewer of the long rows].
+    #[arg(long)]
+    runs: Option<u32>,
     /// How long a run of traffic lasts.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// Messages that one session misses and then drains.
     #[arg(long, default_value_t = 500_000)]
     drain: u64,
-    /// Stored messages of the row with the long backlog; the one with the short backlog has a hundredth of them.
+    /// Stored messages of the long backlog and of the takeover; the short backlog has a hundredth of them.
     #[arg(long, default_value_t = 5_000_000)]
     backlog: u64,
     /// Another build of the broker, to be measured instead of mosquitto.
@@ -78,6 +78,8 @@ enum Load {
         /// Messages in total; `None`: as fast as 20 in flight per pair allow.
         per_second: Option<u32>,
     },
+    /// A new owner opens a group in Kafka with many absent sessions and the long backlog.
+    Takeover,
     /// 50 publishers that send `per_second` messages in total to one persistent session.
     FanIn {
         per_second: u32,
@@ -99,7 +101,7 @@ enum Load {
     Match,
 }
 
-const ROWS: [Row; 21] = [
+const ROWS: [Row; 22] = [
     Row { name: "50 pairs, QoS 0", load: Load::Saturated { qos: 0, persistent: false, window: 100 } },
     Row { name: "50 pairs, QoS 1", load: Load::Saturated { qos: 1, persistent: false, window: 20 } },
     Row { name: "50 pairs, QoS 2", load: Load::Saturated { qos: 2, persistent: false, window: 20 } },
@@ -117,6 +119,7 @@ const ROWS: [Row; 21] = [
     Row { name: "50 pairs, QoS 1, on Kafka", load: Load::OnKafka { per_second: None } },
     Row { name: "5,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(5_000) } },
     Row { name: "1,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(1_000) } },
+    Row { name: "takeover of 100,000 sessions on Kafka", load: Load::Takeover },
     Row { name: "fan-in 20,000/s to one persistent session", load: Load::FanIn { per_second: 20_000 } },
     Row { name: "drain of a persistent session", load: Load::Drain },
     Row { name: "start with a short backlog", load: Load::Boot { divisor: 100 } },
@@ -135,7 +138,7 @@ async fn main() -> Result<()> {
     ensure!((0.5..=600.0).contains(&arguments.seconds), "--seconds is between 0.5 and 600");
     raise_descriptor_limit()?;
     println!("{}", head(if arguments.beside.is_some() { "other build" } else { "mosquitto" }));
-    for row in ROWS.iter().filter(|row| row.name.contains(&arguments.only)) {
+    for row in ROWS.iter().filter(|row| format!("{}$", row.name).contains(&arguments.only)) {
         println!("{}", measure(row, &arguments).await.with_context(|| row.name)?);
     }
     Ok(())
@@ -155,39 +158,46 @@ async fn measure(row: &Row, arguments: &Arguments) -> Result<String> {
     if let Load::Match = row.load {
         return Ok(lines(row.name, &[matches()?], &[]));
     }
-    let is_on_kafka = matches!(row.load, Load::OnKafka { .. });
+    let is_on_kafka = matches!(row.load, Load::OnKafka { .. } | Load::Takeover);
     let own_kafka = match arguments.kafka {
-        None if is_on_kafka => Some(KafkaCluster::start(Settings::default()).await?),
+        None if is_on_kafka => {
+            Some(KafkaCluster::start(Settings { reach: Reach::Direct, ..Settings::default() }).await?)
+        }
         _ => None,
     };
     let kafka = own_kafka.as_ref().map(KafkaCluster::bootstrap_servers).or_else(|| arguments.kafka.clone());
     let kafka = kafka.as_deref().filter(|_| is_on_kafka);
-    let runs = match row.load {
+    let runs = arguments.runs.unwrap_or(match row.load {
         Load::Saturated { .. }
         | Load::Paced { .. }
         | Load::OnKafka { .. }
         | Load::FanIn { .. }
         | Load::Drain
-        | Load::FanOut => arguments.runs,
-        Load::Idle => arguments.runs.min(2),
-        Load::Boot { .. } | Load::Offline | Load::Subscriptions | Load::Retained | Load::Match => 1,
-    };
+        | Load::FanOut => 3,
+        Load::Idle => 2,
+        Load::Boot { .. }
+        | Load::Takeover
+        | Load::Offline
+        | Load::Subscriptions
+        | Load::Retained
+        | Load::Match => 1,
+    });
     let mut figures = [const { Vec::new() }; 2];
     for _ in 0..runs {
         for (kind, figures) in arguments.brokers().iter().zip(&mut figures) {
             // mosquitto keeps messages in memory, so it has no backlog to start with.
-            if matches!(row.load, Load::Boot { .. }) && *kind == BrokerKind::Mosquitto {
+            if matches!(row.load, Load::Boot { .. } | Load::Takeover) && *kind == BrokerKind::Mosquitto {
                 continue;
             }
             let figure = match (&row.load, kafka) {
-                (Load::OnKafka { per_second }, Some(servers)) if *kind == BrokerKind::Mosquitto => {
-                    pipeline_of(servers, *per_second, Duration::from_secs_f64(arguments.seconds)).await
+                (Load::OnKafka { per_second }, Some(servers)) => {
+                    on_kafka::pairs(kind, servers, *per_second, Duration::from_secs_f64(arguments.seconds))
+                        .await
                 }
-                (load, kafka) => {
-                    let settings = kafka.map(kafka_settings).transpose()?;
-                    let mut subject = Subject::start(kind, &settings.unwrap_or_default()).await?;
-                    run(load, &mut subject, arguments).await
+                (Load::Takeover, Some(servers)) => {
+                    on_kafka::takeover(kind, servers, SESSIONS_AWAY, arguments.backlog).await
                 }
+                (load, _) => run(load, &mut Subject::start(kind, &[]).await?, arguments).await,
             };
             figures.push(figure.with_context(|| format!("{kind:?}"))?);
         }
@@ -243,42 +253,8 @@ async fn run(load: &Load, subject: &mut Subject, arguments: &Arguments) -> Resul
             ])
         }
         Load::Match => matches(),
-        Load::OnKafka { per_second } => {
-            let pace = per_second.map_or(Pace::Window(20), pairs::pace);
-            let outcome = pairs::run(subject, plan(subject, 1, true, pace, duration)).await?;
-            Ok(figures_on_kafka(&outcome, duration))
-        }
+        Load::OnKafka { .. } | Load::Takeover => bail!("this row needs a Kafka"),
     }
-}
-
-/// What makes the log of a broker be in Kafka, in topics of its own.
-fn kafka_settings(servers: &str) -> Result<Vec<String>> {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_micros();
-    Ok(vec![
-        format!("kafka.bootstrapServers={servers}"),
-        format!("kafka.topicPrefix=bench.{now}"),
-        "kafka.replicationFactor=1".to_owned(),
-        "kafka.minInSyncReplicas=1".to_owned(),
-        "kafka.createTopics=true".to_owned(),
-    ])
-}
-
-/// Kafka's client library alone, with as many records under way as the pairs have messages.
-async fn pipeline_of(servers: &str, per_second: Option<u32>, duration: Duration) -> Result<Vec<Figure>> {
-    let pace = match per_second {
-        Some(per_second) => Pace::Every(Duration::from_secs(1) / per_second),
-        None => Pace::Window(u64::from(pairs::PAIRS) * 20),
-    };
-    Ok(figures_on_kafka(&pipeline::run(servers, pace, duration).await?, duration))
-}
-
-fn figures_on_kafka(outcome: &pairs::Outcome, duration: Duration) -> Vec<Figure> {
-    vec![
-        Figure::new(CPU, outcome.cpu_micros),
-        Figure::new("messages per second", outcome.received / duration.as_secs_f64()),
-        Figure::new("latency p50, µs", outcome.latencies.micros(50)),
-        Figure::new("latency p99, µs", outcome.latencies.micros(99)),
-    ]
 }
 
 fn matches() -> Result<Vec<Figure>> {

@@ -1,5 +1,6 @@
 //! TCP proxies that can lose everything without closing anything.
 
+use super::Reach;
 use super::listener::{Listener, Ports};
 use anyhow::{Context, Result};
 use bytes::BytesMut;
@@ -31,7 +32,7 @@ struct Gate {
 }
 
 impl Gates {
-    pub(super) fn open(listeners: &[Listener], ports: &[Ports]) -> Result<Self> {
+    pub(super) fn open(listeners: &[Listener], ports: &[Ports], reach: Reach) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("kafka-gates")
@@ -39,14 +40,14 @@ impl Gates {
             .build()?;
         let mut by_listener = Vec::new();
         for (index, listener) in listeners.iter().enumerate() {
-            let gates = ports.iter().map(|ports| Gate::open(&runtime, ports.listeners[index]));
+            let gates = ports.iter().map(|ports| Gate::open(&runtime, ports.listeners[index], reach));
             by_listener.push((*listener, gates.collect::<Result<_>>()?));
         }
         let brokers = u16::try_from(ports.len())?;
         let mut quorum = BTreeMap::new();
         for (to, ports) in (1..).zip(ports) {
             for from in (1..=brokers).filter(|from| *from != to) {
-                quorum.insert((from, to), Gate::open(&runtime, ports.controller)?);
+                quorum.insert((from, to), Gate::open(&runtime, ports.controller, reach)?);
             }
         }
         Ok(Self { by_listener, quorum, runtime: Some(runtime) })
@@ -81,8 +82,7 @@ impl Gates {
     pub(super) fn set_open(&self, listener: Listener, id: u16, is_open: bool) -> Result<()> {
         let gate = usize::from(id).checked_sub(1).and_then(|index| self.of(listener).get(index));
         let gate = gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))?;
-        gate.is_open.send_replace(is_open);
-        Ok(())
+        gate.is_open.send(is_open).context("this Kafka is reached without gates")
     }
 
     pub(super) fn set_quorum_open(&self, id: u16, is_open: bool) {
@@ -108,11 +108,14 @@ impl Drop for Gates {
 }
 
 impl Gate {
-    fn open(runtime: &Runtime, port: u16) -> Result<Self> {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    fn open(runtime: &Runtime, port: u16, reach: Reach) -> Result<Self> {
+        let (is_open, open) = watch::channel(true);
+        if reach == Reach::Direct {
+            return Ok(Self { address: SocketAddr::new(reach.host().parse()?, port), is_open });
+        }
+        let listener = std::net::TcpListener::bind((reach.host(), 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let (is_open, open) = watch::channel(true);
         let _context = runtime.enter();
         runtime.spawn(serve(TcpListener::from_std(listener)?, port, open));
         Ok(Self { address, is_open })

@@ -138,7 +138,7 @@ pub(super) fn security(
     listeners: &[Listener],
     authority: &Authority,
 ) -> Result<Vec<String>> {
-    let tls = authority.member("127.0.0.1")?;
+    let tls = authority.member(settings.reach.host())?;
     let store = tls.key_file.with_extension("pem");
     std::fs::write(
         &store,
