@@ -84,7 +84,10 @@ step_release() {
   eval "$($cluster env)"
   kubectl apply --dry-run=server -f "$TIDEMILL_DIST/install.yaml"
 }
-step_kubernetes() { e2e kubernetes || { deploy/local/explain.sh; return 1; }; }
+step_kubernetes() {
+  needs_kafka_image
+  e2e kubernetes || { deploy/local/explain.sh; return 1; }
+}
 
 # What the test files of a step need beside the binaries.
 needs_standalone() { deploy/local/packages.sh build mosquitto; }
@@ -102,7 +105,14 @@ needs_processes() {
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }
-needs_kubernetes() { deploy/local/demo.sh cluster; }
+needs_kubernetes() {
+  deploy/local/demo.sh cluster
+  needs_kafka_image
+}
+needs_kafka_image() {
+  deploy/images/build.sh kafka
+  $cluster load "$TIDEMILL_CACHE/images/tidemill-kafka.tar"
+}
 
 # Which test files of e2e/tests belong to which step; each matches one of these.
 declare -A TESTS=(

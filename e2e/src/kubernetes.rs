@@ -8,9 +8,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
+use std::process::Stdio;
 use std::time::Duration;
 use tidemill_contract::{names, ports};
 use tidemill_crds::MqttCluster;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
 
 /// A client of the API server that `make test` started.
 ///
@@ -23,6 +26,22 @@ pub async fn client() -> Result<Client> {
     let file = Kubeconfig::read_from(kubeconfig()?)?;
     let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     Ok(Client::try_from(config)?)
+}
+
+/// Runs `kubectl` with the words of `arguments` and with `input`, and returns what it prints.
+///
+/// # Errors
+///
+/// When it fails, with its complaint.
+pub async fn kubectl(arguments: &str, input: &str) -> Result<String> {
+    let mut command = Command::new("kubectl");
+    command.env("KUBECONFIG", kubeconfig()?).args(arguments.split(' ')).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().context("start kubectl")?;
+    child.stdin.take().context("its input")?.write_all(input.as_bytes()).await?;
+    let output = child.wait_with_output().await?;
+    ensure!(output.status.success(), "kubectl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Applies an `MqttCluster` written as YAML, as `kubectl apply --server-side` would.

@@ -1,13 +1,14 @@
-//! The state in Kafka when Kafka stands still for a while. Each test starts its own Kafka.
+//! The state in Kafka when Kafka stands still for a while, and when it has grown long. Each test starts its own Kafka.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use bytes::Bytes;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
 use tidemill_broker::log::state::{CommitOutcome, OpenedGroup, State, StateWrite, StateWriter};
 use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_kafka::TopicCreation;
 use tokio::time::timeout;
@@ -67,4 +68,36 @@ async fn an_owner_keeps_its_group_when_kafka_was_frozen() {
     assert_eq!(settle(&mut *opened.writer, number(3)).await, CommitOutcome::Committed);
     let values: Vec<_> = open(&storage).await.entries.into_iter().map(|entry| entry.value).collect();
     assert_eq!(values, ["3", "3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_opens_however_many_records_kafka_has_not_compacted() {
+    const KEYS: u32 = 50_000;
+    let records = if is_soak() { 20_000_000 } else { 500_000 };
+    let properties = vec!["log.cleaner.enable=false".to_owned()];
+    let kafka = KafkaCluster::start(Settings { properties, ..Settings::default() }).await.unwrap();
+    let storage = connect(&kafka).await;
+    let mut former = open(&storage).await;
+    let rounds = records / KEYS;
+    // About as long as a cursor.
+    let value = |round: u32| Bytes::from(format!("{round:40}"));
+    for round in 1..=rounds {
+        let value = Some(value(round));
+        let write = |key: u32| StateWrite {
+            partition: Partition(if key.is_multiple_of(2) { 1 } else { 5 }),
+            key: Bytes::from(format!("session-{key}")),
+            value: value.clone(),
+        };
+        assert_eq!(
+            settle(&mut *former.writer, (0..KEYS).map(write).collect()).await,
+            CommitOutcome::Committed
+        );
+    }
+
+    let started = Instant::now();
+    let entries = open(&storage).await.entries;
+
+    println!("figure: {records} records loaded in {:.1} s", started.elapsed().as_secs_f64());
+    assert_eq!(entries.len(), KEYS as usize);
+    assert!(entries.iter().all(|entry| entry.value == value(rounds)));
 }
