@@ -4,6 +4,7 @@
 use crate::context::Context;
 use crate::producer::{TOKEN_POLL, TOKEN_POLLS_MAX};
 use crate::settings::{ClientSettings, RoleConfig};
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use std::time::{Duration, Instant};
@@ -15,6 +16,9 @@ const FETCH_PAUSE_MS: &str = "20";
 const ASK_MAX: Duration = Duration::from_secs(5);
 /// Pause before a query is repeated that failed because the leader was changing.
 const ASK_PAUSE: Duration = Duration::from_millis(50);
+
+/// Time limit of [`meet_leader`]: about what it can save.
+const MEET_MAX: Duration = Duration::from_secs(1);
 
 /// Events that [`serve`] handles at most; it costs nothing where there are none.
 const EVENTS_MAX: usize = 16;
@@ -122,6 +126,13 @@ pub(crate) fn start(config: RoleConfig<'_>, context: Context) -> KafkaResult<Con
         let _ = consumer.poll(TOKEN_POLL);
     }
     Ok(consumer)
+}
+
+/// Has a new client connect to the leader of `partition`. Whatever a client is told before it knows one, it puts off by half
+/// a second or more. Blocks.
+pub fn meet_leader<C: ClientContext>(client: &Client<C>, topic: &str, partition: i32) {
+    // What keeps it from answering shows in the next request.
+    let _ = client.fetch_watermarks(topic, partition, MEET_MAX);
 }
 
 /// Helps a consumer find Kafka again after it has lost sight of all its brokers. To be called at least once a second while

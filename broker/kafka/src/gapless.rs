@@ -21,6 +21,13 @@ use std::time::Duration;
 /// alone if it is too large.
 pub const SHARED_REQUEST_BYTES_MAX: usize = 256 << 10;
 
+/// How long the first record of a request waits for others.
+pub const LINGER: Duration = Duration::from_millis(1);
+
+/// While so many records of a partition are sent and not confirmed, the client library sends no more of it. If it has more
+/// by then, its thread spins until Kafka answers: callers keep them back.
+pub const UNCONFIRMED_RECORDS_MAX: usize = 5;
+
 /// How long the thread for reports waits at a time. The client library spins for the last millisecond of each wait, so
 /// short ones cost a percent of a core.
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -75,7 +82,7 @@ impl<R: RecordReports> GaplessProducer<R> {
         config
             .set("message.timeout.ms", "0")
             .set("enable.gapless.guarantee", "true")
-            .set("linger.ms", "1")
+            .set("linger.ms", LINGER.as_millis().to_string())
             .set("batch.size", SHARED_REQUEST_BYTES_MAX.to_string())
             // The caller bounds what it hands over.
             .set("queue.buffering.max.messages", "0")

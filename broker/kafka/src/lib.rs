@@ -21,11 +21,13 @@ mod transactions;
 pub use admin::{Admin, CreateError, DescribeError};
 pub use admission::NotAdmitted;
 pub use consumer::{
-    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, restore_sight, serve, watermark_probe,
-    watermarks,
+    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, meet_leader, restore_sight, serve,
+    watermark_probe, watermarks,
 };
 pub use context::Context;
-pub use gapless::{GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX};
+pub use gapless::{
+    GaplessProducer, LINGER, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, UNCONFIRMED_RECORDS_MAX,
+};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, ask_leaders};

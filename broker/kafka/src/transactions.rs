@@ -70,6 +70,11 @@ impl TransactionalProducer {
         Ok(Self { producer, stored })
     }
 
+    /// As [`crate::meet_leader`].
+    pub fn meet_leader(&self, topic: &str, partition: i32) {
+        crate::meet_leader(self.producer.client(), topic, partition);
+    }
+
     /// Fences every former producer with the same transactional id, and ends what it has left open. Blocks, at most about
     /// `limit`.
     ///

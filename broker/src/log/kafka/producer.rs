@@ -27,6 +27,7 @@ use signals::{Phase, Signals};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::Instant;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{
     GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics, missing_right,
@@ -196,8 +197,9 @@ impl Shared {
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), .. } = lane else { return };
         let id = i32::from(partition.0);
-        let handed = queue
-            .hand_over(|sequence, record| client.producer.send(&self.topic, id, sequence as usize, record));
+        let handed = queue.hand_over(Instant::now(), |sequence, record| {
+            client.producer.send(&self.topic, id, sequence as usize, record)
+        });
         if let Err(error) = handed {
             self.signals.fail(client.number, &error.to_string());
             // No later record may overtake this one.

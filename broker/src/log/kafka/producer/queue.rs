@@ -3,10 +3,11 @@
 use crate::log::AppendDone;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::time::Instant;
 use tidemill_core::partition::Offset;
+use tidemill_kafka::{LINGER, UNCONFIRMED_RECORDS_MAX};
 
-/// Most records and bytes of one partition that the client has at a time. It keeps copies, and sends no more than one large
-/// request for a partition before the last one is answered; so this leaves another request to prepare meanwhile.
+/// Most records and bytes of one partition that the client has at a time. It keeps copies.
 const HANDED_RECORDS_MAX: usize = 4_096;
 const HANDED_BYTES_MAX: usize = 2 << 20;
 
@@ -26,6 +27,8 @@ pub(super) struct Queue {
     /// The client has this many, counted from the first.
     handed: usize,
     handed_bytes: usize,
+    /// Until when the client adds records to the request that it prepares.
+    collects_until: Option<Instant>,
     /// The lowest offset that the next one can get, as far as Kafka told.
     next_offset: Offset,
 }
@@ -45,15 +48,23 @@ impl Queue {
         self.appends.push_back(Some(append));
     }
 
-    /// Passes sequence number and record of the next ones to `send`, as long as the client may have more of them.
+    /// Passes sequence number and record of the next ones to `send`, as long as the client may have more of them. What
+    /// it could not send before Kafka has answered stays here.
     ///
     /// # Errors
     ///
     /// That of `send`; the record is passed again next time.
     pub(super) fn hand_over<E>(
         &mut self,
+        now: Instant,
         mut send: impl FnMut(u64, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
+        if self.collects_until.is_none_or(|until| now >= until) {
+            if self.handed >= UNCONFIRMED_RECORDS_MAX || self.handed == self.appends.len() {
+                return Ok(());
+            }
+            self.collects_until = Some(now + LINGER);
+        }
         while self.handed < HANDED_RECORDS_MAX
             && self.handed_bytes < HANDED_BYTES_MAX
             && let Some(append) = self.appends.get(self.handed)
@@ -119,17 +130,25 @@ mod tests {
     use super::*;
     use std::convert::Infallible;
 
+    fn append() -> Append {
+        Append { record: Bytes::from_static(b"x"), done: Box::new(|_| {}) }
+    }
+
     fn queue(records: u64) -> Queue {
         let mut queue = Queue::default();
         for _ in 0..records {
-            queue.push(Append { record: Bytes::from_static(b"x"), done: Box::new(|_| {}) });
+            queue.push(append());
         }
         queue
     }
 
     fn handed(queue: &mut Queue) -> Vec<u64> {
+        handed_at(queue, Instant::now())
+    }
+
+    fn handed_at(queue: &mut Queue, now: Instant) -> Vec<u64> {
         let mut handed = Vec::new();
-        let taken: Result<(), Infallible> = queue.hand_over(|sequence, _| {
+        let taken: Result<(), Infallible> = queue.hand_over(now, |sequence, _| {
             handed.push(sequence);
             Ok(())
         });
@@ -170,7 +189,8 @@ mod tests {
     fn a_record_that_the_client_did_not_take_is_offered_again() {
         let mut queue = queue(3);
 
-        let refused = queue.hand_over(|sequence, _| if sequence == 1 { Err(()) } else { Ok(()) });
+        let refused =
+            queue.hand_over(Instant::now(), |sequence, _| if sequence == 1 { Err(()) } else { Ok(()) });
 
         assert_eq!(refused, Err(()));
         assert_eq!(handed(&mut queue), [1, 2]);
@@ -179,11 +199,28 @@ mod tests {
     #[test]
     fn the_client_has_a_bounded_part() {
         let mut queue = queue(HANDED_RECORDS_MAX as u64 + 2);
-        assert_eq!(handed(&mut queue).len(), HANDED_RECORDS_MAX);
+        let now = Instant::now();
+        assert_eq!(handed_at(&mut queue, now).len(), HANDED_RECORDS_MAX);
 
         queue.take(0).unwrap();
 
-        assert_eq!(handed(&mut queue), [HANDED_RECORDS_MAX as u64]);
+        assert_eq!(handed_at(&mut queue, now), [HANDED_RECORDS_MAX as u64]);
+    }
+
+    #[test]
+    fn records_that_miss_a_request_wait_here_until_the_client_can_send_again() {
+        let (mut queue, now) = (queue(5), Instant::now());
+        handed_at(&mut queue, now);
+        queue.push(append());
+        assert_eq!(handed_at(&mut queue, now + LINGER / 2), [5]);
+
+        queue.push(append());
+        queue.push(append());
+        queue.take(0).unwrap();
+        assert!(handed_at(&mut queue, now + LINGER).is_empty());
+
+        queue.take(1).unwrap();
+        assert_eq!(handed_at(&mut queue, now + LINGER), [6, 7]);
     }
 
     #[test]

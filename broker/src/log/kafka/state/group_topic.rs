@@ -70,6 +70,9 @@ impl GroupTopic {
         let transactional_id = settings.topics.transactional_id(self.group.0);
         let bytes_max = settings.message_bytes_max();
         let producer = TransactionalProducer::start(&settings.client, "state", bytes_max, &transactional_id)?;
+        if let Some(partition) = self.partitions.first() {
+            producer.meet_leader(&self.name, partition.0.into());
+        }
         producer.fence(FENCE_MAX)?;
         let nonce = Nonce::random();
         let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));

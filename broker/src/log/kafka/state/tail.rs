@@ -8,7 +8,7 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
-use tidemill_kafka::{Consumer, Context, restore_sight};
+use tidemill_kafka::{Consumer, Context, meet_leader, restore_sight};
 
 /// Bound of one wait for a record.
 const POLL_MAX: Duration = Duration::from_millis(100);
@@ -28,6 +28,7 @@ impl Tail {
         from: rdkafka::Offset,
         standstill: Duration,
     ) -> KafkaResult<Self> {
+        meet_leader(consumer.client(), topic, partition.0.into());
         let mut assigned = TopicPartitionList::with_capacity(1);
         assigned.add_partition_offset(topic, partition.0.into(), from)?;
         // The queue is split off first, so that not one record goes to the shared queue.
