@@ -3,7 +3,7 @@
 pub mod cursors;
 pub mod dead_letters;
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 #[cfg(test)]
 mod limit_tests;
 pub mod lost;

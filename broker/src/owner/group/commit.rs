@@ -18,6 +18,9 @@ use tracing::warn;
 
 /// How long a change that nobody waits for may stay unstored. Together with the tick at most 1 s.
 const LAZY: Duration = Duration::from_millis(700);
+/// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
+/// is not compacted, so absent sessions may add no more than 5,000 records a second to it. What is not stored it counts again.
+const CURSOR_PAUSE: Duration = Duration::from_micros(200);
 /// Pauses before a commit with an unknown outcome is repeated; the last one stays.
 const UNKNOWN_PAUSES: [Duration; 4] = [
     Duration::from_millis(20),
@@ -98,7 +101,7 @@ impl Group {
         }
         let Some(writer) = self.ledger.writer.take() else { return };
         self.ledger.changed_at = None;
-        let commit = self.collect(LAZY);
+        let commit = self.collect(Counts::Left);
         self.ledger.in_flight = std::mem::take(&mut self.ledger.waiters);
         self.ledger.is_in_flight = true;
         self.push_commit(writer, commit, Duration::ZERO);
@@ -114,17 +117,22 @@ impl Group {
         });
     }
 
-    /// Everything to store. The offset that a partition is processed to is stored at most once in `counts_every` if
-    /// nothing but counts has changed. The index blocks go with that offset, because they end at or below it.
-    fn collect(&mut self, counts_every: Duration) -> Commit {
+    /// Everything to store; counts only if they are due, or `least` says so. The index blocks go with the offset that a
+    /// partition is processed to, because they end at or below it.
+    fn collect(&mut self, least: Counts) -> Commit {
         let mut index = Vec::new();
+        let now = Instant::now();
         let partitions: Vec<Partition> = self.runs.keys().copied().collect();
         for partition in partitions {
-            let Some(run) = self.runs.get(&partition) else { continue };
-            let is_count_due = run.processed_at.elapsed() >= counts_every;
-            let counts = if is_count_due { Counts::Stored } else { Counts::Left };
-            let write = |key: &StateKey, value| self.ledger.write(partition, key, value);
+            let Some(run) = self.runs.get_mut(&partition) else { continue };
+            let counts = if now >= run.counts_due_at { Counts::Stored } else { least };
+            let mut pause = Duration::ZERO;
+            let write = |key: &StateKey, value| {
+                pause += CURSOR_PAUSE;
+                self.ledger.write(partition, key, value);
+            };
             if self.owner.store_cursors(partition, counts, write) {
+                run.counts_due_at = now + pause.max(LAZY);
                 index.extend(self.complete(partition));
             }
             self.owner.store_partition(partition);
@@ -144,7 +152,6 @@ impl Group {
             self.ledger.wait(CommitWaiter::SetBack(partition));
             return has_index.then_some(IndexWrite::Clear { partition }).into_iter().collect();
         };
-        served.run.processed_at = Instant::now();
         let blocks = served.owned.queues.take_blocks().into_iter();
         let mut index: Vec<_> = blocks.map(|block| IndexWrite::Block { partition, block }).collect();
         if let Some(floor) = served.take_trim_floor() {
@@ -221,7 +228,7 @@ impl Group {
             return;
         }
         self.owner.partitions().for_each(|owned| owned.queues.end_block());
-        let commit = self.collect(Duration::ZERO);
+        let commit = self.collect(Counts::Stored);
         match writer.commit(commit).await {
             CommitOutcome::Committed => self.parts.metrics.commits.inc(),
             // What is not stored is delivered again by the next owner.

@@ -33,8 +33,8 @@ pub(super) struct PartitionRun {
     pub(super) is_trim_due: bool,
     /// When all queues were last scanned.
     pub(super) scanned: Instant,
-    /// When the offset that the partition is processed to was last stored.
-    pub(super) processed_at: Instant,
+    /// From when on a commit also stores what was only counted.
+    pub(super) counts_due_at: Instant,
     /// Messages are being parked.
     pub(super) is_parking: bool,
     /// The number of queues near their limit that the metric has.
@@ -72,7 +72,7 @@ impl PartitionRun {
             trim_lag: TrimLag::new(trim_floor, head),
             is_trim_due: false,
             scanned: Instant::now(),
-            processed_at: Instant::now(),
+            counts_due_at: Instant::now(),
             is_parking: false,
             near_limit: 0,
             stopped: 0,

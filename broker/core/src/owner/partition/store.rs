@@ -9,13 +9,14 @@ use crate::topic::SubscriptionTarget;
 use bytes::Bytes;
 use std::hash::BuildHasher;
 
-/// Cursors of one partition in one commit.
+/// Cursors of one partition in a commit that leaves the counts.
 const CURSORS_MAX: usize = 10_000;
 
 /// Whether a commit also stores the cursors of queues for which messages were only counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counts {
-    /// It does; the next owner counts from there.
+    /// It does, however many there are: else more could change between two commits than one takes, for ever. The next owner
+    /// counts from there.
     Stored,
     /// They can wait: a commit that somebody waits for must not write a key for every queue.
     Left,
@@ -34,10 +35,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         for (queue, offset) in self.queues.take_unparked() {
             write(&StateKey::Parked { queue, offset }, None);
         }
-        let mut cursors = self.queues.take_dirty(CURSORS_MAX);
-        if counts == Counts::Stored {
-            cursors.extend(self.queues.take_counted(CURSORS_MAX - cursors.len()));
-        }
+        let cursors = match counts {
+            Counts::Left => self.queues.take_dirty(CURSORS_MAX),
+            Counts::Stored => {
+                let mut cursors = self.queues.take_dirty(usize::MAX);
+                cursors.extend(self.queues.take_counted(usize::MAX));
+                cursors
+            }
+        };
         let is_last = !self.queues.is_dirty() && !self.queues.is_counted();
         for ChangedCursor { queue, stored, is_idle_still } in cursors {
             for (key, value) in self.set_back_entries(&queue) {
@@ -82,5 +87,33 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         self.stored.session_counter = numbering.sessions;
         let key = StateKey::Owner { partition: self.partition };
         outbox.write(self.partition, key, Some(self.stored.encode()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::Partition;
+    use crate::queue::limits::QueueLimits;
+    use crate::queue::partition::fixture::{filter, id, message, subscription};
+    use crate::state::value::PartitionOwner;
+    use std::hash::{BuildHasherDefault, DefaultHasher};
+
+    #[test]
+    fn the_next_owner_begins_at_the_head_although_very_many_queues_change_between_two_commits() {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let mut owned =
+            OwnedPartition::new(Partition(0), PartitionOwner::default(), 0, QueueLimits::NONE, hasher);
+        for number in 0..=CURSORS_MAX {
+            let slot = owned.queues.create(id(&number.to_string()));
+            owned.queues.subscribe(slot, filter("all"), subscription(0, None));
+        }
+
+        for offset in 0..3 {
+            owned.queues.handle_record(offset, &message("all"), 0);
+            owned.store_cursors(Counts::Stored, |_, _| {}, &mut Outbox::default());
+        }
+
+        assert_eq!(owned.stored.processed, 3);
     }
 }

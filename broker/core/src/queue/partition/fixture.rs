@@ -16,15 +16,15 @@ use std::sync::LazyLock;
 
 pub(super) type Queues = PartitionQueues<BuildHasherDefault<DefaultHasher>>;
 
-pub(super) fn id(name: &str) -> QueueId {
+pub(crate) fn id(name: &str) -> QueueId {
     QueueId { kind: QueueKind::Session, name: name.into(), number: SessionNumber(1) }
 }
 
-pub(super) fn filter(text: &str) -> TopicFilter {
+pub(crate) fn filter(text: &str) -> TopicFilter {
     TopicFilter::parse(text).unwrap()
 }
 
-pub(super) fn subscription(start: Offset, end: Option<Offset>) -> Subscription {
+pub(crate) fn subscription(start: Offset, end: Option<Offset>) -> Subscription {
     let options = SubscriptionOptions {
         qos: QoS::AtLeastOnce,
         no_local: false,
@@ -51,7 +51,7 @@ pub(super) fn receiver(window: u16, in_flight: &[Offset]) -> ReceiverStart<'_> {
     ReceiverStart { id: c(), window, done: &[], in_flight }
 }
 
-pub(super) fn message(topic: &str) -> Arc<Message> {
+pub(crate) fn message(topic: &str) -> Arc<Message> {
     message_of(topic, 0)
 }
 
