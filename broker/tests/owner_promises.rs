@@ -20,6 +20,8 @@ mod in_flight;
 mod limits;
 #[path = "owner/loss.rs"]
 mod loss;
+#[path = "owner/lost_state.rs"]
+mod lost_state;
 #[path = "owner/model.rs"]
 mod model;
 #[path = "owner/parts.rs"]

@@ -184,6 +184,16 @@ impl Broker {
         self.child.kill().await.context("kill the broker")
     }
 
+    /// Waits until the process ends by itself.
+    ///
+    /// # Errors
+    ///
+    /// When it does not within `limit`.
+    pub async fn wait_for_end(&mut self, limit: Duration) -> Result<std::process::ExitStatus> {
+        let ended = tokio::time::timeout(limit, self.child.wait()).await;
+        Ok(ended.with_context(|| format!("the broker goes on:\n{}", log_tail(&self.log_file)))??)
+    }
+
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors

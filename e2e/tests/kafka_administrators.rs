@@ -5,13 +5,16 @@
 #[path = "../../broker/tests/fixture/http.rs"]
 mod http;
 
+use anyhow::ensure;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{TopicNumbers, desired_topics};
+use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
+use tidemill_e2e::wait::until;
 use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{Admin, ClientSettings};
 
@@ -57,18 +60,20 @@ async fn accept_losses(admin: SocketAddr) {
     let mut look = tokio::time::interval(Duration::from_millis(200));
     loop {
         look.tick().await;
-        let refused = http::request(admin, "GET", "/v1/partitions/refused").await.json();
-        for partition in refused["partitions"].as_array().unwrap() {
-            let accept = format!("/v1/partitions/{}/accept-loss", partition["partition"]);
-            http::request(admin, "POST", &accept).await;
-        }
+        http::request(admin, "POST", "/v1/partitions/accept-loss").await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledged_afterwards() {
-    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let watched = Watched::start("again", kafka.config("again").unwrap()).await.unwrap();
+fn admin_of(broker: &Broker) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], broker.admin().port))
+}
+
+async fn delete(kafka: &KafkaCluster, topic: &str) {
+    kafka.tool("org.apache.kafka.tools.TopicCommand", &["--delete", "--topic", topic]).await.unwrap();
+}
+
+/// Makes one of the topics `again.*` as it must be.
+async fn make_again(kafka: &KafkaCluster, name: &str) {
     let admin =
         Admin::connect(&ClientSettings::plaintext(kafka.bootstrap_servers()), "test", PATIENCE).unwrap();
     let numbers = TopicNumbers {
@@ -78,16 +83,100 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
         maximum_packet_bytes: 1 << 20,
     };
     let mut topics = desired_topics(&Topics::new("again".to_owned()), numbers);
-    topics.retain(|topic| topic.name == "again.log");
-
-    let delete = ["--delete", "--topic", "again.log"];
-    kafka.tool("org.apache.kafka.tools.TopicCommand", &delete).await.unwrap();
-    watched.forgive();
+    topics.retain(|topic| topic.name == name);
     admin.create(&topics).await.unwrap();
+}
 
-    let accepting =
-        tokio::spawn(accept_losses(format!("127.0.0.1:{}", watched.broker.admin().port).parse().unwrap()));
+/// Waits until the status has a trouble with these words, or none at all.
+async fn wait_for_trouble(broker: &Broker, words: Option<&str>) {
+    let is_told = async || {
+        let troubles = broker.status().await?.troubles;
+        let has = |words| troubles.iter().any(|trouble| trouble.reason.contains(words));
+        ensure!(words.map_or(troubles.is_empty(), has), "{troubles:?}");
+        Ok(Some(()))
+    };
+    until(words.unwrap_or("no trouble"), PATIENCE, is_told).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledged_afterwards() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let mut watched = Watched::start("again", kafka.config("again").unwrap()).await.unwrap();
+
+    delete(&kafka, "again.log").await;
+    watched.forgive();
+    make_again(&kafka, "again.log").await;
+    assert!(!watched.broker.wait_for_end(PATIENCE).await.unwrap().success());
+    watched.broker.relaunch().unwrap();
+    wait_for_trouble(&watched.broker, Some("its log has lost acknowledged records")).await;
+
+    let accepting = tokio::spawn(accept_losses(admin_of(&watched.broker)));
     watched.expect_flow("after the log was made again").await.unwrap();
     watched.finish().await.unwrap();
     accepting.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_was_deleted_is_an_alarm_and_no_new_beginning_until_somebody_accepts_that() {
+    let properties = SHIPPED.map(str::to_owned).to_vec();
+    let kafka = KafkaCluster::start(Settings { properties, ..Settings::default() }).await.unwrap();
+    let mut watched = Watched::start("again", kafka.config("again").unwrap()).await.unwrap();
+    let broker = &mut watched.broker;
+
+    delete(&kafka, "again.state").await;
+    wait_for_trouble(broker, Some("again.state does not exist")).await;
+    make_again(&kafka, "again.state").await;
+    assert!(!broker.wait_for_end(PATIENCE).await.unwrap().success());
+
+    broker.relaunch().unwrap();
+    wait_for_trouble(broker, Some("its state is empty")).await;
+    broker.terminate().await.unwrap();
+    broker.relaunch().unwrap();
+    wait_for_trouble(broker, Some("its state is empty")).await;
+
+    let accepting = tokio::spawn(accept_losses(admin_of(broker)));
+    wait_for_trouble(broker, None).await;
+    accepting.abort();
+    let is_back = async || Ok((broker.metric("tidemill_owner_sessions").await? >= 1.0).then_some(()));
+    until("a new session of the subscriber", PATIENCE, is_back).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_that_somebody_sets_is_told_for_as_long_as_it_is_there() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let watched = Watched::start("kept", kafka.config("kept").unwrap()).await.unwrap();
+
+    for (setting, told) in
+        [("retention.ms=86400000", Some("--add-config retention.ms=-1")), ("retention.ms=-1", None)]
+    {
+        let change =
+            ["--alter", "--entity-type", "topics", "--entity-name", "kept.log", "--add-config", setting];
+        kafka.tool("kafka.admin.ConfigCommand", &change).await.unwrap();
+        wait_for_trouble(&watched.broker, told).await;
+        watched.expect_flow(setting).await.unwrap();
+    }
+
+    watched.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_of_kafka_shows_in_the_metrics_and_loses_nothing() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let watched = Watched::start("quota", kafka.config("quota").unwrap()).await.unwrap();
+    let throttled = async || watched.broker.metric("tidemill_log_throttled_seconds_total").await;
+    assert!(throttled().await.unwrap() == 0.0);
+
+    let quota = [
+        "--alter",
+        "--entity-type",
+        "clients",
+        "--entity-default",
+        "--add-config",
+        "producer_byte_rate=2000",
+    ];
+    kafka.tool("kafka.admin.ConfigCommand", &quota).await.unwrap();
+
+    until("a pause", PATIENCE, async || Ok((throttled().await? > 0.0).then_some(()))).await.unwrap();
+    assert!(watched.broker.metric("tidemill_log_request_seconds_total").await.unwrap() > 0.0);
+    watched.finish().await.unwrap();
 }

@@ -9,6 +9,8 @@ mod http;
 
 use client::{Client, connect};
 use rdkafka::ClientConfig;
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
+use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -106,10 +108,33 @@ impl Scene {
         session.finish().await;
     }
 
+    fn admin(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.broker.admin().port))
+    }
+
+    /// Accepts a loss at `path`, and waits until nothing is refused there.
+    async fn accept(&self, path: &str) {
+        assert_eq!(http::request(self.admin(), "POST", path).await.status, 202);
+        let served =
+            async || Ok((http::request(self.admin(), "POST", path).await.status == 204).then_some(()));
+        until("the partition is served", PATIENCE, served).await.unwrap();
+    }
+
     async fn wait_for_metric(&self, name: &str, at_least: f64) {
         let reached = async || Ok((self.broker.metric(name).await? >= at_least).then_some(()));
         until(name, PATIENCE, reached).await.unwrap();
     }
+}
+
+/// Appends a record that is not of a broker to each partition.
+fn send_text(topic: &str) {
+    let producer: BaseProducer =
+        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
+    for partition in 0..2 {
+        let record = BaseRecord::<(), _>::to(topic).partition(partition);
+        producer.send(record.payload("a line of text")).map_err(|(error, _)| error).unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,14 +142,7 @@ async fn a_line_of_text_in_the_log_keeps_no_session_from_its_messages() {
     let mut scene = Scene::new("foreign").await;
     scene.publish(5).await;
 
-    let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
-    let topic = scene.topics().log();
-    for partition in 0..2 {
-        let record = BaseRecord::<(), _>::to(&topic).partition(partition);
-        producer.send(record.payload("a line of text")).map_err(|(error, _)| error).unwrap();
-    }
-    producer.flush(PATIENCE).unwrap();
+    send_text(&scene.topics().log());
     scene.publish(5).await;
 
     scene.expect(0..10).await;
@@ -165,16 +183,75 @@ async fn a_log_that_lost_its_end_serves_its_sessions_again_when_that_is_accepted
     scene.broker.relaunch().unwrap();
     scene.wait_for_metric("tidemill_owner_refused_partitions", 1.0).await;
 
-    let admin: SocketAddr = format!("127.0.0.1:{}", scene.broker.admin().port).parse().unwrap();
-    let refused = http::request(admin, "GET", "/v1/partitions/refused").await.json();
+    let refused = http::request(scene.admin(), "GET", "/v1/partitions/refused").await.json();
     assert_eq!(refused["partitions"][0]["partition"], scene.partition().0);
-    let accept = format!("/v1/partitions/{}/accept-loss", scene.partition().0);
-    assert_eq!(http::request(admin, "POST", &accept).await.status, 202);
-    let served = async || Ok((http::request(admin, "POST", &accept).await.status == 204).then_some(()));
-    until("the partition is served", PATIENCE, served).await.unwrap();
+    scene.accept(&format!("/v1/partitions/{}/accept-loss", scene.partition().0)).await;
 
     scene.publish(2).await;
     scene.expect(0..7).await;
+}
+
+fn administrator() -> AdminClient<DefaultClientContext> {
+    ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap()
+}
+
+/// Waits until Kafka shows so many partitions of `topic`; 0 if it does not exist.
+async fn wait_for_partitions(topic: &str, count: usize) {
+    let admin = Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", PATIENCE).unwrap();
+    let is_shown = async || {
+        let shown = admin.describe(&[topic.to_owned()]).await?.get(topic).map_or(0, |topic| topic.partitions);
+        Ok((shown == count).then_some(()))
+    };
+    until(topic, PATIENCE, is_shown).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_log_is_noticed_although_it_is_longer_than_the_former_one() {
+    let mut scene = Scene::new("other").await;
+    scene.publish(5).await;
+    scene.expect(0..5).await;
+    scene.broker.terminate().await.unwrap();
+
+    let log = scene.topics().log();
+    administrator().delete_topics(&[&log], &AdminOptions::new()).await.unwrap();
+    wait_for_partitions(&log, 0).await;
+    let settings = KafkaSettings::new(&scene.kafka, None, scene.topics(), 1 << 20).unwrap();
+    KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
+    (0..10).for_each(|_| send_text(&log));
+    scene.broker.relaunch().unwrap();
+
+    scene.wait_for_metric("tidemill_owner_refused_partitions", 2.0).await;
+    scene.publish(3).await;
+    scene.accept("/v1/partitions/accept-loss").await;
+    scene.expect(5..8).await;
+    scene.broker.terminate().await.unwrap();
+    scene.broker.restart().await.unwrap();
+    scene.publish(1).await;
+    scene.expect(8..9).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_is_refused() {
+    let mut scene = Scene::new("added").await;
+    scene.publish(5).await;
+    scene.broker.terminate().await.unwrap();
+    let topics = scene.topics();
+    for topic in [topics.log(), topics.state(), topics.index(), topics.retained()] {
+        administrator()
+            .create_partitions([&NewPartitions::new(&topic, 3)], &AdminOptions::new())
+            .await
+            .unwrap();
+        wait_for_partitions(&topic, 3).await;
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let config = Config { kafka: Some(Kafka { partitions: 3, ..scene.kafka.clone() }), ..Config::default() };
+    let mut other = Broker::spawn(folder.path(), config, &[]).unwrap();
+    assert!(!other.wait_for_end(PATIENCE).await.unwrap().success());
+    assert!(other.log().unwrap().contains("was written for 2 partitions instead of 3"));
+
+    scene.broker.restart().await.unwrap();
+    scene.expect(0..5).await;
 }
 
 /// Stores that the partition of the session was read farther than its log goes, as when all replicas of the log lose what

@@ -37,6 +37,6 @@ pub use security::{
     TokenSource, Unusable,
 };
 pub use settings::{ClientSettings, FailureLog};
-pub use statistics::Statistics;
+pub use statistics::{Requests, Statistics};
 pub use topics::{TopicCreation, TopicsError, ensure_topics, observe_topics};
 pub use transactions::{Stored, TransactionalProducer};

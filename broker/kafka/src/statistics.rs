@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The statistics of librdkafka. They are read only if somebody asks.
 pub struct Statistics<'a>(pub(crate) &'a [u8]);
@@ -22,7 +23,48 @@ struct Partition {
     broker: i32,
 }
 
+#[derive(Default, Deserialize)]
+struct Connections {
+    brokers: BTreeMap<String, Connection>,
+}
+
+#[derive(Deserialize)]
+struct Connection {
+    /// In µs.
+    rtt: Window,
+    /// In ms.
+    throttle: Window,
+}
+
+#[derive(Deserialize)]
+struct Window {
+    sum: u64,
+    cnt: u64,
+}
+
+/// The requests that Kafka has answered since the last statistics.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Requests {
+    pub count: u64,
+    /// Until their answers, all together.
+    pub time: Duration,
+    /// How long Kafka held the client back for its quota.
+    pub throttled: Duration,
+}
+
 impl Statistics<'_> {
+    #[must_use]
+    pub fn requests(&self) -> Requests {
+        let connections: Connections = serde_json::from_slice(self.0).unwrap_or_default();
+        let mut requests = Requests::default();
+        for Connection { rtt, throttle } in connections.brokers.into_values() {
+            requests.count += rtt.cnt;
+            requests.time += Duration::from_micros(rtt.sum);
+            requests.throttled += Duration::from_millis(throttle.sum);
+        }
+        requests
+    }
+
     /// The partitions that the producer cannot send to, because it knows no leader of theirs.
     #[must_use]
     pub fn leaderless(&self) -> Vec<i32> {

@@ -53,6 +53,18 @@ impl TopicsError {
         Self::Unavailable { bootstrap_servers, reason: error.to_string() }
     }
 
+    /// Whether brokers accept the topics of `report`.
+    ///
+    /// # Errors
+    ///
+    /// [`Self::Refused`].
+    pub fn check(settings: &ClientSettings, report: &TopicReport) -> Result<(), Self> {
+        let mut problems = report.refusals();
+        problems.extend(report.missing.iter().map(|topic| format!("{} does not exist", topic.name)));
+        let commands = commands(&report.alterations, &settings.connection_of_tools());
+        if problems.is_empty() { Ok(()) } else { Err(Self::Refused { problems, commands }) }
+    }
+
     /// Connects once, so that a refusal is told as what it is: to the requests that follow it looks like silence.
     async fn check_admission(settings: &ClientSettings, names: &Topics) -> Result<(), Self> {
         let (client, topic) = (settings.clone(), names.log());
@@ -132,10 +144,7 @@ pub async fn ensure_topics(
     for command in commands(&report.improvements, &connection) {
         tracing::info!(command, "Kafka would compact topics earlier with other settings");
     }
-    let mut problems = report.refusals();
-    problems.extend(report.missing.iter().map(|topic| format!("{} does not exist", topic.name)));
-    let commands = commands(&report.alterations, &connection);
-    if problems.is_empty() { Ok(()) } else { Err(TopicsError::Refused { problems, commands }) }
+    TopicsError::check(settings, &report)
 }
 
 /// Makes the changes of `report`, and takes out those that Kafka accepted.

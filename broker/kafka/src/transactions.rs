@@ -12,6 +12,7 @@ use rdkafka::message::Message as _;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext};
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,10 +34,18 @@ pub struct TransactionalProducer {
 /// Where the records of a transaction were stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// The last offset in each partition of each topic.
-    pub ends: BTreeMap<(String, i32), i64>,
+    /// The first and the last offset, by topic and partition.
+    offsets: BTreeMap<String, BTreeMap<i32, RangeInclusive<i64>>>,
     /// Kafka did not tell all offsets, because it got some records twice.
     pub is_incomplete: bool,
+}
+
+impl Stored {
+    /// The first and the last offset that records got in this partition.
+    #[must_use]
+    pub fn offsets(&self, topic: &str, partition: i32) -> Option<&RangeInclusive<i64>> {
+        self.offsets.get(topic)?.get(&partition)
+    }
 }
 
 impl TransactionalProducer {
@@ -94,13 +103,12 @@ impl TransactionalProducer {
         }
     }
 
-    /// Writes `records` in one transaction. Blocks as long as Kafka confirms some of them within each `patience`, and
-    /// then once more as long for the end.
+    /// Begins a transaction and writes `records`. Blocks as long as Kafka confirms some of them within each `patience`.
     ///
     /// # Errors
     ///
-    /// The transaction may or may not be stored. A new producer has to fence this one.
-    pub fn transact<'a>(
+    /// A new producer has to fence this one.
+    pub fn write<'a>(
         &self,
         records: impl IntoIterator<Item = BaseRecord<'a, [u8], [u8]>>,
         patience: Duration,
@@ -112,8 +120,16 @@ impl TransactionalProducer {
             self.send(record, patience)?;
         }
         self.flush(patience)?;
-        self.producer.commit_transaction(patience)?;
         Ok(std::mem::take(&mut *self.stored.lock()))
+    }
+
+    /// Commits what was written. Blocks, at most about `patience`.
+    ///
+    /// # Errors
+    ///
+    /// The transaction may or may not be stored. A new producer has to fence this one.
+    pub fn commit(&self, patience: Duration) -> KafkaResult<()> {
+        self.producer.commit_transaction(patience)
     }
 
     fn send(&self, mut record: BaseRecord<'_, [u8], [u8]>, patience: Duration) -> KafkaResult<()> {
@@ -189,8 +205,9 @@ impl ProducerContext for Reports {
             stored.is_incomplete = true;
             return;
         }
-        let place = (message.topic().to_owned(), message.partition());
-        let end = stored.ends.entry(place).or_insert(-1);
-        *end = message.offset().max(*end);
+        let offset = message.offset();
+        let partitions = stored.offsets.entry(message.topic().to_owned()).or_default();
+        let offsets = partitions.entry(message.partition()).or_insert(offset..=offset);
+        *offsets = offset.min(*offsets.start())..=offset.max(*offsets.end());
     }
 }

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use std::sync::Arc;
 use tidemill_contract::admin::partitions::RefusedPartitions;
 use tidemill_core::partition::{Partition, Partitioning};
@@ -54,6 +54,7 @@ enum Refusal {
 pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
     axum::Router::new()
         .route("/v1/partitions/refused", get(refused))
+        .route("/v1/partitions/accept-loss", post(accept_all_losses))
         .route("/v1/partitions/{partition}/accept-loss", post(accept_loss))
 }
 
@@ -75,9 +76,22 @@ async fn accept_loss(
             "partition {number} is served by broker {owner}: ask that one"
         )));
     }
-    match parts.partitions.accept_loss(partition).await.map_err(Refusal::Loss)? {
+    accept(&state, partition).await
+}
+
+async fn accept_all_losses(State(state): State<Arc<AdminState>>) -> Result<StatusCode, Refusal> {
+    let (partitioning, view) = (state.parts.partitioning, &state.parts.view);
+    let is_own = |partition: &Partition| owner_elsewhere(partitioning, &view.borrow(), *partition).is_none();
+    let own = partitioning.partitions().filter(is_own);
+    let answers = join_all(own.map(|partition| accept(&state, partition))).await;
+    let answers: Vec<_> = answers.into_iter().collect::<Result<_, _>>()?;
+    Ok(if answers.contains(&StatusCode::ACCEPTED) { StatusCode::ACCEPTED } else { StatusCode::NO_CONTENT })
+}
+
+async fn accept(state: &AdminState, partition: Partition) -> Result<StatusCode, Refusal> {
+    match state.parts.partitions.accept_loss(partition).await.map_err(Refusal::Loss)? {
         LossAccepted::Begun => {
-            tracing::warn!(partition = number, "an administrator accepts what the partition has lost");
+            tracing::warn!(partition = partition.0, "an administrator accepts what the partition has lost");
             Ok(StatusCode::ACCEPTED)
         }
         LossAccepted::NothingLost => Ok(StatusCode::NO_CONTENT),

@@ -199,6 +199,7 @@ impl Memory {
 fn name(affected: Affected) -> (Named, Option<u16>) {
     match affected {
         Affected::Storage => (Named::Storage, None),
+        Affected::Topics => (Named::Topics, None),
         Affected::Appends => (Named::Appends, None),
         Affected::Group(group) => (Named::PartitionGroups, Some(group.0)),
         Affected::Partition(partition) => (Named::Partitions, Some(partition.0)),

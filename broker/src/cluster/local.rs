@@ -101,7 +101,10 @@ impl Coordination for LocalCoordination {
     }
 
     fn group_lost(&self, group: PartitionGroup) {
-        self.end(format!("partition group {} was taken over by another start of this broker", group.0));
+        self.end(format!(
+            "partition group {} was taken over by another start of this broker, or Kafka has lost its state",
+            group.0
+        ));
     }
 
     fn ready_to_serve(&self) {}
@@ -195,6 +198,9 @@ mod tests {
         local.group_lost(PartitionGroup(3));
 
         assert!(!local.validity().is_valid());
-        assert_eq!(ended.await, "partition group 2 was taken over by another start of this broker");
+        assert_eq!(
+            ended.await,
+            "partition group 2 was taken over by another start of this broker, or Kafka has lost its state"
+        );
     }
 }

@@ -12,6 +12,8 @@ use tidemill_core::partition::{Partition, PartitionGroup};
 pub enum Affected {
     /// The storage as a whole: it does not answer.
     Storage,
+    /// Topics in Kafka: they are missing, or keep records less safely than they must.
+    Topics,
     /// Appends: some wait, and none is committed.
     Appends,
     /// The queues of a group: they are not served, or cannot store their progress.

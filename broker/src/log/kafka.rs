@@ -14,6 +14,8 @@ mod seats;
 mod source;
 mod state;
 mod topic_check;
+mod topic_ids;
+mod topic_watch;
 
 use super::Log;
 use super::health::{Affected, Trouble};
@@ -130,7 +132,7 @@ pub struct KafkaStorage {
     reach: Reach,
     _renewal: Renewal,
     check: Arc<TopicCheck>,
-    /// Checks the topics if Kafka was away at the start.
+    /// Checks the topics if Kafka was away at the start, and watches them.
     _checking: JoinSet<()>,
 }
 
@@ -169,13 +171,15 @@ impl KafkaStorage {
         let cluster = cluster.map_err(unavailable)?;
         let index = Arc::new(KafkaIndex::new(&settings, Arc::clone(&clients), cluster.closings()));
         let logs = OpenLogs::new(cluster.with_index(Arc::clone(&index)));
-        let state =
-            Arc::new(StateTopic::new(Arc::clone(&settings), Arc::clone(&clients), Arc::clone(&index)));
+        let state = Arc::new(StateTopic::new(
+            Arc::clone(&settings),
+            Arc::clone(&clients),
+            Arc::clone(&index),
+            Arc::clone(&check),
+        ));
         let reach = Reach::start(&settings, &clients);
         let mut checking = JoinSet::new();
-        if !check.has_passed() {
-            checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), creation));
-        }
+        checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), Arc::clone(&clients), creation));
         Ok(Arc::new_cyclic(|storage| {
             let renewal = Renewal::start(storage.clone());
             Self {

@@ -79,6 +79,8 @@ pub struct OpenedGroup {
     /// When the newest value of each partition was stored, milliseconds since the Unix epoch, as the store says. Empty if
     /// the log belongs to one broker alone: nobody else has appended to it since.
     pub stored_ms: BTreeMap<Partition, u64>,
+    /// Partitions whose state was written for a log that has been deleted and made again since.
+    pub of_other_log: Vec<Partition>,
     /// Writes further changes, as the only owner until it is fenced.
     pub writer: Box<dyn StateWriter>,
 }

@@ -154,22 +154,6 @@ impl OwnerService {
         Self::ask_group(handle, ANSWER_WAIT, |answer| Request::AcceptLoss(partition, answer)).await
     }
 
-    /// Does for every partition of this broker's groups what [`Self::accept_loss`] does for one. Partitions without a loss
-    /// are left out of the answer.
-    ///
-    /// # Errors
-    ///
-    /// [`OwnerError::Unavailable`] when a group is not open now. The others have begun; ask again.
-    pub async fn accept_all_losses(&self) -> Result<Vec<(Partition, Acceptance)>, OwnerError> {
-        let groups: Vec<PartitionGroup> = self.groups.read().keys().copied().collect();
-        let partitions = groups.into_iter().flat_map(|group| self.parts.partitioning.partitions_of(group));
-        let accept = |partition| async move { (partition, self.accept_loss(partition).await) };
-        let answers = join_all(partitions.map(accept)).await.into_iter();
-        let answers = answers.map(|(partition, answer)| Ok((partition, answer?)));
-        let answers: Vec<_> = answers.collect::<Result<_, OwnerError>>()?;
-        Ok(answers.into_iter().filter(|(_, answer)| *answer != Acceptance::NothingLost).collect())
-    }
-
     fn handle(&self, group: PartitionGroup) -> Option<GroupHandle> {
         self.groups.read().get(&group).cloned()
     }

@@ -325,7 +325,7 @@ async fn a_record_of_a_newer_release_waits_for_a_broker_that_reads_it_or_for_som
     world.publish_text("a", "behind").await;
     world.until(|| world.metrics.partitions_refused.get() == 1).await;
 
-    assert_eq!(world.owner.accept_all_losses().await, Ok(vec![(partition, Acceptance::Begun)]));
+    assert_eq!(world.owner.accept_loss(partition).await, Ok(Acceptance::Begun));
     world.until(|| world.metrics.partitions_refused.get() == 0).await;
 
     let client = comes_back(&world, "c").await;

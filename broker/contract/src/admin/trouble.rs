@@ -25,6 +25,8 @@ pub struct Trouble {
 pub enum Affected {
     /// The storage of the log: Kafka in a cluster. It does not answer.
     Storage,
+    /// Topics in Kafka: they are missing, or keep records less safely than they must.
+    Topics,
     /// Publishes that have to be stored: none is acknowledged.
     Appends,
     /// Persistent sessions whose client ids belong to these partition groups.
@@ -35,8 +37,9 @@ pub enum Affected {
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 4] = [
+    pub const NAMES: [(Self, &str); 5] = [
         (Self::Storage, "storage"),
+        (Self::Topics, "topics"),
         (Self::Appends, "appends"),
         (Self::PartitionGroups, "partition_groups"),
         (Self::Partitions, "partitions"),
@@ -48,7 +51,7 @@ impl fmt::Display for Trouble {
         let numbers: Vec<_> = self.numbers.iter().map(u16::to_string).collect();
         let numbers = numbers.join(", ");
         match self.affected {
-            Affected::Storage => {}
+            Affected::Storage | Affected::Topics => {}
             Affected::Appends => formatter.write_str("publishes that must be stored wait: ")?,
             Affected::PartitionGroups => write!(formatter, "sessions of partition groups {numbers} wait: ")?,
             Affected::Partitions => write!(formatter, "sessions of partitions {numbers} wait: ")?,

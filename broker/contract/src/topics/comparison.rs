@@ -108,7 +108,8 @@ pub fn compare_topics(desired: &[Topic], observed: &BTreeMap<String, ObservedTop
 
 fn compare_topic(topic: &Topic, existing: &ObservedTopic, report: &mut TopicReport) {
     let name = &topic.name;
-    if usize::try_from(topic.partitions).ok() != Some(existing.partitions) {
+    // Partitions that somebody has added stay unused: nobody can take them away.
+    if usize::try_from(topic.partitions).is_ok_and(|wanted| existing.partitions < wanted) {
         report.problems.push(format!(
             "{name} has {} partitions instead of {}, and the number cannot change",
             existing.partitions, topic.partitions

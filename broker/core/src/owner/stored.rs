@@ -83,6 +83,12 @@ impl StoredGroup {
         self.0.entry(partition).or_default().add(partition, StateKey::decode(key)?, value)
     }
 
+    /// Whether an owner has ever stored something of `partition`.
+    #[must_use]
+    pub fn has(&self, partition: Partition) -> bool {
+        self.0.contains_key(&partition)
+    }
+
     /// For each partition with state: one past the highest offset that is stored anywhere. Its log has ended there or
     /// above. Partitions whose log is known to have lost its end are left out.
     pub fn known_ends(&self) -> impl Iterator<Item = (Partition, Offset)> + '_ {
@@ -97,7 +103,27 @@ impl StoredGroup {
         }
     }
 
-    /// Rebuilds the partitions whose logs have these bounds. The epoch is above every one that was stored.
+    /// That of the lease, or the lowest that is above every one that was stored.
+    #[must_use]
+    pub fn next_epoch(&self, lease_epoch: OwnerEpoch) -> OwnerEpoch {
+        let highest = self.0.values().filter_map(|stored| stored.owner.map(|owner| owner.epoch.0)).max();
+        OwnerEpoch(lease_epoch.0.max(highest.unwrap_or(0).saturating_add(1)))
+    }
+
+    /// Adds the partitions of `other`.
+    #[must_use]
+    pub fn join(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    /// Takes one partition out, to be rebuilt by itself.
+    #[must_use]
+    pub fn split_off(&mut self, partition: Partition) -> Self {
+        Self(self.0.remove_entry(&partition).into_iter().collect())
+    }
+
+    /// Rebuilds the partitions whose logs have these bounds, with [`Self::next_epoch`].
     pub fn build<S: BuildHasher + Clone>(
         mut self,
         logs: &BTreeMap<Partition, Range<Offset>>,
@@ -106,10 +132,8 @@ impl StoredGroup {
         limits: QueueLimits,
         hasher: &S,
     ) -> LoadedGroup<S> {
-        let highest = self.0.values().filter_map(|stored| stored.owner.map(|owner| owner.epoch.0)).max();
-        let epoch = OwnerEpoch(lease_epoch.0.max(highest.unwrap_or(0).saturating_add(1)));
-        let mut group =
-            LoadedGroup { epoch, partitions: BTreeMap::new(), wills: Vec::new(), refused: Vec::new() };
+        let epoch = self.next_epoch(lease_epoch);
+        let mut group = LoadedGroup::empty(epoch);
         for (partition, log) in logs {
             let mut stored = self.0.remove(partition).unwrap_or_default();
             group.wills.extend(stored.take_wills());
@@ -128,6 +152,28 @@ impl StoredGroup {
 }
 
 impl<S: BuildHasher + Clone> LoadedGroup<S> {
+    #[must_use]
+    pub fn empty(epoch: OwnerEpoch) -> Self {
+        Self { epoch, partitions: BTreeMap::new(), wills: Vec::new(), refused: Vec::new() }
+    }
+
+    /// Adds the partitions of `other`, which has the same epoch.
+    #[must_use]
+    pub fn join(mut self, other: Self) -> Self {
+        debug_assert_eq!(self.epoch, other.epoch);
+        self.partitions.extend(other.partitions);
+        self.wills.extend(other.wills);
+        self.refused.extend(other.refused);
+        self
+    }
+
+    /// Does not serve `partition` until somebody accepts what is lost.
+    pub fn refuse(&mut self, partition: Partition, reason: &str) {
+        if self.partitions.get_mut(&partition).is_some_and(OwnedPartition::refuse) {
+            self.refused.push((partition, reason.to_owned()));
+        }
+    }
+
     /// QoS 2 publishes that were under way when their host died, and that may or may not be in the log: their unique
     /// ids, and since when they were under way.
     #[must_use]

@@ -108,7 +108,7 @@ impl StateStore {
                 |_| OpenError::Unavailable { group: group.0, reason: "the log is closed".to_owned() };
             let (generation, entries) = replied.await.map_err(closed)??;
             let writer = Box::new(Writer { queue, group, generation });
-            Ok(OpenedGroup { entries, stored_ms: BTreeMap::new(), writer })
+            Ok(OpenedGroup { entries, stored_ms: BTreeMap::new(), of_other_log: Vec::new(), writer })
         })
     }
 

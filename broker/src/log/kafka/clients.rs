@@ -2,10 +2,12 @@
 
 use super::KafkaSettings;
 use super::metrics::KafkaMetrics;
+use super::topic_ids::{IdError, TopicIds};
 use parking_lot::RwLock;
 use rdkafka::error::KafkaResult;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_contract::topics::TopicId;
 use tidemill_kafka::{Admin, Consumer, serve, watermark_probe};
 
 /// Bound of one request that deletes records.
@@ -14,6 +16,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 pub(super) struct SharedClients {
     settings: Arc<KafkaSettings>,
     present: RwLock<Clients>,
+    ids: TopicIds,
     metrics: KafkaMetrics,
 }
 
@@ -26,7 +29,7 @@ struct Clients {
 impl SharedClients {
     pub(super) fn connect(settings: Arc<KafkaSettings>) -> KafkaResult<Self> {
         let present = RwLock::new(Clients::connect(&settings)?);
-        Ok(Self { settings, present, metrics: KafkaMetrics::new() })
+        Ok(Self { settings, present, ids: TopicIds::default(), metrics: KafkaMetrics::new() })
     }
 
     pub(super) fn metrics(&self) -> &KafkaMetrics {
@@ -41,6 +44,11 @@ impl SharedClients {
 
     pub(super) fn admin(&self) -> Arc<Admin> {
         Arc::clone(&self.present.read().admin)
+    }
+
+    /// As [`TopicIds::confirm`].
+    pub(super) async fn confirm_topics(&self) -> Result<Option<TopicId>, IdError> {
+        self.ids.confirm(&self.admin(), &self.settings.topics).await
     }
 
     /// Replaces the clients. Requests under way end with the former ones. Can block for some milliseconds.

@@ -1,12 +1,16 @@
 //! Metrics of the logs in Kafka.
 
-use prometheus::{Histogram, HistogramOpts, IntCounter, Registry};
+use prometheus::{Counter, Histogram, HistogramOpts, IntCounter, Registry};
+use tidemill_kafka::Requests;
 
 /// Counts of all logs of one storage together. Cheap to clone. They count before they are registered.
 #[derive(Debug, Clone)]
 pub struct KafkaMetrics {
     pub(super) producers_replaced: IntCounter,
     pub(super) consumers_replaced: IntCounter,
+    requests: IntCounter,
+    request_seconds: Counter,
+    throttled_seconds: Counter,
     /// Records of the state that were read to open groups.
     pub(super) state_records: IntCounter,
     /// Time that each group took for it.
@@ -21,7 +25,16 @@ impl KafkaMetrics {
         let counter = |name: &str, help: &str| {
             IntCounter::new(format!("tidemill_{name}_total"), help).expect("the name is a metric's")
         };
+        let seconds = |name: &str, help: &str| {
+            Counter::new(format!("tidemill_{name}_seconds_total"), help).expect("the name is a metric's")
+        };
         Self {
+            requests: counter("log_requests", "Requests of the log's producer that Kafka has answered"),
+            request_seconds: seconds("log_request", "Time that Kafka took for them"),
+            throttled_seconds: seconds(
+                "log_throttled",
+                "Time for which Kafka held the producer back for a quota",
+            ),
             producers_replaced: counter(
                 "log_producers_replaced",
                 "Kafka producers replaced because they failed or stood still while Kafka took appends",
@@ -45,6 +58,12 @@ impl KafkaMetrics {
         }
     }
 
+    pub(super) fn count(&self, requests: &Requests) {
+        self.requests.inc_by(requests.count);
+        self.request_seconds.inc_by(requests.time.as_secs_f64());
+        self.throttled_seconds.inc_by(requests.throttled.as_secs_f64());
+    }
+
     /// Shows them in `registry`.
     ///
     /// # Errors
@@ -53,6 +72,9 @@ impl KafkaMetrics {
     pub fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         registry.register(Box::new(self.producers_replaced.clone()))?;
         registry.register(Box::new(self.consumers_replaced.clone()))?;
+        registry.register(Box::new(self.requests.clone()))?;
+        registry.register(Box::new(self.request_seconds.clone()))?;
+        registry.register(Box::new(self.throttled_seconds.clone()))?;
         registry.register(Box::new(self.state_records.clone()))?;
         registry.register(Box::new(self.state_load.clone()))
     }

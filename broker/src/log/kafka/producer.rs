@@ -51,6 +51,7 @@ struct Shared {
     signals: Signals,
     congestion: Congestion,
     findings: Mutex<Findings>,
+    metrics: KafkaMetrics,
     /// Larger records are refused.
     record_bytes_max: AtomicUsize,
 }
@@ -102,12 +103,13 @@ impl Appender {
             signals: Signals::new(),
             congestion: Congestion::new(),
             findings: Mutex::default(),
+            metrics,
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max()),
             settings,
         });
         let (closing, closed) = tokio::sync::watch::channel(false);
         let client = Client::start(&shared, 1)?;
-        let pump = Pump::new(Arc::clone(&shared), client, metrics, patience, closing);
+        let pump = Pump::new(Arc::clone(&shared), client, patience, closing);
         let pump = std::thread::Builder::new()
             .name("tidemill-pump".to_owned())
             .spawn(move || pump.run())
@@ -262,6 +264,7 @@ impl RecordReports for Reports {
     }
 
     fn look(&self, statistics: &Statistics<'_>) {
+        self.shared.metrics.count(&statistics.requests());
         let mut findings = self.shared.findings.lock();
         if !findings.standstills.is_empty() && !self.shared.signals.is_retired(self.number) {
             findings.leaderless = statistics.leaderless();

@@ -21,8 +21,8 @@ const JUMP_MIN: Offset = 1_024;
 const PASSED_MAX: usize = 8 * READ_RECORDS_MAX;
 /// How long a reader waits after Kafka had more than it gets, before it asks again.
 const LOOK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
-/// Most looks that find more before the consumer is replaced. Each replacement without a record doubles them, so that a
-/// slow Kafka is not asked for the same records for ever.
+/// Most looks that find more before the consumer is replaced. Each replacement doubles them until the reader has caught
+/// up, so that a slow Kafka is not asked for the same records for ever.
 const PATIENCE_MAX: u32 = 32;
 /// Damaged answers in a row after which the damage is in Kafka and not on the way.
 const DAMAGED_MAX: u32 = 5;
@@ -35,6 +35,8 @@ pub(super) struct KafkaReader {
     seat: Arc<Seat>,
     /// The end was yielded, and no record since.
     end_yielded: bool,
+    /// The consumer has brought all records below. Transactions of other programs end with offsets that have none.
+    brought_to: Offset,
     /// How often in a row Kafka may have more than the consumer brings.
     patience: u32,
     /// Damaged answers since the last record.
@@ -84,6 +86,7 @@ impl KafkaReader {
             position,
             seat,
             end_yielded: false,
+            brought_to: 0,
             patience: 1,
             damaged: 0,
             is_troubled: false,
@@ -129,16 +132,19 @@ impl KafkaReader {
             }
             let looked = seat.with(|taken| {
                 let polled = poll(taken, from, wanted);
-                (polled, taken.next, taken.next == taken.end, Arc::clone(taken.attachment.wake()))
+                (polled, taken.next, taken.end, Arc::clone(taken.attachment.wake()))
             });
-            let Some((polled, next, at_known_end, wake)) = looked else {
+            let Some((polled, next, known_end, wake)) = looked else {
                 self.sit(from).await?;
                 continue;
             };
+            if matches!(polled, Polled::End) {
+                self.brought_to = known_end;
+            }
             match polled {
                 Polled::Records(records) => {
                     self.position = records.last().map_or(self.position, |last| last.offset + 1);
-                    (self.end_yielded, self.patience, self.damaged) = (false, 1, 0);
+                    (self.end_yielded, self.damaged) = (false, 0);
                     return Ok(ReadEvent::Records(records));
                 }
                 Polled::Failed(error) => {
@@ -151,7 +157,7 @@ impl KafkaReader {
                     continue;
                 }
                 Polled::End if !self.end_yielded => return Ok(self.yield_end(next)),
-                Polled::Nothing if at_known_end && !self.end_yielded => return Ok(self.yield_end(next)),
+                Polled::Nothing if next == known_end && !self.end_yielded => return Ok(self.yield_end(next)),
                 Polled::End => {
                     // Fetching works again after a failure, whether or not there is a record.
                     self.end_trouble();
@@ -163,7 +169,7 @@ impl KafkaReader {
                 }
                 Polled::Nothing => {}
             }
-            watch.pass(next);
+            watch.pass(next.max(self.brought_to));
             tokio::select! {
                 () = wake.notified() => {}
                 _ = closed.wait_for(|closed| *closed) => {}
@@ -233,7 +239,10 @@ impl KafkaReader {
             return;
         };
         let since = match watch.judge(Instant::now(), end, self.patience) {
-            Verdict::Whole => return self.end_trouble(),
+            Verdict::Whole => {
+                self.patience = 1;
+                return self.end_trouble();
+            }
             Verdict::Late => return,
             Verdict::Lost(since) => since,
         };

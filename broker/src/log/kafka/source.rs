@@ -104,6 +104,10 @@ impl Source {
         if floor <= start {
             return Ok(());
         }
+        // In a topic that was made again these would be records that nobody has read.
+        let confirmed = self.clients.confirm_topics().await;
+        confirmed
+            .map_err(|error| ReadError::Unavailable { partition: partition.0, reason: error.to_string() })?;
         let floor = i64::try_from(floor).unwrap_or(i64::MAX);
         let deleted = self.clients.admin().delete_records(&self.topic, partition.0.into(), floor).await;
         deleted.map_err(|error| {

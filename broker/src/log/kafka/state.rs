@@ -5,12 +5,14 @@ mod group_topic;
 mod load;
 mod marker;
 mod owner;
+mod stamp;
 mod succession;
 mod tail;
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
 use super::index::KafkaIndex;
+use super::topic_check::TopicCheck;
 use crate::log::health::{Trouble, Troubles};
 use crate::log::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
 use futures::future::BoxFuture;
@@ -46,6 +48,7 @@ pub(super) struct StateTopic {
     limits: Limits,
     clients: Arc<SharedClients>,
     index: Arc<KafkaIndex>,
+    check: Arc<TopicCheck>,
     renewals: AtomicU64,
     troubles: Troubles,
 }
@@ -55,12 +58,14 @@ impl StateTopic {
         settings: Arc<KafkaSettings>,
         clients: Arc<SharedClients>,
         index: Arc<KafkaIndex>,
+        check: Arc<TopicCheck>,
     ) -> Self {
         Self {
             settings,
             limits: LIMITS,
             clients,
             index,
+            check,
             renewals: AtomicU64::new(0),
             troubles: Troubles::default(),
         }
@@ -86,8 +91,12 @@ impl StateTopic {
         group: PartitionGroup,
         partitions: Vec<Partition>,
     ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>> {
-        let topic = GroupTopic::new(Arc::clone(self), group, partitions);
+        let state = Arc::clone(self);
         Box::pin(async move {
+            let log = state.clients.confirm_topics().await;
+            let log =
+                log.map_err(|error| OpenError::Unavailable { group: group.0, reason: error.to_string() })?;
+            let topic = GroupTopic::new(state, group, partitions, log);
             let ended =
                 |_| OpenError::Unavailable { group: group.0, reason: "the broker is stopping".to_owned() };
             tokio::task::spawn_blocking(move || open(topic)).await.map_err(ended)?
@@ -98,13 +107,13 @@ impl StateTopic {
 fn open(topic: GroupTopic) -> Result<OpenedGroup, OpenError> {
     let group = topic.group().0;
     let index = Arc::clone(&topic.state().index);
-    let (Loaded { entries, stored_ms, .. }, owner) = take_over(topic)?;
+    let (Loaded { entries, stored_ms, of_other_log, .. }, owner) = take_over(topic)?;
     let (commits, taken) = mpsc::channel(1);
     std::thread::Builder::new()
         .name(format!("tidemill-pg-{group}"))
         .spawn(move || owner.run(taken))
         .map_err(|error| OpenError::Unavailable { group, reason: error.to_string() })?;
-    Ok(OpenedGroup { entries, stored_ms, writer: Box::new(Writer { index, commits }) })
+    Ok(OpenedGroup { entries, stored_ms, of_other_log, writer: Box::new(Writer { index, commits }) })
 }
 
 fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {

@@ -1,7 +1,8 @@
 //! The check of the topics. A broker starts while Kafka is away; nothing is acknowledged and no group is opened until Kafka
 //! has answered and its topics are as they must be.
 
-use super::KafkaSettings;
+use super::clients::SharedClients;
+use super::{KafkaSettings, topic_watch};
 use crate::log::AppendDone;
 use crate::log::health::{Affected, Trouble, Troubles};
 use futures::future::BoxFuture;
@@ -80,7 +81,7 @@ impl TopicCheck {
         self.troubles.all()
     }
 
-    /// Completes with the reason when the topics stay wrong.
+    /// Completes with the reason when the topics stay wrong, or are other ones.
     pub(super) fn refusal(&self) -> BoxFuture<'static, String> {
         let mut refusal = self.refusal.subscribe();
         Box::pin(async move {
@@ -92,16 +93,36 @@ impl TopicCheck {
         })
     }
 
-    /// Repeats the check until it passes, or the topics have been wrong for too long.
-    pub(super) async fn run(self: Arc<Self>, settings: Arc<KafkaSettings>, creation: TopicCreation) {
+    /// Checks the topics, then watches them. Ends with a refusal.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        settings: Arc<KafkaSettings>,
+        clients: Arc<SharedClients>,
+        creation: TopicCreation,
+    ) {
+        let reason = match self.check(&settings, creation).await {
+            Ok(()) => topic_watch::watch(&settings, &clients, &self.troubles).await,
+            Err(reason) => reason,
+        };
+        self.refuse(reason);
+    }
+
+    /// The broker must not go on with these topics.
+    pub(super) fn refuse(&self, reason: String) {
+        self.refusal.send_replace(Some(reason));
+    }
+
+    /// Repeats the check until it has passed, or the topics have been wrong for too long.
+    async fn check(&self, settings: &KafkaSettings, creation: TopicCreation) -> Result<(), String> {
         let wanted = desired_topics(&settings.topics, settings.topic_numbers());
         let mut wrong_since = None;
-        loop {
+        while !self.has_passed() {
             let error = match ensure_topics(&settings.client, &settings.topics, &wanted, creation).await {
                 Ok(()) => {
                     tracing::info!("Kafka answers; what must be stored is served");
                     self.troubles.end(Affected::Storage);
-                    return self.pass();
+                    self.pass();
+                    break;
                 }
                 Err(error) => error,
             };
@@ -110,14 +131,14 @@ impl TopicCheck {
                 TopicsError::Unavailable { .. } => wrong_since = None,
                 TopicsError::Forbidden { .. } | TopicsError::Create { .. } | TopicsError::Refused { .. } => {
                     if wrong_since.get_or_insert_with(Instant::now).elapsed() > WRONG_MAX {
-                        self.refusal.send_replace(Some(reason));
-                        return;
+                        return Err(reason);
                     }
                 }
             }
             self.troubles.report(Trouble::new(Affected::Storage, reason));
             sleep(PAUSE).await;
         }
+        Ok(())
     }
 }
 

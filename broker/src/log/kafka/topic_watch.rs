@@ -2,6 +2,7 @@
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
+use super::topic_ids::IdError;
 use crate::log::health::{Affected, Trouble, Troubles};
 use std::time::Duration;
 use tidemill_contract::topics::{compare_topics, desired_topics};
@@ -11,27 +12,22 @@ use tokio::time::{MissedTickBehavior, interval};
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Reports topics that are missing, or that a start would refuse, for as long as they are. Ends with the reason when the
-/// state has another topic: what owners have in memory is stored nowhere then. Another log is noticed by its readers.
+/// log or the state has another topic.
 pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, troubles: &Troubles) -> String {
     let wanted = desired_topics(&settings.topics, settings.topic_numbers());
     let names: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
-    let state = settings.topics.state();
-    let mut state_id = None;
     let mut looks = interval(LOOK_PAUSE);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
+        if let Err(error @ IdError::Replaced { .. }) = clients.confirm_topics().await {
+            return error.to_string();
+        }
         // Others tell that Kafka does not answer.
         let Ok(observed) = clients.admin().describe(&names).await else { continue };
-        if let Err(error) = TopicsError::check(&settings.client, &compare_topics(&wanted, &observed)) {
-            troubles.report(Trouble::new(Affected::Topics, error.to_string()));
-            continue;
-        }
-        troubles.end(Affected::Topics);
-        if let Some(id) = observed.get(&state).and_then(|topic| topic.id.as_ref())
-            && state_id.get_or_insert_with(|| id.clone()) != id
-        {
-            return format!("{state} was deleted and made again: the sessions that it had are gone");
+        match TopicsError::check(&settings.client, &compare_topics(&wanted, &observed)) {
+            Ok(()) => troubles.end(Affected::Topics),
+            Err(error) => troubles.report(Trouble::new(Affected::Topics, error.to_string())),
         }
     }
 }

@@ -42,7 +42,7 @@ impl Inner {
         let stored_ms = state.stored_ms.clone();
         drop(groups);
         let writer = Box::new(MemoryWriter { inner: self, group, generation });
-        Ok(OpenedGroup { entries, stored_ms, writer })
+        Ok(OpenedGroup { entries, stored_ms, of_other_log: Vec::new(), writer })
     }
 }
 

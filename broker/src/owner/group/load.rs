@@ -1,12 +1,13 @@
 //! Opening a group: fence, load, check against the log, store the epoch, serve.
 
 use super::cut::{Suspicion, find_cut};
+use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
-use super::unreadable::pass_foreign;
+use super::rebuild::{build, parse};
 use super::{End, Group};
 use crate::log::health::{Affected, Trouble};
-use crate::log::state::{CommitOutcome, OpenError, OpenedGroup, StateEntry, StateWrite, StateWriter};
+use crate::log::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use crate::log::{Loss, ReadError};
 use crate::owner::intent_search::IntentSearch;
 use crate::owner::parts::OwnerParts;
@@ -15,10 +16,9 @@ use std::hash::RandomState;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::binary::FormatError;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::owner::partition::OwnedPartition;
-use tidemill_core::owner::stored::{Deletion, LoadedGroup, StoredGroup};
+use tidemill_core::owner::stored::{LoadedGroup, StoredGroup};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tokio::time::sleep;
@@ -136,32 +136,28 @@ async fn open(
     let partitions: Vec<Partition> = parts.partitioning.partitions_of(group).collect();
     // The group is fenced first and then loaded, so that nothing is missed that a former owner could still commit.
     let opened = parts.state.open(group, partitions.clone()).await;
-    let OpenedGroup { mut entries, stored_ms, mut writer } = opened.map_err(|error| match error {
-        OpenError::Fenced { .. } => LoadOutcome::Fenced,
-        OpenError::Unavailable { reason, .. } => LoadOutcome::Unavailable(reason),
-        OpenError::Damaged { reason, .. } => LoadOutcome::Damaged(reason),
-    })?;
+    let OpenedGroup { entries, stored_ms, of_other_log, mut writer } =
+        opened.map_err(|error| match error {
+            OpenError::Fenced { .. } => LoadOutcome::Fenced,
+            OpenError::Unavailable { reason, .. } => LoadOutcome::Unavailable(reason),
+            OpenError::Damaged { reason, .. } => LoadOutcome::Damaged(reason),
+        })?;
     let mut logs = BTreeMap::new();
     for partition in partitions {
         let bounds = parts.log.bounds(partition).await.map_err(unavailable)?;
         logs.insert(partition, bounds.start..bounds.end);
     }
-    let parse = {
-        let parts = Arc::clone(parts);
-        move || {
-            if parts.log.is_shared() {
-                pass_foreign(&mut entries, &parts);
-            }
-            parse(entries)
-        }
-    };
-    let stored = run_blocking(parse).await?;
-    let mut stored = stored.map_err(|error| LoadOutcome::Damaged(error.to_string()))?;
+    let mut stored = parse(parts, entries).await?;
+    of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
     give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
-    let limits = parts.queues.limits;
-    let deletion = if parts.log.is_shared() { Deletion::ByOthers } else { Deletion::ByOwner };
-    let build = move || stored.build(&logs, deletion, lease_epoch, limits, &RandomState::new());
-    let mut loaded = run_blocking(build).await?;
+    let mut lost = Vec::new();
+    for (partition, log) in &logs {
+        if parts.log.is_shared() && !stored.has(*partition) {
+            lost.extend(was_in_use(parts, *partition, log).await.map_err(unavailable)?.then_some(*partition));
+        }
+    }
+    let mut loaded = build(parts, stored, logs, lease_epoch).await?;
+    lost.into_iter().for_each(|partition| loaded.refuse(partition, STATE_LOST));
     if parts.state.index().is_some() {
         loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
     }
@@ -192,27 +188,6 @@ async fn open(
 
 fn unavailable(error: ReadError) -> LoadOutcome {
     LoadOutcome::Unavailable(error.to_string())
-}
-
-/// Runs `work`, which may take long, on a thread for blocking work.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, LoadOutcome> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => Ok(done),
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => Err(LoadOutcome::Unavailable("the broker is stopping".into())),
-        },
-    }
-}
-
-fn parse(entries: Vec<StateEntry>) -> Result<StoredGroup, FormatError> {
-    let mut stored = StoredGroup::default();
-    for StateEntry { partition, key, value } in entries {
-        stored.add(partition, key, value)?;
-    }
-    Ok(stored)
 }
 
 /// A log that ends below an offset that the state names has lost records. If the log may lose acknowledged records, its

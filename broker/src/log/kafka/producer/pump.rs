@@ -5,7 +5,6 @@ use super::signals::{Cause, Phase};
 use super::watch::{Pace, Patience, Standstill, Watch};
 use super::{Client, Shared};
 use crate::log::AppendError;
-use crate::log::kafka::metrics::KafkaMetrics;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -34,7 +33,6 @@ pub(super) struct Pump {
     shared: Arc<Shared>,
     client: Arc<Client>,
     former: Vec<ProducerEnd>,
-    metrics: KafkaMetrics,
     /// Why the producer has to be replaced as soon as the pace allows it.
     cause: Option<Cause>,
     failures: Pace,
@@ -52,7 +50,6 @@ impl Pump {
     pub(super) fn new(
         shared: Arc<Shared>,
         client: Arc<Client>,
-        metrics: KafkaMetrics,
         patience: Patience,
         closed: Sender<bool>,
     ) -> Self {
@@ -61,7 +58,6 @@ impl Pump {
             shared,
             client,
             former: Vec::new(),
-            metrics,
             cause: None,
             failures: Pace::new(FAILURE_PAUSES[0], FAILURE_PAUSES[1]),
             standstills: Pace::new(STANDSTILL_PAUSES[0], STANDSTILL_PAUSES[1]),
@@ -189,7 +185,7 @@ impl Pump {
         self.cause = None;
         self.watch.restart(now);
         self.shared.findings.lock().leaderless.clear();
-        self.metrics.producers_replaced.inc();
+        self.shared.metrics.producers_replaced.inc();
     }
 
     /// Gives all partitions to the client.

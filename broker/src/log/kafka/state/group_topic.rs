@@ -2,18 +2,20 @@
 
 use super::StateTopic;
 use super::marker::{self, Nonce};
-use super::tail::Tail;
+use super::stamp::{Stamp, stamped_key};
 use crate::log::kafka::consumer_group;
-use rdkafka::Offset as KafkaOffset;
+use bytes::Bytes;
+use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_contract::topics::TopicId;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_kafka::{
-    Consumer, Fetch, Isolation, ReaderOptions, TransactionalProducer, assigned_consumer, missing_right,
-    watermarks,
+    Consumer, Fetch, Isolation, ReaderOptions, Stored, TransactionalProducer, assigned_consumer,
+    missing_right, watermarks,
 };
 
 /// Bound of one attempt to fence.
@@ -25,13 +27,17 @@ pub(super) struct GroupTopic {
     state: Arc<StateTopic>,
     name: String,
     group: PartitionGroup,
-    partitions: Vec<Partition>,
+    /// Each with the key of its stamped record.
+    partitions: BTreeMap<Partition, Bytes>,
+    stamp: Stamp,
 }
 
 /// A producer that has fenced all others of its group, and what shows it in each partition.
 pub(super) struct Claim {
     pub(super) producer: TransactionalProducer,
     markers: BTreeMap<Partition, Vec<u8>>,
+    /// Where the markers are.
+    pub(super) stored: Stored,
 }
 
 impl Claim {
@@ -45,9 +51,46 @@ impl Claim {
 }
 
 impl GroupTopic {
-    pub(super) fn new(state: Arc<StateTopic>, group: PartitionGroup, partitions: Vec<Partition>) -> Self {
+    pub(super) fn new(
+        state: Arc<StateTopic>,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+        log: Option<TopicId>,
+    ) -> Self {
         let name = state.settings.topics.state();
-        Self { state, name, group, partitions }
+        let stamp = Stamp { partitions: state.settings.partitioning.partition_count(), log };
+        let partitions =
+            partitions.into_iter().map(|partition| (partition, stamped_key(partition))).collect();
+        Self { state, name, group, partitions, stamp }
+    }
+
+    /// What this owner writes.
+    pub(super) fn stamp(&self) -> &Stamp {
+        &self.stamp
+    }
+
+    /// Ends the broker if a state with this stamp was written for another number of partitions: sessions would be looked for
+    /// in the wrong ones. Releases that write no stamp use all that the topic has.
+    pub(super) fn check_partitions(&self, stamp: Option<&Stamp>) -> Result<(), String> {
+        let (name, configured) = (&self.name, usize::from(self.stamp.partitions));
+        let stored = match stamp {
+            Some(stamp) => stamp.partitions.into(),
+            None => {
+                let metadata =
+                    self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.standstill);
+                let metadata = metadata.map_err(|error| error.to_string())?;
+                let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
+                topic.ok_or_else(|| format!("Kafka does not list {name}"))?.partitions().len()
+            }
+        };
+        if stored == configured {
+            return Ok(());
+        }
+        let reason = format!(
+            "{name} was written for {stored} partitions instead of {configured}, and kafka.partitions cannot change"
+        );
+        self.state.check.refuse(reason.clone());
+        Err(reason)
     }
 
     pub(super) fn state(&self) -> &StateTopic {
@@ -70,16 +113,17 @@ impl GroupTopic {
         let transactional_id = settings.topics.transactional_id(self.group.0);
         let bytes_max = settings.message_bytes_max();
         let producer = TransactionalProducer::start(&settings.client, "state", bytes_max, &transactional_id)?;
-        if let Some(partition) = self.partitions.first() {
+        if let Some(partition) = self.partitions.keys().next() {
             producer.meet_leader(&self.name, partition.0.into());
         }
         producer.fence(FENCE_MAX)?;
         let nonce = Nonce::random();
         let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));
-        let markers: BTreeMap<_, _> = self.partitions.iter().map(marker).collect();
+        let markers: BTreeMap<_, _> = self.partitions.keys().map(marker).collect();
         let records = markers.iter().map(|(partition, key)| self.record(*partition, key, None));
-        producer.transact(records, self.state.limits.standstill)?;
-        Ok(Claim { producer, markers })
+        let stored = producer.write(records, self.state.limits.standstill)?;
+        producer.commit(self.state.limits.standstill)?;
+        Ok(Claim { producer, markers, stored })
     }
 
     pub(super) fn record<'a>(
@@ -88,7 +132,10 @@ impl GroupTopic {
         key: &'a [u8],
         value: Option<&'a [u8]>,
     ) -> BaseRecord<'a, [u8], [u8]> {
-        let record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
+        let mut record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
+        if self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
+            record = record.headers(self.stamp.headers());
+        }
         match value {
             Some(value) => record.payload(value),
             None => record,
@@ -115,21 +162,11 @@ impl GroupTopic {
         Ok(Arc::new(assigned_consumer(&settings.client, options)?))
     }
 
-    /// Starts to read `partition` with `reader`.
-    pub(super) fn tail(
-        &self,
-        reader: &Arc<Consumer>,
-        partition: Partition,
-        from: KafkaOffset,
-    ) -> KafkaResult<Tail> {
-        Tail::attach(reader, &self.name, partition, from, self.state.limits.standstill)
-    }
-
     /// What to do about a transaction that hides the state, if there is one.
     pub(super) fn open_transaction(&self) -> Option<String> {
         let reader = self.start_reader().ok()?;
         let probe = self.state.clients.probe();
-        self.partitions.iter().find_map(|partition| {
+        self.partitions.keys().find_map(|partition| {
             let (_, end) = watermarks(&probe, &self.name, partition.0.into()).ok()?;
             let (_, stable) = watermarks(&reader, &self.name, partition.0.into()).ok()?;
             let (name, partition) = (&self.name, partition.0);

@@ -1,7 +1,9 @@
 //! Reads the state of a group after its former owners were fenced.
 
 use super::group_topic::{Claim, GroupTopic, close};
+use super::stamp::{Stamp, stamped_key};
 use super::succession::Place;
+use super::tail::Tail;
 use crate::log::state::StateEntry;
 use bytes::Bytes;
 use rdkafka::Offset as KafkaOffset;
@@ -27,6 +29,8 @@ pub(super) struct Loaded {
     pub(super) entries: Vec<StateEntry>,
     /// As of [`OpenedGroup::stored_ms`](crate::log::state::OpenedGroup::stored_ms).
     pub(super) stored_ms: BTreeMap<Partition, u64>,
+    /// As of [`OpenedGroup::of_other_log`](crate::log::state::OpenedGroup::of_other_log).
+    pub(super) of_other_log: Vec<Partition>,
     pub(super) places: BTreeMap<Partition, Place>,
     /// Records that were read.
     pub(super) records: u64,
@@ -43,6 +47,9 @@ struct Part {
     values: HashMap<Vec<u8>, Vec<u8>>,
     /// When the newest value was stored.
     stored_ms: u64,
+    stamped_key: Bytes,
+    /// That of the last record with this key.
+    stamp: Option<Stamp>,
     /// Where the marker of the new owner was found.
     marker_at: Option<i64>,
 }
@@ -53,7 +60,8 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
     let mut parts: Vec<Part> = claim.partitions().map(Part::new).collect();
     let mut records = 0;
     let mut progress = Instant::now();
-    while let Err(error) = read(topic, claim, &mut parts) {
+    let mut standstill = topic.state().limits.standstill;
+    while let Err(error) = read(topic, claim, &mut parts, standstill) {
         if let Some(missing) = missing_right(&error.to_string(), "Read", topic.name()) {
             return Err(missing);
         }
@@ -63,25 +71,35 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
         } else if progress.elapsed() > STANDSTILL_MAX {
             return Err(format!("{error}{}", topic.open_transaction().unwrap_or_default()));
         }
+        // On a slow link a new client may need longer for its first record.
+        standstill = STANDSTILL_MAX.min(2 * standstill);
         tracing::debug!(%error, group = topic.group().0, records, "loading the state goes on with a new client");
         std::thread::sleep(RETRY_PAUSE);
+    }
+    let mut of_other_log = Vec::new();
+    for part in parts.iter().filter(|part| part.values.contains_key(&part.stamped_key[..])) {
+        topic.check_partitions(part.stamp.as_ref())?;
+        if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(topic.stamp())) {
+            of_other_log.push(part.partition);
+        }
     }
     let records = parts.iter().map(|part| part.records).sum();
     let places = parts.iter().filter_map(|part| Some((part.partition, Place::opened_at(part.marker_at?))));
     let places = places.collect();
     let stored_ms = parts.iter().map(|part| (part.partition, part.stored_ms)).collect();
     let entries = parts.into_iter().flat_map(Part::into_entries).collect();
-    Ok(Loaded { entries, stored_ms, places, records })
+    Ok(Loaded { entries, stored_ms, of_other_log, places, records })
 }
 
 /// Reads all parts to their ends with one client.
-fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part]) -> KafkaResult<()> {
+fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], standstill: Duration) -> KafkaResult<()> {
     let consumer = topic.start_reader()?;
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
     let each = parts.len().div_ceil(threads).max(1);
     let read = std::thread::scope(|scope| {
-        let read =
-            |parts: &mut [Part]| parts.iter_mut().try_for_each(|part| part.read(topic, &consumer, claim));
+        let read = |parts: &mut [Part]| {
+            parts.iter_mut().try_for_each(|part| part.read(topic, &consumer, claim, standstill))
+        };
         let running: Vec<_> = parts.chunks_mut(each).map(|parts| scope.spawn(move || read(parts))).collect();
         let ended =
             running.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
@@ -99,13 +117,21 @@ impl Part {
             records: 0,
             values: HashMap::new(),
             stored_ms: 0,
+            stamped_key: stamped_key(partition),
+            stamp: None,
             marker_at: None,
         }
     }
 
-    fn read(&mut self, topic: &GroupTopic, consumer: &Arc<Consumer>, claim: &Claim) -> KafkaResult<()> {
+    fn read(
+        &mut self,
+        topic: &GroupTopic,
+        consumer: &Arc<Consumer>,
+        claim: &Claim,
+        standstill: Duration,
+    ) -> KafkaResult<()> {
         let (None, Some(marker)) = (self.marker_at, claim.marker(self.partition)) else { return Ok(()) };
-        let tail = topic.tail(consumer, self.partition, self.next)?;
+        let tail = Tail::attach(consumer, topic.name(), self.partition, self.next, standstill)?;
         self.marker_at = Some(tail.read_to_marker(marker, |record| self.take(record))?);
         Ok(())
     }
@@ -114,6 +140,9 @@ impl Part {
         self.next = KafkaOffset::Offset(record.offset() + 1);
         self.records += 1;
         let key = record.key().unwrap_or_default();
+        if key == self.stamped_key {
+            self.stamp = Stamp::of(record);
+        }
         // Markers of owners have no value.
         let stored_ms = record.payload().and_then(|_| record.timestamp().to_millis());
         let stored_ms = stored_ms.and_then(|at| u64::try_from(at).ok()).unwrap_or_default();

@@ -4,16 +4,17 @@
 //! client that has lost a partition for good, an answer that never came, a transaction that took Kafka too long.
 
 use super::group_topic::GroupTopic;
-use super::succession::{Failure, Place, claim_again};
+use super::succession::{Failure, Place, check_behind, claim_again};
 use crate::log::health::{Affected, Trouble};
 use crate::log::kafka::index::Pause;
 use crate::log::state::{CommitOutcome, StateWrite};
 use bytes::Bytes;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
-use tidemill_kafka::TransactionalProducer;
+use tidemill_kafka::{Stored, TransactionalProducer};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
@@ -84,7 +85,7 @@ impl Owner {
                     self.note_end();
                     return CommitOutcome::Committed;
                 }
-                Err(Failure::Succeeded) => {
+                Err(Failure::Succeeded | Failure::Lost) => {
                     self.is_over = true;
                     self.note_end();
                     return CommitOutcome::Fenced;
@@ -126,19 +127,11 @@ impl Owner {
             writes.iter().map(|write| self.topic.record(write.partition, &write.key, write.value.as_deref()));
         let index = &self.topic.state().index;
         let records = records.chain(blocks.iter().map(|block| index.record(block)));
-        let stored = producer.transact(records, self.topic.state().limits.standstill);
-        let stored = stored.and_then(|stored| match stored.is_incomplete {
-            // Without its offsets a producer that is made later could not tell these records from those of another owner.
-            true => Err(KafkaError::MessageProduction(RDKafkaErrorCode::DuplicateSequenceNumber)),
-            false => Ok(stored),
-        });
-        match stored {
+        match self.transact(&producer, records) {
             Ok(stored) => {
-                for ((topic, partition), end) in stored.ends {
-                    let partition = u16::try_from(partition).ok().map(Partition);
-                    let place = partition.and_then(|partition| self.places.get_mut(&partition));
-                    if let Some(place) = place.filter(|_| topic == self.topic.name()) {
-                        place.known_to = end;
+                for (partition, place) in &mut self.places {
+                    if let Some(offsets) = stored.offsets(self.topic.name(), partition.0.into()) {
+                        place.known_to = *offsets.end();
                     }
                 }
                 self.producer = Some(producer);
@@ -152,9 +145,25 @@ impl Owner {
                 if !blocks.is_empty() {
                     self.index_pause.begin(Instant::now());
                 }
-                Err(error.into())
+                Err(error)
             }
         }
+    }
+
+    fn transact<'a>(
+        &self,
+        producer: &TransactionalProducer,
+        records: impl Iterator<Item = BaseRecord<'a, [u8], [u8]>>,
+    ) -> Result<Stored, Failure> {
+        let patience = self.topic.state().limits.standstill;
+        let stored = producer.write(records, patience)?;
+        if stored.is_incomplete {
+            // Without its offsets a producer that is made later could not tell these records from those of another owner.
+            return Err(KafkaError::MessageProduction(RDKafkaErrorCode::DuplicateSequenceNumber).into());
+        }
+        check_behind(&self.topic, &self.places, &stored)?;
+        producer.commit(patience)?;
+        Ok(stored)
     }
 
     /// The producer, or a new one after an error and when credentials have changed.

@@ -5,11 +5,12 @@ use super::group_topic::{GroupTopic, close};
 use super::marker;
 use super::tail::Tail;
 use crate::log::state::StateWrite;
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message as _};
 use std::collections::{BTreeMap, HashSet};
 use tidemill_core::partition::Partition;
-use tidemill_kafka::TransactionalProducer;
+use tidemill_core::state::key::StateKey;
+use tidemill_kafka::{Stored, TransactionalProducer};
 
 /// What an owner knows of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,16 +30,18 @@ impl Place {
     fn is_of_successor(self, offset: i64, key: &[u8], is_own: impl Fn() -> bool) -> bool {
         match marker::owner_since(key, offset) {
             Some(since) => since > self.since,
-            None => !is_own(),
+            None => !StateKey::is_foreign(key) && !is_own(),
         }
     }
 }
 
-/// A new producer was not made.
+/// Why an owner cannot commit.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// Another owner has opened the group.
     Succeeded,
+    /// The topic has lost records that this owner knows. The group has to be opened again, with what is left.
+    Lost,
     /// Trying again can help.
     Kafka(KafkaError),
 }
@@ -61,15 +64,26 @@ pub(super) fn claim_again(
     let consumer = topic.start_reader()?;
     let watch = |(partition, place): (&Partition, &Place)| {
         let from = rdkafka::Offset::Offset(place.known_to + 1);
-        let tail = topic.tail(&consumer, *partition, from)?;
+        let tail = Tail::attach(&consumer, topic.name(), *partition, from, topic.state().limits.standstill)?;
         Ok(Watch { partition: *partition, place: *place, tail, own: &own })
     };
     let watches = places.iter().map(watch).collect::<KafkaResult<Vec<_>>>()?;
     // First without a claim, which would fence a later owner and so disturb it.
-    for watch in &watches {
-        watch.look(None)?;
-    }
+    let too_short = match watches.iter().try_for_each(|watch| watch.look(None).map(drop)) {
+        Ok(()) => None,
+        // A former leader may say so, too; only the claim shows it.
+        Err(Failure::Kafka(error))
+            if error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset) =>
+        {
+            Some(error)
+        }
+        Err(failure) => return Err(failure),
+    };
     let claim = topic.claim(|partition| places.get(&partition).map(|place| place.since))?;
+    check_behind(topic, places, &claim.stored)?;
+    if let Some(error) = too_short {
+        return Err(error.into());
+    }
     let ends = watches.iter().map(|watch| watch.look(claim.marker(watch.partition)));
     let ends = ends.collect::<Result<Vec<_>, _>>()?;
     for (place, end) in places.values_mut().zip(ends) {
@@ -78,6 +92,31 @@ pub(super) fn claim_again(
     drop(watches);
     close(consumer);
     Ok(claim.producer)
+}
+
+/// Checks that what was `stored` is behind all that the owner knows. Changes to a state that is gone would pass for a whole
+/// one.
+pub(super) fn check_behind(
+    topic: &GroupTopic,
+    places: &BTreeMap<Partition, Place>,
+    stored: &Stored,
+) -> Result<(), Failure> {
+    let topic = topic.name();
+    for (Partition(partition), place) in places {
+        if let Some(end) = stored.offsets(topic, (*partition).into()).map(|offsets| *offsets.start())
+            && end <= place.known_to
+        {
+            tracing::error!(
+                topic,
+                partition,
+                end,
+                known_to = place.known_to,
+                "the state has lost committed records"
+            );
+            return Err(Failure::Lost);
+        }
+    }
+    Ok(())
 }
 
 /// A record of the state.
@@ -130,5 +169,6 @@ mod tests {
         assert!(!of(Some(100), false), "an own attempt");
         assert!(place.is_of_successor(160, b"\x01key", || false));
         assert!(!place.is_of_successor(160, b"\x01key", || true));
+        assert!(!place.is_of_successor(160, b"hello", || false), "another program wrote it");
     }
 }

@@ -66,7 +66,7 @@ impl Tail {
     /// The next record; `None` each time the end is reached. After an error a client may go on behind records that it could
     /// not read, so it must not be used any more.
     fn next(&self) -> KafkaResult<Option<BorrowedMessage<'_>>> {
-        let waiting = Instant::now();
+        let mut waiting = None;
         loop {
             match self.queue.poll(POLL_MAX) {
                 Some(Ok(record)) => return Ok(Some(record)),
@@ -81,7 +81,7 @@ impl Tail {
                     tracing::debug!(%error, "reading the state");
                 }
             }
-            if waiting.elapsed() > self.standstill {
+            if waiting.get_or_insert_with(Instant::now).elapsed() + POLL_MAX > self.standstill {
                 return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut));
             }
         }

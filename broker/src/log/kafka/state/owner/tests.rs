@@ -2,8 +2,9 @@ use super::*;
 use crate::log::kafka::KafkaSettings;
 use crate::log::kafka::clients::SharedClients;
 use crate::log::kafka::index::KafkaIndex;
-use crate::log::kafka::state::load::Loaded;
-use crate::log::kafka::state::{Limits, StateTopic, take_over};
+use crate::log::kafka::state::load::{Loaded, load};
+use crate::log::kafka::state::{LIMITS, Limits, StateTopic, take_over};
+use crate::log::kafka::topic_check::TopicCheck;
 use bytes::Bytes;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
@@ -25,7 +26,10 @@ impl Scene {
         let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).unwrap());
         let closed = tokio::sync::watch::Sender::new(false).subscribe();
         let index = KafkaIndex::new(&settings, Arc::clone(&clients), closed);
-        let state = StateTopic { limits, ..StateTopic::new(settings, clients, Arc::new(index)) };
+        let state = StateTopic {
+            limits,
+            ..StateTopic::new(settings, clients, Arc::new(index), Arc::new(TopicCheck::passed()))
+        };
         Self { cluster, state: Arc::new(state) }
     }
 
@@ -33,11 +37,12 @@ impl Scene {
         Self::new(Limits { standstill: Duration::from_secs(5), commit: Duration::from_secs(30) })
     }
 
-    /// Tries again while Kafka is too slow for the limits, as an owner does.
+    fn topic(&self) -> GroupTopic {
+        GroupTopic::new(Arc::clone(&self.state), PartitionGroup(0), vec![Partition(0), Partition(1)], None)
+    }
+
     fn take_over(&self) -> (Loaded, Owner) {
-        let partitions = [Partition(0), Partition(1)];
-        let topic = || GroupTopic::new(Arc::clone(&self.state), PartitionGroup(0), partitions.to_vec());
-        (0..100).find_map(|_| take_over(topic()).ok()).expect("the group opens")
+        take_over(self.topic()).unwrap()
     }
 }
 
@@ -54,8 +59,7 @@ fn settle(owner: &mut Owner, writes: &[StateWrite]) -> CommitOutcome {
 
 #[test]
 fn a_commit_that_kafka_does_not_answer_is_unknown_and_known_when_it_is_repeated() {
-    let limits = Limits { standstill: Duration::from_millis(300), commit: Duration::from_millis(500) };
-    let scene = Scene::new(limits);
+    let scene = Scene::new(Limits { commit: Duration::ZERO, ..LIMITS });
     let (_, mut owner) = scene.take_over();
     assert_eq!(settle(&mut owner, &[write(0, "1"), write(1, "1")]), CommitOutcome::Committed);
     scene.cluster.broker_down(1).unwrap();
@@ -112,4 +116,28 @@ fn a_renewed_producer_goes_on_where_the_former_one_was() {
 
     assert_eq!(owner.commit(&[write(0, "2")], &[]), CommitOutcome::Committed);
     assert_eq!(owner.renewals, 1);
+}
+
+#[test]
+fn a_load_waits_longer_when_no_client_gets_its_first_record_in_time() {
+    let mut scene = Scene::patient();
+    let claim = scene.topic().claim(|_| None).unwrap();
+    Arc::get_mut(&mut scene.state).unwrap().limits.standstill = Duration::from_millis(150);
+    scene.cluster.broker_round_trip_time(1, Duration::from_millis(250)).unwrap();
+
+    assert_eq!(load(&scene.topic(), &claim).unwrap().places.len(), 2);
+}
+
+#[test]
+fn nothing_is_committed_to_a_state_that_has_lost_what_its_owner_knows() {
+    for is_renewed in [false, true] {
+        let scene = Scene::patient();
+        let (_, mut owner) = scene.take_over();
+        owner.places.get_mut(&Partition(0)).unwrap().known_to += 100;
+        if is_renewed {
+            scene.state.renew();
+        }
+
+        assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Fenced, "renewed: {is_renewed}");
+    }
 }

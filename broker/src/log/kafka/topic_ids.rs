@@ -1,0 +1,45 @@
+//! Which log and which state this process works with. A topic that was deleted and made again has the same name and offsets,
+//! and another id.
+
+use std::sync::OnceLock;
+use tidemill_contract::names::Topics;
+use tidemill_contract::topics::TopicId;
+use tidemill_kafka::{Admin, DescribeError};
+
+/// The ids that Kafka told first, if it gives its topics any.
+#[derive(Default)]
+pub(super) struct TopicIds {
+    log: OnceLock<TopicId>,
+    state: OnceLock<TopicId>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IdError {
+    /// Nothing that the process knows of offsets is true any more.
+    #[error(
+        "{topic} was deleted and made again; after a restart, partitions are refused until somebody accepts the loss"
+    )]
+    Replaced { topic: String },
+    #[error("{topic} does not exist")]
+    Missing { topic: String },
+    #[error(transparent)]
+    Unknown(#[from] DescribeError),
+}
+
+impl TopicIds {
+    /// Asks Kafka whether both topics are still the same. Returns the id of the log.
+    pub(super) async fn confirm(&self, admin: &Admin, topics: &Topics) -> Result<Option<TopicId>, IdError> {
+        let names = [topics.log(), topics.state()];
+        let ids = admin.topic_ids(&names).await?;
+        for (topic, first) in names.into_iter().zip([&self.log, &self.state]) {
+            match ids.get(&topic) {
+                None => return Err(IdError::Missing { topic }),
+                Some(Some(id)) if first.get_or_init(|| id.clone()) != id => {
+                    return Err(IdError::Replaced { topic });
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(self.log.get().cloned())
+    }
+}
