@@ -10,6 +10,8 @@ use tempfile::TempDir;
 use tidemill_contract::config::{Config, Coordination, Kafka, Membership, Peers};
 use tokio::process::Command;
 
+const GROUPS: u16 = 6;
+
 /// What the brokers of one cluster live on.
 pub struct Surroundings {
     /// For each broker, the bootstrap servers at which it reaches the same Kafka.
@@ -92,6 +94,23 @@ impl Processes {
         self.brokers.iter().map(|broker| broker.mqtt().clone()).collect()
     }
 
+    /// Waits until every broker serves its share of the partition groups.
+    ///
+    /// # Errors
+    ///
+    /// When one does not within the time that a broker may take to become ready.
+    pub async fn wait_for_balance(&self) -> Result<()> {
+        crate::wait::until("equal shares", crate::broker::READY_LIMIT, || async {
+            for broker in &self.brokers {
+                let groups = broker.status().await?.partition_groups;
+                let served = groups.iter().filter(|group| group.serving).count();
+                ensure!(served == usize::from(GROUPS) / self.brokers.len(), "{groups:?}");
+            }
+            Ok(Some(()))
+        })
+        .await
+    }
+
     /// The number of the broker that owns partition group `group`.
     ///
     /// # Errors
@@ -121,7 +140,7 @@ fn config(cluster: &str, member: &str, authority: &Authority, kafka: &str) -> Re
         kafka: Some(Kafka {
             topic_prefix: Some(format!("e2e.{cluster}")),
             partitions: 8,
-            partition_groups: Some(6),
+            partition_groups: Some(GROUPS),
             replication_factor: 1,
             min_in_sync_replicas: 1,
             create_topics: true,

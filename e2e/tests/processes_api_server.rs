@@ -23,6 +23,8 @@ async fn no_client_notices_that_the_kubernetes_api_is_away_for_20_s() {
         membership: Membership::default(),
     };
     let cluster = Processes::start_in(&format!("api-{}", std::process::id()), surroundings).await.unwrap();
+    // A group that is on its way to another broker would wait for the API.
+    cluster.wait_for_balance().await.unwrap();
     let mut clients = Vec::new();
     for (number, endpoint) in cluster.endpoints().iter().enumerate() {
         let (mut client, _) =

@@ -96,10 +96,7 @@ async fn a_broker_cut_off_from_kafka_alone_gives_its_groups_to_others_and_still_
 #[tokio::test(flavor = "multi_thread")]
 async fn no_group_moves_while_kafka_stands_still_for_all_brokers_and_all_say_so() {
     let (kafka, cluster) = start("frozen").await;
-    for broker in &cluster.brokers {
-        let has_its_share = |status: &BrokerStatus| status.partition_groups.len() == 2;
-        broker.wait_for_status("a third of the groups", has_its_share).await.unwrap();
-    }
+    cluster.wait_for_balance().await.unwrap();
     open_all_groups(&cluster).await;
     let before = owned(&cluster).await;
 

@@ -152,18 +152,15 @@ impl Membership {
     fn keep(&mut self, group: PartitionGroup, epoch: OwnerEpoch, can_write: bool, now: BootTime) {
         let target = self.ownership.target.get(&group);
         let is_for_other = target.is_some_and(|target| *target != self.config.member);
-        let hands_over_at = match self.desired {
-            Desired::Leave => now,
-            Desired::Drain if is_for_other && can_write => now,
-            Desired::Serve if is_for_other && can_write && self.is_known_as_cut_off() => now,
-            Desired::Serve if is_for_other && can_write => self.ownership.serving_since + STABLE,
-            Desired::Drain | Desired::Serve => BootTime::MAX,
+        let hands_over = match self.desired {
+            Desired::Leave => true,
+            Desired::Drain => is_for_other && can_write,
+            Desired::Serve => is_for_other && can_write && (self.is_known_as_cut_off() || self.may_balance()),
         };
-        if hands_over_at <= now {
+        if hands_over {
             self.stop(group, StopUrgency::Handover);
             return;
         }
-        self.wake_at(hands_over_at);
         let key = LeaseKey::Group(group);
         let Some(known) = self.knowledge.groups.get(&group) else { return };
         if known.content.epoch < epoch && self.outbox.may_write(&key, now) {
@@ -171,6 +168,13 @@ impl Membership {
             let version = known.version;
             self.write(key, version, LeaseContent::Group(lease), Purpose::RaiseEpoch, now);
         }
+    }
+
+    /// Whether a renewal has succeeded since the members became stable. A lease stays valid for long while the API is away,
+    /// and nobody could claim a group that is stopped then.
+    fn may_balance(&self) -> bool {
+        let stable_at = self.ownership.serving_since + STABLE;
+        matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.confirmed.started >= stable_at)
     }
 
     /// For a group that this broker does not run: claims it if this broker should own it, and otherwise releases it if the

@@ -7,6 +7,7 @@ use tidemill_core::partition::PartitionGroup;
 
 use super::aftermath::each_seed;
 use super::faults::{Action, Kubelet};
+use super::happening::ApiPath;
 use super::random::Random;
 use super::world::{GROUPS, Setup, World};
 
@@ -115,4 +116,23 @@ fn f15_links_to_the_log_that_come_and_go_at_random_move_groups_seldom_and_never_
         world.run(Duration::from_secs(600));
         world.expect_balance().unwrap();
     }
+}
+
+#[test]
+fn no_group_is_given_up_for_balance_while_the_api_is_away_and_nobody_could_claim_it() {
+    each_seed(&Setup { timings: None, ..Setup::new(3, Mode::Disconnect) }, |world| {
+        let balanced = owners(world);
+        world.act(Action::Log(2, false));
+        world.run_safely(20);
+        world.act(Action::Log(2, true));
+        // It is trusted again, and would get its groups back in about 5 s.
+        expect_nothing_moves(world, 35);
+
+        (0..3).for_each(|slot| world.act(Action::Path(slot, ApiPath::RequestsLost)));
+        expect_nothing_moves(world, 15);
+        world.heal();
+        world.run_safely(20);
+
+        assert_eq!(owners(world), balanced);
+    });
 }
