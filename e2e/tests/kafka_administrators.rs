@@ -10,13 +10,11 @@ use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tidemill_contract::names::Topics;
-use tidemill_contract::topics::{TopicNumbers, desired_topics};
+use tidemill_contract::admin::trouble::Affected;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_e2e::watched::Watched;
-use tidemill_kafka::{Admin, ClientSettings};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 8;
@@ -72,19 +70,13 @@ async fn delete(kafka: &KafkaCluster, topic: &str) {
     kafka.tool("org.apache.kafka.tools.TopicCommand", &["--delete", "--topic", topic]).await.unwrap();
 }
 
-/// Makes one of the topics `again.*` as it must be.
-async fn make_again(kafka: &KafkaCluster, name: &str) {
-    let admin =
-        Admin::connect(&ClientSettings::plaintext(kafka.bootstrap_servers()), "test", PATIENCE).unwrap();
-    let numbers = TopicNumbers {
-        partitions: u16::try_from(PARTITIONS).unwrap(),
-        replication_factor: 1,
-        min_in_sync_replicas: 1,
-        maximum_packet_bytes: 1 << 20,
-    };
-    let mut topics = desired_topics(&Topics::new("again".to_owned()), numbers);
-    topics.retain(|topic| topic.name == name);
-    admin.create(&topics).await.unwrap();
+/// Makes a missing topic with the command that the status names.
+async fn make_again(kafka: &KafkaCluster, broker: &Broker, topic: &str) {
+    wait_for_trouble(broker, Some(&format!("{topic} does not exist. This helps"))).await;
+    let troubles = broker.status().await.unwrap().troubles;
+    let told = troubles.iter().find(|trouble| trouble.affected == Affected::Topics).unwrap();
+    let command: Vec<_> = told.reason.split(' ').skip_while(|word| *word != "--create").collect();
+    kafka.tool("org.apache.kafka.tools.TopicCommand", &command).await.unwrap();
 }
 
 /// Waits until the status has a trouble with these words, or none at all.
@@ -105,7 +97,7 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
 
     delete(&kafka, "again.log").await;
     watched.forgive();
-    make_again(&kafka, "again.log").await;
+    make_again(&kafka, &watched.broker, "again.log").await;
     assert!(!watched.broker.wait_for_end(PATIENCE).await.unwrap().success());
     watched.broker.relaunch().unwrap();
     wait_for_trouble(&watched.broker, Some("its log has lost acknowledged records")).await;
@@ -124,8 +116,7 @@ async fn a_state_that_was_deleted_is_an_alarm_and_no_new_beginning_until_somebod
     let broker = &mut watched.broker;
 
     delete(&kafka, "again.state").await;
-    wait_for_trouble(broker, Some("again.state does not exist")).await;
-    make_again(&kafka, "again.state").await;
+    make_again(&kafka, broker, "again.state").await;
     assert!(!broker.wait_for_end(PATIENCE).await.unwrap().success());
 
     broker.relaunch().unwrap();

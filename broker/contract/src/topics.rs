@@ -50,6 +50,24 @@ pub struct Topic {
     pub preferences: BTreeMap<&'static str, String>,
 }
 
+impl Topic {
+    /// The command of Kafka that makes it. `connection` is as for [`commands`].
+    #[must_use]
+    pub fn creation_command(&self, connection: &str) -> String {
+        let Self { name, partitions, replication_factor, settings, preferences } = self;
+        let settings: Vec<_> = settings
+            .iter()
+            .chain(preferences)
+            .map(|(key, value)| format!("--config {key}={value}"))
+            .collect();
+        format!(
+            "kafka-topics.sh {connection} --create --topic {name} --partitions {partitions} \
+             --replication-factor {replication_factor} {}",
+            settings.join(" ")
+        )
+    }
+}
+
 /// What Kafka calls a topic, besides its name: a topic that is deleted and made again has another id. In the form that
 /// Kafka's tools print.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

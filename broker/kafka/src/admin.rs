@@ -32,7 +32,9 @@ pub enum DescribeError {
     #[error(transparent)]
     Request(#[from] KafkaError),
     /// Whoever administers Kafka has to allow it.
-    #[error("Kafka does not let this user look at its topics: it needs {operation} on {resource}")]
+    #[error(
+        "Kafka does not let this user look at its topics: it needs {operation} on {resource} (docs/kafka.md has the commands)"
+    )]
     Forbidden {
         /// As ACLs call it.
         operation: &'static str,

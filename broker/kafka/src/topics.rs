@@ -6,6 +6,7 @@ use crate::settings::ClientSettings;
 use crate::transactions::TransactionalProducer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::collections::BTreeMap;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{
@@ -61,7 +62,9 @@ impl TopicsError {
     pub fn check(settings: &ClientSettings, report: &TopicReport) -> Result<(), Self> {
         let mut problems = report.refusals();
         problems.extend(report.missing.iter().map(|topic| format!("{} does not exist", topic.name)));
-        let commands = commands(&report.alterations, &settings.connection_of_tools());
+        let connection = settings.connection_of_tools();
+        let mut commands = commands(&report.alterations, &connection);
+        commands.extend(report.missing.iter().map(|topic| topic.creation_command(&connection)));
         if problems.is_empty() { Ok(()) } else { Err(Self::Refused { problems, commands }) }
     }
 
@@ -114,6 +117,7 @@ pub async fn ensure_topics(
     wanted: &[Topic],
     creation: TopicCreation,
 ) -> Result<(), TopicsError> {
+    static UNCHECKED: Once = Once::new();
     TopicsError::check_admission(settings, names).await?;
     let admin = Admin::connect(settings, "admin", REQUEST_MAX)
         .map_err(|error| TopicsError::unavailable(settings, &error))?;
@@ -121,6 +125,14 @@ pub async fn ensure_topics(
         let topics: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
         let observed = observe_topics(&admin, settings, names, &topics).await;
         let observed = observed.map_err(|error| TopicsError::describe(settings, error))?;
+        if !observed.contains_key(TRANSACTION_STATE) {
+            UNCHECKED.call_once(|| {
+                tracing::warn!(
+                    topic = TRANSACTION_STATE,
+                    "replicas are not checked: that needs DescribeConfigs"
+                )
+            });
+        }
         Ok::<_, TopicsError>(compare_topics(wanted, &observed))
     };
     let mut report = look().await?;
@@ -128,6 +140,7 @@ pub async fn ensure_topics(
         if !report.missing.is_empty() {
             let created = admin.create(&report.missing).await;
             created.map_err(|error| TopicsError::create(settings, error))?;
+            report.missing.iter().for_each(|topic| tracing::info!(topic = topic.name, "Kafka topic created"));
             let ready = admin.wait_for_leaders(&report.missing, READY_MAX).await;
             ready.map_err(|error| TopicsError::describe(settings, error))?;
             report = look().await?;

@@ -95,7 +95,8 @@ impl PartitionRun {
         parts.log.refuse(self.partition, reason);
         error!(
             partition = self.partition.0,
-            reason, "partition refused: its queues are not served until somebody accepts the loss"
+            reason,
+            "partition refused: its queues are not served until somebody accepts the loss (docs/damaged-log.md)"
         );
     }
 
