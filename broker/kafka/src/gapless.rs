@@ -25,7 +25,7 @@ pub const SHARED_REQUEST_BYTES_MAX: usize = 256 << 10;
 pub const LINGER: Duration = Duration::from_millis(1);
 
 /// While so many records of a partition are sent and not confirmed, the client library sends no more of it. If it has more
-/// by then, its thread spins until Kafka answers: callers keep them back.
+/// by then, and room on the connection, its thread spins until Kafka answers: callers keep them back.
 pub const UNCONFIRMED_RECORDS_MAX: usize = 5;
 
 /// How long the thread for reports waits at a time. The client library spins for the last millisecond of each wait, so

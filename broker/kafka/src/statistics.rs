@@ -46,6 +46,8 @@ struct Window {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Requests {
     pub count: u64,
+    /// On how many connections.
+    pub connections: usize,
     /// Until their answers, all together.
     pub time: Duration,
     /// How long Kafka held the client back for its quota.
@@ -59,6 +61,7 @@ impl Statistics<'_> {
         let mut requests = Requests::default();
         for Connection { rtt, throttle } in connections.brokers.into_values() {
             requests.count += rtt.cnt;
+            requests.connections += usize::from(rtt.cnt > 0);
             requests.time += Duration::from_micros(rtt.sum);
             requests.throttled += Duration::from_millis(throttle.sum);
         }

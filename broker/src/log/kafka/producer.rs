@@ -8,6 +8,7 @@
 
 mod findings;
 mod inquiry;
+mod pipeline;
 mod pump;
 mod queue;
 mod signals;
@@ -20,6 +21,7 @@ use crate::log::health::Trouble;
 use crate::log::{AppendDone, AppendError, BuildRecord, Sequence};
 use findings::Findings;
 use parking_lot::Mutex;
+use pipeline::Pipeline;
 use pump::Pump;
 use queue::{Append, Queue};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -50,6 +52,7 @@ struct Shared {
     lanes: Vec<Mutex<Lane>>,
     signals: Signals,
     congestion: Congestion,
+    pipeline: Pipeline,
     findings: Mutex<Findings>,
     metrics: KafkaMetrics,
     /// Larger records are refused.
@@ -102,6 +105,7 @@ impl Appender {
             lanes: settings.partitioning.partitions().map(lane).collect(),
             signals: Signals::new(),
             congestion: Congestion::new(),
+            pipeline: Pipeline::default(),
             findings: Mutex::default(),
             metrics,
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max()),
@@ -199,9 +203,10 @@ impl Shared {
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), .. } = lane else { return };
         let id = i32::from(partition.0);
-        let handed = queue.hand_over(Instant::now(), |sequence, record| {
+        let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, record| {
             client.producer.send(&self.topic, id, sequence as usize, record)
         });
+        self.pipeline.note_partition(partition, queue.is_with_client());
         if let Err(error) = handed {
             self.signals.fail(client.number, &error.to_string());
             // No later record may overtake this one.
@@ -264,7 +269,9 @@ impl RecordReports for Reports {
     }
 
     fn look(&self, statistics: &Statistics<'_>) {
-        self.shared.metrics.count(&statistics.requests());
+        let requests = statistics.requests();
+        self.shared.metrics.count(&requests);
+        self.shared.pipeline.note_connections(requests.connections);
         let mut findings = self.shared.findings.lock();
         if !findings.standstills.is_empty() && !self.shared.signals.is_retired(self.number) {
             findings.leaderless = statistics.leaderless();

@@ -1,5 +1,6 @@
 //! What was appended to one partition and is not confirmed, in order.
 
+use super::pipeline::Room;
 use crate::log::AppendDone;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -49,18 +50,23 @@ impl Queue {
     }
 
     /// Passes sequence number and record of the next ones to `send`, as long as the client may have more of them. What
-    /// it could not send before Kafka has answered stays here.
+    /// it could not send before Kafka has answered stays here, while it has `room`.
     ///
     /// # Errors
     ///
     /// That of `send`; the record is passed again next time.
     pub(super) fn hand_over<E>(
         &mut self,
-        now: Instant,
+        room: Room,
+        now: impl FnOnce() -> Instant,
         mut send: impl FnMut(u64, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        if self.collects_until.is_none_or(|until| now >= until) {
-            if self.handed >= UNCONFIRMED_RECORDS_MAX || self.handed == self.appends.len() {
+        if room == Room::Left
+            && self.handed < self.appends.len()
+            && let now = now()
+            && self.collects_until.is_none_or(|until| now >= until)
+        {
+            if self.handed >= UNCONFIRMED_RECORDS_MAX {
                 return Ok(());
             }
             self.collects_until = Some(now + LINGER);
@@ -148,10 +154,14 @@ mod tests {
 
     fn handed_at(queue: &mut Queue, now: Instant) -> Vec<u64> {
         let mut handed = Vec::new();
-        let taken: Result<(), Infallible> = queue.hand_over(now, |sequence, _| {
-            handed.push(sequence);
-            Ok(())
-        });
+        let taken: Result<(), Infallible> = queue.hand_over(
+            Room::Left,
+            || now,
+            |sequence, _| {
+                handed.push(sequence);
+                Ok(())
+            },
+        );
         taken.unwrap();
         handed
     }
@@ -189,8 +199,11 @@ mod tests {
     fn a_record_that_the_client_did_not_take_is_offered_again() {
         let mut queue = queue(3);
 
-        let refused =
-            queue.hand_over(Instant::now(), |sequence, _| if sequence == 1 { Err(()) } else { Ok(()) });
+        let refused = queue.hand_over(
+            Room::Full,
+            Instant::now,
+            |sequence, _| if sequence == 1 { Err(()) } else { Ok(()) },
+        );
 
         assert_eq!(refused, Err(()));
         assert_eq!(handed(&mut queue), [1, 2]);
