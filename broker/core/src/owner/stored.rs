@@ -83,6 +83,11 @@ impl StoredGroup {
         self.0.entry(partition).or_default().add(partition, StateKey::decode(key)?, value)
     }
 
+    #[must_use]
+    pub fn queue_count(&self) -> usize {
+        self.0.values().map(|stored| stored.queues.len()).sum()
+    }
+
     /// Whether an owner has ever stored something of `partition`.
     #[must_use]
     pub fn has(&self, partition: Partition) -> bool {

@@ -1,4 +1,4 @@
-//! From the entries of the state to the sessions and queues of a group. Clients wait meanwhile, so each partition has a thread.
+//! From the entries of the state to the sessions and queues of a group. Clients wait meanwhile, so each large partition has a thread.
 
 use super::load::LoadOutcome;
 use super::unreadable::pass_foreign;
@@ -13,6 +13,9 @@ use tidemill_core::member::OwnerEpoch;
 use tidemill_core::owner::stored::{Deletion, LoadedGroup, StoredGroup};
 use tidemill_core::partition::{Offset, Partition};
 
+/// Entries or queues that take less time than a thread takes to start.
+const SMALL: usize = 64;
+
 pub(super) async fn parse(
     parts: &Arc<OwnerParts>,
     entries: Vec<StateEntry>,
@@ -21,13 +24,12 @@ pub(super) async fn parse(
     for entry in entries {
         by_partition.entry(entry.partition).or_default().push(entry);
     }
-    let parsing =
-        by_partition.into_values().map(|entries| {
-            let parts = Arc::clone(parts);
-            async move {
-                run_blocking(move || parse_partition(&parts, entries)).await?.map_err(LoadOutcome::Damaged)
-            }
-        });
+    let parsing = by_partition.into_values().map(|entries| {
+        let parts = Arc::clone(parts);
+        async move {
+            run(entries.len(), move || parse_partition(&parts, entries)).await?.map_err(LoadOutcome::Damaged)
+        }
+    });
     Ok(try_join_all(parsing).await?.into_iter().fold(StoredGroup::default(), StoredGroup::join))
 }
 
@@ -58,17 +60,21 @@ pub(super) async fn build(
     let deletion = if parts.log.is_shared() { Deletion::ByOthers } else { Deletion::ByOwner };
     let building = logs.into_iter().map(|(partition, log)| {
         let stored = stored.split_off(partition);
-        run_blocking(move || {
+        run(stored.queue_count(), move || {
             stored.build(&[(partition, log)].into(), deletion, epoch, limits, &RandomState::new())
         })
     });
     Ok(try_join_all(building).await?.into_iter().fold(LoadedGroup::empty(epoch), LoadedGroup::join))
 }
 
-/// Runs `work`, which may take long, on a thread for blocking work.
-async fn run_blocking<T: Send + 'static>(
+/// Runs `work` on so many `items`: on a thread for blocking work, unless they are few.
+async fn run<T: Send + 'static>(
+    items: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, LoadOutcome> {
+    if items <= SMALL {
+        return Ok(work());
+    }
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => Ok(done),
         Err(error) => match error.try_into_panic() {
