@@ -98,6 +98,8 @@ impl Pipeline {
         let consumer: BaseConsumer = config.create()?;
         let mut partitions = TopicPartitionList::new();
         for partition in 0..PARTITIONS {
+            // Waits until the new partition has its leader.
+            tidemill_kafka::watermarks(&consumer, &self.topic, partition)?;
             partitions.add_partition_offset(&self.topic, partition, Offset::Beginning)?;
         }
         consumer.assign(&partitions)?;
