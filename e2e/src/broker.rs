@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::config::Config;
@@ -30,13 +31,21 @@ pub struct Broker {
     mqtt: Endpoint,
 }
 
-/// A TCP port of 127.0.0.1 that was free a moment ago.
+/// A port on loopback that is free, each time another one. It is below those that the system gives to outgoing connections,
+/// so that none of them takes the port of a server that is being restarted.
 ///
 /// # Errors
 ///
-/// When the machine has none.
+/// When there is none.
 pub fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    const FIRST: u32 = 20_000;
+    const COUNT: u32 = 10_000;
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    // Processes that run at the same time begin far from each other.
+    let start = std::process::id() % COUNT * 3_821;
+    let ports = (0..COUNT).map(|_| FIRST + (start + GIVEN.fetch_add(1, Ordering::Relaxed)) % COUNT);
+    let mut ports = ports.filter_map(|port| u16::try_from(port).ok());
+    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).context("no port is free")
 }
 
 impl Broker {

@@ -31,7 +31,7 @@ impl Door {
         let target =
             server.strip_prefix("https://").context("a server with TLS")?.trim_end_matches('/').to_owned();
         let (host, _) = target.rsplit_once(':').context("a server with a port")?;
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let listener = TcpListener::bind(("127.0.0.1", crate::broker::free_port()?)).await?;
         let port = listener.local_addr()?.port();
         cluster.server = Some(format!("https://127.0.0.1:{port}"));
         cluster.tls_server_name = Some(host.to_owned());

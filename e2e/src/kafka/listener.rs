@@ -2,16 +2,10 @@
 
 use super::gate::Gates;
 use super::{Access, Settings};
+use crate::broker::free_port;
 use crate::certificates::Authority;
-use crate::random::Numbers;
-use anyhow::{Context, Result};
-use std::net::TcpListener;
-use std::time::{SystemTime, UNIX_EPOCH};
+use anyhow::Result;
 
-/// Below those that the system gives to outgoing connections, so that nobody takes the port of a broker that is being
-/// restarted.
-const PORTS: std::ops::Range<u16> = 20_000..30_000;
-const PORT_ATTEMPTS_MAX: usize = 1_000;
 /// Kafka's limits for one machine with many brokers; all may be overridden.
 const SMALL: [&str; 6] = [
     "auto.create.topics.enable=false",
@@ -73,23 +67,9 @@ pub(super) struct Ports {
 impl Ports {
     /// Chooses those of all brokers.
     pub(super) fn choose(brokers: u16, listeners: usize) -> Result<Vec<Self>> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.subsec_nanos();
-        let mut numbers = Numbers::new(u64::from(now) << 32 | u64::from(std::process::id()));
-        // Held until all are chosen, so that none is chosen twice.
-        let mut held = Vec::new();
-        let mut port = || -> Result<u16> {
-            let mut offsets = (0..PORT_ATTEMPTS_MAX).map(|_| numbers.below(PORTS.len()));
-            let free = offsets.find_map(|offset| {
-                TcpListener::bind(("127.0.0.1", PORTS.start + u16::try_from(offset).ok()?)).ok()
-            });
-            let listener = free.context("no port is free for Kafka")?;
-            let port = listener.local_addr()?.port();
-            held.push(listener);
-            Ok(port)
-        };
-        let mut of_broker = || {
-            let listeners = (0..listeners).map(|_| port()).collect::<Result<_>>()?;
-            Ok(Self { controller: port()?, listeners })
+        let of_broker = || {
+            let listeners = (0..listeners).map(|_| free_port()).collect::<Result<_>>()?;
+            Ok(Self { controller: free_port()?, listeners })
         };
         (0..brokers).map(|_| of_broker()).collect()
     }
