@@ -120,7 +120,6 @@ runs() {
   # While a process becomes another program it has no environment for a moment.
   for ((try = 0; try < 10; try++)); do
     if is_ours "$pid"; then return 0; fi
-    if [ -n "$(head -c 1 "/proc/$pid/environ" 2>/dev/null | tr '\0' x)" ]; then return 1; fi
     [ -d "/proc/$pid" ] || return 1
     sleep 0.01
   done
