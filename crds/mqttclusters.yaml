@@ -294,7 +294,7 @@ spec:
                     minimum: 1
                     type: integer
                   retainedBytes:
-                    description: "Maximum memory for retained messages, in bytes. Only with `embedded`: clusters of several brokers do not support retained messages yet. Default: 256 MiB."
+                    description: "Maximum memory for retained messages, in bytes. Every broker has all of them. Default: 256 MiB."
                     maximum: 1099511627776
                     minimum: 1
                     type: integer
@@ -525,7 +525,7 @@ spec:
                     type: integer
                 type: object
               sharedSubscriptions:
-                description: "How shared subscriptions distribute messages to their members. Only with `embedded`: clusters of several brokers do not support shared subscriptions yet."
+                description: How shared subscriptions distribute messages to their members.
                 properties:
                   groups:
                     description: Strategies of single groups, at most 64. The first entry that matches a group applies.
@@ -603,12 +603,6 @@ spec:
             - fieldPath: .storage.storageClassName
               message: "storageClassName is only for embedded: with kafka the volume is an emptyDir"
               rule: has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)
-            - fieldPath: .limits.retainedBytes
-              message: "retainedBytes is only for embedded: with kafka nothing is retained yet"
-              rule: has(self.embedded) || !has(self.limits) || !has(self.limits.retainedBytes)
-            - fieldPath: .sharedSubscriptions
-              message: "sharedSubscriptions is only for embedded: with kafka shared subscriptions are not served yet"
-              rule: has(self.embedded) || !has(self.sharedSubscriptions)
             - fieldPath: .storage
               message: "storage of an embedded cluster cannot change yet: its volume claim is immutable"
               rule: "!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))"

@@ -87,7 +87,7 @@ pub async fn start(
     let addresses = listeners.iter().map(Listener::address).collect();
     let (logs, retained) = (Arc::clone(&foundation.logs), foundation.retained.clone());
     let data_path = DataPath::new(foundation)?;
-    data_path.load_retained(config, retained).await?;
+    data_path.prepare(config, retained).await?;
     let wiring = wire(&data_path)?;
     let services = data_path.connect(config, &wiring);
     let count = config.threads.map_or_else(default_count, usize::from);
@@ -115,13 +115,13 @@ pub async fn start(
     let admin = Admin::bind(&config.admin, parts).await?;
     let admin_address = admin.address();
     tasks.spawn(admin.serve());
-    let wills = Arc::clone(&services.wills);
-    tasks.spawn(async move { wills.run().await });
+    tasks.spawn(
+        Arc::clone(&data_path.router).follow_retained(wiring.view.clone(), Arc::clone(&data_path.validity)),
+    );
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
     if config.mqtt.sys_interval_secs > 0 {
         let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
-        let unchanged =
-            if services.features.retained { Unchanged::IsRetained } else { Unchanged::IsRepeated };
+        let unchanged = Unchanged::IsRetained;
         tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, unchanged).run());
     }
     let connections = ConnectionCount::new(descriptors::make_room_for_clients(config.limits.connections));
@@ -201,7 +201,7 @@ impl Running {
         self.accepting.cancel();
         self.data_path.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.threads.stop(CLIENTS_WAIT).await;
-        self.services.wills.publish_unstored();
+
         if let Some(leave) = self.leave.take() {
             leave.await;
         }

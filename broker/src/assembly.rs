@@ -6,11 +6,11 @@ mod absent_owners;
 mod bridges;
 mod counts;
 mod health;
-mod membership;
+pub mod membership;
 mod partitions;
 mod queues;
 mod sessions;
-mod storage;
+pub mod storage;
 
 use crate::app::{self, DataPath, Foundation, PeerWiring, Running, StartError, Wiring};
 use crate::cluster::node::ClusterNode;
@@ -74,6 +74,16 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
     // SUBACKs.
     let storage = storage::open(config, environment, directory, partitioning).await?;
     let joined = membership::join(config, environment, &storage.directory, partitioning).await?;
+    start_on(config, storage, joined).await
+}
+
+/// Starts a broker on a storage and a membership that are there already.
+///
+/// # Errors
+///
+/// As [`start`].
+pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Result<Running, AssemblyError> {
+    let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let coordination = Arc::clone(&joined.coordination);
     let foundation = Foundation {
         own: coordination.view().borrow().own.clone(),
@@ -81,7 +91,7 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
         validity: coordination.validity(),
         logs: Arc::clone(&storage.logs),
         log: Arc::clone(&storage.log),
-        retained: storage.retained.clone(),
+        retained: Some(storage.retained.clone()),
     };
     let running =
         app::start(config, foundation, |data_path| wire(config, data_path, storage, joined)).await?;
@@ -96,7 +106,7 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained: _, directory, embedded, kafka } = storage;
+    let Storage { logs, log, state, retained, directory, embedded, kafka } = storage;
     if let Some(embedded) = embedded {
         embedded.register(data_path.metrics.registry())?;
     }
@@ -112,7 +122,7 @@ fn wire(
     let has_peers = peers.is_some();
     let node = ClusterNode::new(terms, Arc::clone(&coordination), durable_gate);
     let view = coordination.view();
-    let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone()));
+    let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone(), &node));
     let troubles = Arc::<Troubles>::default();
     let owner = OwnerService::new(OwnerParts {
         member: view.borrow().own.clone(),
@@ -121,7 +131,9 @@ fn wire(
         subscriptions_max: usize::try_from(config.limits.subscriptions).unwrap_or(usize::MAX),
         queues: queues::rules(&config.sessions, surroundings.now_ms()),
         index_block_offsets: BLOCK_OFFSETS,
+        has_peers,
         log,
+        retained: retained.shared(),
         state,
         hosts: Arc::new(node.directory().clone()),
         route_exchange: Arc::new(node.exchange().clone()),

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::log_reach::LogReach;
@@ -221,6 +222,12 @@ pub trait Forwarder: Send + Sync + 'static {
     /// Sends one message to one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
     /// answer within 2 s, its link is broken and it counts as gone. Never waits.
     fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>);
+
+    /// Sends a QoS 0 message that is also for one member of each of `groups`.
+    fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>);
+
+    /// Whether a forward can reach the peer now.
+    fn is_linked(&self, peer: &MemberId) -> bool;
 }
 
 /// What the cluster needs from this broker: it applies routes, delivers what peers forward and what owners hand over,
@@ -251,7 +258,13 @@ pub trait LocalBroker: Send + Sync + 'static {
 
     /// Puts a message that a peer forwarded into the mailboxes of the local receivers; it is never forwarded again.
     /// `taken` (QoS > 0) is called when it is there; the link is broken if that takes longer than 2 s.
-    fn deliver_forwarded(&self, peer: &MemberId, record: &Record, taken: Option<ForwardDone>);
+    fn deliver_forwarded(
+        &self,
+        peer: &MemberId,
+        record: &Record,
+        groups: &[String],
+        taken: Option<ForwardDone>,
+    );
 
     /// QoS > 0 messages that a peer forwarded may have been lost: closes the clean sessions, which may have missed one.
     fn handle_lost_forwards(&self, peer: &MemberId);
@@ -267,8 +280,14 @@ pub trait LocalBroker: Send + Sync + 'static {
     /// All connections whose client id is in `group`.
     fn attachments(&self, group: PartitionGroup) -> Vec<Attachment>;
 
+    /// All members of the shared subscriptions in `group`.
+    fn members(&self, group: PartitionGroup) -> HostMembers;
+
+    /// A new owner has taken `told`: tells it what has happened to the members since they were listed.
+    fn rejoined(&self, group: PartitionGroup, told: &HostMembers);
+
     /// Passes on what a new owner answered for an attachment: the new connection epoch, or why the connection is
-    /// refused. If the connection has ended in the meantime, the owner must be told again, under the new epoch: the
+    /// refused. If the connection has ended in the meantime, the owner must be told again: the
     /// first report may have arrived too early.
     fn reattached(
         &self,

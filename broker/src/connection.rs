@@ -11,12 +11,9 @@ mod shared;
 mod subscriptions;
 mod sweep;
 mod threads;
-mod will;
 
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
-use will::WillEnd;
-pub use will::Wills;
 
 use crate::mailbox::{CloseReason, Flush, Mailbox, WriteBatch};
 use crate::metrics::ClosedBy;
@@ -37,12 +34,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use subscriptions::SubscriptionWork;
 use tidemill_codec::Codec;
-use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome, WillOver};
-use tidemill_core::packet::{Answer, Disconnect, Packet, PublishPacket, ReasonCode, Will, reason_string};
+use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
+use tidemill_core::packet::{Answer, Disconnect, Packet, PublishPacket, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
 use tidemill_core::session::state::Subscriptions;
-use tidemill_core::state::will::is_stored;
+
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
@@ -51,8 +48,8 @@ const FAREWELL_WAIT: Duration = Duration::from_secs(2);
 /// After the last byte the client has this long to close its side.
 const LINGER_WAIT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
-/// How long the end of a persistent session's connection may wait for the outcome of its QoS 2 publishes; below the
-/// bound of a takeover. A publish without an outcome by then is published again when the client repeats it.
+/// How long the end of a connection may wait for its retained messages and for the outcome of its QoS 2 publishes; below the
+/// bound of a takeover.
 const SETTLE_WAIT: Duration = Duration::from_secs(4);
 /// Reads in one poll of the task; then other connections get their turn.
 const TURNS_PER_POLL: usize = 8;
@@ -156,7 +153,8 @@ struct Connection {
     exactly_once: ExactlyOnceWork,
     /// Finished deliveries, reported to the owner of the session's queue at the end of the turn.
     done: DeliveriesDone,
-    will: Option<Box<Will>>,
+    /// It may be in shared subscriptions.
+    is_member: bool,
     /// Decode error, sent as the reason string of DISCONNECT. Boxed to keep idle connections small.
     words: Option<Box<ByteString>>,
     /// As requested by CONNECT; DISCONNECT may change it.
@@ -174,7 +172,7 @@ impl Connection {
         let Connected { codec, connect, registered, grant, resumed } = connected;
         let has_more = input.has_rest();
         let mut connection = Self {
-            inbound: Inbound::new(connect.version, services.features, handshake::TOPIC_ALIAS_MAXIMUM)
+            inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
                 .with_payload_format(services.payload_format),
             cache: RouteCache::new(Publisher::Connection(mailbox.id())),
             subscriptions: Subscriptions::new(services.limits.subscriptions),
@@ -191,12 +189,13 @@ impl Connection {
             has_more,
             exactly_once: ExactlyOnceWork::resume(&resumed.incoming),
             done: DeliveriesDone::default(),
-            will: connect.will.clone(),
+            is_member: false,
             words: None,
             session_expiry_secs: None,
         };
-        connection.restore(grant.subscriptions);
-        connection.restore_retained(resumed.retained);
+        connection.rejoin(&grant.subscriptions);
+        let gate = connection.restore(grant.subscriptions);
+        connection.restore_retained(resumed.retained, gate);
         connection.begin_shared();
         connection
     }
@@ -214,12 +213,17 @@ impl Connection {
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
     async fn finish(mut self: Box<Self>, reason: CloseReason) {
         self.mailbox.close(reason);
+        let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         if self.registered.is_persistent() {
             let settled = poll_fn(|context| {
                 self.poll_exactly_once(context);
                 self.mailbox.poll_settled(context)
             });
-            let _ = tokio::time::timeout(SETTLE_WAIT, settled).await;
+            let _ = tokio::time::timeout_at(deadline, settled).await;
+        }
+        // The will must not overtake them.
+        if let Some(routed) = self.services.router.routed(&self.cache) {
+            let _ = tokio::time::timeout_at(deadline, routed).await;
         }
         self.end(reason);
         let words = self.words.take().filter(|_| self.mailbox.closing() == Some(reason)).map(|words| *words);
@@ -228,7 +232,7 @@ impl Connection {
         close(&services, &mailbox, (writer, input), farewell).await;
     }
 
-    /// Stops deliveries and publishes, ends the will, and reports the detach to the owner. Only then may a newer
+    /// Stops deliveries and publishes, and reports the detach to the owner. Only then may a newer
     /// connection of this client go on.
     fn end(&mut self, reason: CloseReason) {
         let client_id = self.registered.request.client_id.clone();
@@ -240,31 +244,28 @@ impl Connection {
         });
         self.forget_subscriptions();
         self.end_shared();
-        let will = self.end_will(reason);
+        let will = self.will_outcome(reason);
         let in_flight = self.registered.is_persistent().then(|| {
             Box::new(InFlight { retained: self.retained.take_due(), ..self.mailbox.take_in_flight() })
         });
-        let connection = *self.registered.connection.lock();
+        let connection = self.registered.first;
         let session_expiry_secs = self.session_expiry_secs;
         let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
         self.services.registry.end(&self.registered);
     }
 
-    /// Publishes the will, at once or after its delay, unless the client disconnected normally.
-    fn end_will(&mut self, reason: CloseReason) -> WillOutcome {
-        let is_wanted = reason != CloseReason::ClientDisconnect(ReasonCode::SUCCESS);
-        let Some(will) = self.will.take().filter(|_| is_wanted) else { return WillOutcome::Over };
-        let session_expiry_secs = self.expiry_secs();
-        let request = &self.registered.request;
-        let name = WillOver {
-            client_id: request.client_id.clone(),
-            session: self.registered.session,
-            connection: *self.registered.connection.lock(),
-        };
-        let name = is_stored(&will, request.lifetime).then_some(name);
-        let end = WillEnd { session_expiry_secs, is_brokers_own: reason.is_brokers_own(), stored: name };
-        self.services.wills.handle_abnormal_end(&self.registered.request.client_id, *will, end)
+    /// The owner publishes the will, unless the client disconnected normally.
+    fn will_outcome(&self, reason: CloseReason) -> WillOutcome {
+        if self.registered.request.will.is_none() {
+            WillOutcome::Absent
+        } else if reason == CloseReason::ClientDisconnect(ReasonCode::SUCCESS) {
+            WillOutcome::Over
+        } else if reason.is_brokers_own() {
+            WillOutcome::DueUnlessBack
+        } else {
+            WillOutcome::Due
+        }
     }
 
     /// Seconds that the session outlives this connection, as CONNECT and DISCONNECT asked for.
@@ -288,6 +289,7 @@ impl Connection {
             self.poll_work(context);
             self.poll_exactly_once(context);
             self.poll_retained(context);
+            self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);
             // A client that does not read its answers gets no further ones, but its keep alive continues.
             if state.is_crowded {
                 return Poll::Pending;

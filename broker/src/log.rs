@@ -1,6 +1,6 @@
 //! The log: ordered, durable, partitioned records, and beside it the mutable state and the retained messages. One
 //! contract, three implementations (memory, embedded, Kafka), one conformance suite. Implementations do not know each
-//! other and treat records, state entries and messages as opaque bytes. Kafka keeps no retained messages yet.
+//! other and treat records, state entries and messages as opaque bytes.
 
 pub mod health;
 pub mod logs;
@@ -20,7 +20,9 @@ mod intake;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tidemill_core::member::Member;
 use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::record::Origin;
 
 /// Append ended without a commit. There is no "unknown": the implementation repeats until it knows.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -205,4 +207,12 @@ pub trait Log: Send + Sync + 'static {
     /// when log and state do not fit together or are damaged: new records would hide what is missing. A log that other
     /// brokers append to cannot do this and goes on.
     fn refuse(&self, _partition: Partition, _reason: &str) {}
+}
+
+impl Sequence {
+    /// The origin of a record that `member` appends at this place.
+    #[must_use]
+    pub fn origin(self, member: &Member) -> Origin {
+        Origin { member: member.clone(), producer: self.producer, sequence: self.sequence }
+    }
 }

@@ -10,6 +10,7 @@ mod buffer;
 mod close;
 mod deliver;
 mod flush;
+mod overtaken;
 mod shared;
 mod write_batch;
 
@@ -23,6 +24,7 @@ pub(crate) use write_batch::{monotonic_us, unix_ms};
 use crate::metrics::Metrics;
 use buffer::OutBuffer;
 use bytestring::ByteString;
+use overtaken::Overtaken;
 use parking_lot::Mutex;
 use std::fmt;
 use std::num::NonZeroU16;
@@ -83,6 +85,8 @@ struct Inner {
     topic_alias_maximum: u16,
     /// Allocated with the first message, if the client accepts aliases.
     aliases: Option<Box<TopicAliases>>,
+    /// Present while a persistent session gets retained messages from a copy that may be behind.
+    overtaken: Option<Box<Overtaken>>,
     buffer: OutBuffer,
     /// `None` after the connection has ended or its socket has failed.
     flush: Option<Flush>,
@@ -139,6 +143,7 @@ impl Mailbox {
             is_blocked: false,
             is_room_awaited: false,
             is_handed_over: false,
+            overtaken: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self { id, context, load: AtomicUsize::new(0), inner: Mutex::new(inner) })
@@ -288,11 +293,14 @@ impl Mailbox {
         self.inner.lock().window.is_full()
     }
 
-    /// Offsets that are in flight, and offsets that are acknowledged, to report them to a new owner.
+    /// The offsets of the session's queue that are in flight, and those that are done. One whose PUBREL waits for the owner is
+    /// in flight.
     #[must_use]
     pub fn offsets(&self) -> (Vec<Offset>, Vec<Offset>) {
         let inner = self.inner.lock();
-        (inner.outbound.in_flight_offsets(), inner.outbound.done_offsets())
+        let (received, mut done) = (inner.outbound.received_offsets(), inner.outbound.done_offsets());
+        done.retain(|offset| received.binary_search(offset).is_err());
+        ([inner.outbound.in_flight_offsets(), received].concat(), done)
     }
 
     /// Whether everything was written that can be: nothing is written after the socket has failed.

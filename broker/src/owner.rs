@@ -4,6 +4,7 @@
 //! directory for all groups. [`HostSide`] is what an owner tells hosts; the registry of connections implements it for
 //! this broker, the directory for all brokers.
 
+mod fence_search;
 mod group;
 mod intent_search;
 pub mod metrics;

@@ -1,6 +1,11 @@
 //! Which clients are connected here, and the host's side of the calls between hosts and owners.
 
+mod memberships;
+mod registered;
 mod slot;
+
+pub use memberships::MemberTerms;
+pub use registered::Registered;
 
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::metrics::{DropReason, Metrics};
@@ -12,11 +17,12 @@ use parking_lot::Mutex;
 use slot::{Slot, Slots};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_core::attach::{
-    Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, Detach, OwnerError, OwnerNotice,
-    ReceiverId, Release, SessionLifetime, SessionNumber,
+    Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Detach,
+    OwnerError, OwnerNotice, Release,
 };
 use tidemill_core::member::Member;
 use tidemill_core::packet::{Answer, ReasonCode};
@@ -36,22 +42,8 @@ pub struct Registry {
     hasher: RandomState,
     shards: Vec<Mutex<Slots>>,
     owner: OnceLock<Arc<dyn OwnerSide>>,
-}
-
-/// One connected client. The connection's task holds it and ends it.
-#[derive(Debug)]
-pub struct Registered {
-    pub mailbox: Arc<Mailbox>,
-    /// As granted; `clean_start` is false, because a re-attach resumes the session.
-    pub request: AttachRequest,
-    pub partition: Partition,
-    /// The group whose owner has the session.
-    pub group: PartitionGroup,
-    pub session: SessionNumber,
-    /// Changes when the group gets another owner.
-    pub connection: Mutex<ConnectionEpoch>,
-    /// Set when the connection is closed.
-    pub closed: SetOnce<()>,
+    /// Numbers the changes of members of shared subscriptions.
+    members_version: AtomicU64,
 }
 
 /// A client id whose attach is under way. Dropping it without [`Attaching::complete`] leaves no trace.
@@ -73,7 +65,15 @@ impl Registry {
     #[must_use]
     pub fn new(own: Member, partitioning: Partitioning, metrics: Metrics) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::new(Slots::default())).collect();
-        Self { own, partitioning, metrics, hasher: RandomState::new(), shards, owner: OnceLock::new() }
+        Self {
+            own,
+            partitioning,
+            metrics,
+            hasher: RandomState::new(),
+            shards,
+            owner: OnceLock::new(),
+            members_version: AtomicU64::new(0),
+        }
     }
 
     /// Sets the owner that this host reports to. Once, before the first client.
@@ -163,6 +163,7 @@ impl Registry {
                 Attachment {
                     request: registered.request.clone(),
                     session: registered.session,
+                    first: registered.first,
                     connection: *registered.connection.lock(),
                     done,
                     in_flight,
@@ -172,7 +173,7 @@ impl Registry {
     }
 
     /// Handles a new owner's answer to one re-attach. A connection that the owner refuses is closed. If it has ended in
-    /// the meantime, the owner is told so under the new connection epoch.
+    /// the meantime, the owner is told so again.
     pub fn reattached(
         &self,
         group: PartitionGroup,
@@ -180,22 +181,18 @@ impl Registry {
         answer: Result<ConnectionEpoch, OwnerError>,
     ) {
         let client_id = &told.request.client_id;
-        let current = self.find(client_id).filter(|current| {
-            let connection = *current.connection.lock();
-            // A delivery may have brought the new epoch before the answer.
-            current.session == told.session && (connection == told.connection || answer == Ok(connection))
-        });
+        let current = self.find(client_id).filter(|current| current.first == told.first);
         match (current, answer) {
-            (Some(registered), Ok(connection)) => *registered.connection.lock() = connection,
+            (Some(registered), Ok(connection)) => {
+                *registered.connection.lock() = connection;
+                self.report(group, registered.acked(registered.mailbox.done_since(&told.in_flight)));
+            }
             (Some(registered), Err(error)) => {
                 tracing::info!(%client_id, %error, "not re-attached");
                 registered.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
             }
-            (None, Ok(connection)) => {
-                if let Some(owner) = self.owner.get() {
-                    let detach = Detach::unbegun(client_id.clone(), connection);
-                    owner.tell(group, OwnerNotice::Detach(detach));
-                }
+            (None, Ok(_)) => {
+                self.tell(group, OwnerNotice::Detach(Detach::unbegun(client_id.clone(), told.first)))
             }
             (None, Err(_)) => {}
         }
@@ -203,6 +200,9 @@ impl Registry {
 
     /// Delivers messages to a session that is connected here, or attaching.
     pub fn deliver(&self, deliver: Deliver) {
+        if deliver.queue.kind == QueueKind::SharedGroup {
+            return self.deliver_to_member(deliver);
+        }
         let client_id = &deliver.receiver.client_id;
         let mut slots = self.shard(client_id).lock();
         let Some(slot) = slots.get_mut(client_id) else {
@@ -213,6 +213,8 @@ impl Registry {
             Some(registered) if registered.is_meant_by(&deliver, slot.attaching) => {
                 drop(slots);
                 self.report(registered.group, self.hand_over(&registered, &deliver));
+                // Its groups may go by its load.
+                self.serve_member(&registered);
             }
             Some(_) | None if slot.attaching > 0 => slot.push_early(deliver),
             Some(_) | None => self.metrics.count_drop(DropReason::NoConnection),
@@ -221,13 +223,18 @@ impl Registry {
 
     /// Sends the PUBRELs of PUBRECs that the owner has stored.
     pub fn release(&self, release: Release) {
-        // Only the current connection: a newer one learns it from its grant.
+        // Only the current connection: a newer one learns it from its grant. A new owner may use its new
+        // epoch before the answer to the re-attach has arrived.
         let current = self.find(&release.receiver.client_id);
-        let current = current.filter(|one| *one.connection.lock() == release.receiver.connection);
+        let current = current.filter(|one| *one.connection.lock() <= release.receiver.connection);
         if let Some(registered) = current {
             let mut batch = WriteBatch::begin(&self.metrics);
-            registered.mailbox.release_stored(&release.packet_ids, &mut batch);
+            let completed = registered.mailbox.release_stored(&release.packet_ids, &mut batch);
             batch.finish();
+            self.report(
+                registered.group,
+                registered.acked(DeliveriesDone { completed, ..DeliveriesDone::default() }),
+            );
         }
     }
 
@@ -236,7 +243,7 @@ impl Registry {
         let mut slots = self.shard(client_id).lock();
         let Some(slot) = slots.get_mut(client_id) else { return futures::future::ready(()).boxed() };
         slot.revoke(connection);
-        let current = slot.current.clone().filter(|current| *current.connection.lock() <= connection);
+        let current = slot.current.clone().filter(|current| current.first <= connection);
         drop(slots);
         let Some(registered) = current else { return futures::future::ready(()).boxed() };
         registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
@@ -259,18 +266,16 @@ impl Registry {
         let mut batch = WriteBatch::begin(&self.metrics);
         let done = registered.mailbox.deliver_queue(&deliver.deliveries, &mut batch);
         batch.finish_with_round();
-        (!done.is_empty()).then(|| Acked {
-            receiver: registered.receiver_id(),
-            queue: deliver.queue.clone(),
-            partition: deliver.partition,
-            done,
-        })
+        registered.acked(done)
     }
 
     fn report(&self, group: PartitionGroup, acked: impl IntoIterator<Item = Acked>) {
-        let Some(owner) = self.owner.get() else { return };
-        for acked in acked {
-            owner.tell(group, OwnerNotice::Acked(acked));
+        acked.into_iter().for_each(|acked| self.tell(group, OwnerNotice::Acked(acked)));
+    }
+
+    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
+        if let Some(owner) = self.owner.get() {
+            owner.tell(group, notice);
         }
     }
 }
@@ -298,6 +303,8 @@ impl Attaching {
             partition: self.partition,
             group: self.group,
             session: grant.session,
+            first: grant.connection,
+            memberships: Mutex::new(None),
             connection: Mutex::new(grant.connection),
             closed: SetOnce::new(),
         });
@@ -335,36 +342,6 @@ impl Drop for Attaching {
             slot.end_attach();
         }
         Slot::remove_if_idle(&mut slots, &self.client_id);
-    }
-}
-
-impl Registered {
-    /// Identifies the connection as its current owner does.
-    #[must_use]
-    pub fn receiver_id(&self) -> ReceiverId {
-        ReceiverId { client_id: self.request.client_id.clone(), connection: *self.connection.lock() }
-    }
-
-    /// Whether `deliver` is for this connection. A new owner of the session gives the connection a new epoch, and may
-    /// deliver under it before its answer to the re-attach has arrived. Only an owner gives out higher epochs, so the
-    /// epoch is taken from the delivery.
-    fn is_meant_by(&self, deliver: &Deliver, attaching: u32) -> bool {
-        let is_from_owner = deliver.queue.kind == QueueKind::Session && deliver.queue.number == self.session;
-        let meant = deliver.receiver.connection;
-        let mut connection = self.connection.lock();
-        if attaching == 0 && is_from_owner && meant > *connection {
-            *connection = meant;
-        }
-        *connection == meant
-    }
-
-    /// Whether the session outlives the connection.
-    #[must_use]
-    pub fn is_persistent(&self) -> bool {
-        match self.request.lifetime {
-            SessionLifetime::Clean => false,
-            SessionLifetime::Persistent { .. } => true,
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! three, so a topic is matched once.
 
 mod countdown;
+mod delivered;
 mod live;
 mod matches;
 mod probe;
@@ -17,12 +18,14 @@ pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;
 pub use retained::{RetainedPage, RetainedProgress, RetainedRequest};
-pub use shared::{MemberLeaves, SharedSubscription};
+pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
 pub use unsettled::Joined;
 
 use crate::cluster::{Forwarder, RouteExchange};
 use crate::log::Log;
+use crate::mailbox::MailboxLimits;
 use crate::metrics::Metrics;
+use delivered::Delivered;
 use live::Announced;
 use parking_lot::Mutex;
 use retained::Retained;
@@ -32,6 +35,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tables::Tables;
+use tidemill_contract::config::SharedSubscriptions;
 use tidemill_core::member::Member;
 use tidemill_core::partition::{Partition, Partitioning};
 use unsettled::Unsettled;
@@ -47,9 +51,11 @@ pub struct Router {
     known: Mutex<KnownRoutes>,
     shared: Groups,
     links: OnceLock<Links>,
+    /// Not set if this broker has all clients itself.
+    cluster: OnceLock<InCluster>,
     /// Counter for the unique ids of QoS 2 publishes.
     exactly_once: AtomicU64,
-    /// QoS 2 publishes of persistent sessions whose outcome is not known yet.
+    /// QoS 2 publishes of persistent sessions whose outcome is not known yet. In a cluster their owners find it out.
     unsettled: Arc<Unsettled>,
     /// Not set if this broker does not retain messages.
     retained: OnceLock<Retained>,
@@ -60,6 +66,14 @@ struct Links {
     announced: Mutex<Announced>,
     exchange: Arc<dyn RouteExchange>,
     forwarder: Arc<dyn Forwarder>,
+}
+
+/// What only a broker of a cluster needs.
+struct InCluster {
+    /// For groups whose members are all at other brokers.
+    strategies: SharedSubscriptions,
+    limits: MailboxLimits,
+    delivered: Mutex<Delivered>,
 }
 
 impl Router {
@@ -77,6 +91,7 @@ impl Router {
             known: Mutex::new(KnownRoutes::default()),
             shared: Groups::default(),
             links: OnceLock::new(),
+            cluster: OnceLock::new(),
             exactly_once: AtomicU64::new(0),
             unsettled: Arc::default(),
             retained: OnceLock::new(),
@@ -87,6 +102,16 @@ impl Router {
     pub fn connect(&self, exchange: Arc<dyn RouteExchange>, forwarder: Arc<dyn Forwarder>) {
         let is_first = self.links.set(Links { announced: Mutex::default(), exchange, forwarder }).is_ok();
         debug_assert!(is_first, "a router is connected once");
+    }
+
+    /// Says that clients may be at other brokers. Call it before the first route arrives.
+    pub fn join_cluster(&self, strategies: SharedSubscriptions, limits: MailboxLimits) {
+        self.cluster.get_or_init(|| InCluster { strategies, limits, delivered: Mutex::default() });
+    }
+
+    #[must_use]
+    pub fn is_in_cluster(&self) -> bool {
+        self.cluster.get().is_some()
     }
 
     /// The log that durable publishes go to.

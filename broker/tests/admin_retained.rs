@@ -8,7 +8,7 @@ mod client;
 #[path = "fixture/http.rs"]
 mod http;
 
-use broker::{Broker, CLUSTER};
+use broker::Broker;
 use bytes::Bytes;
 use client::{Client, publish};
 use http::{Answer, request};
@@ -193,15 +193,4 @@ async fn what_is_wrong_with_a_request_is_named() {
     broker.until(|broker| broker.data_path.metrics.totals().retained > 0).await;
     assert!(topics(&page(&broker, "?filter=$SYS/%23").await).contains(&"$SYS/broker/version"));
     assert_eq!(topics(&page(&broker, "").await), Vec::<&str>::new());
-}
-
-#[tokio::test]
-async fn a_broker_that_retains_nothing_says_so() {
-    let broker = Broker::start_with(CLUSTER).await;
-    let address = broker.running.admin_address();
-
-    for (method, path) in [("GET", ""), ("GET", "/t"), ("DELETE", "/t")] {
-        let answer = request(address, method, &format!("/v1/retained{path}")).await;
-        assert_problem(&answer, 404, "this broker does not retain messages");
-    }
 }

@@ -34,7 +34,6 @@ mod retained;
 mod subscribe;
 #[path = "owner/values.rs"]
 mod values;
-#[path = "owner/wills.rs"]
-mod wills;
+
 #[path = "owner/world.rs"]
 mod world;

@@ -5,6 +5,8 @@
 mod broker;
 #[path = "fixture/client.rs"]
 mod client;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use broker::Broker;
 use bytes::BytesMut;
@@ -13,23 +15,10 @@ use std::num::NonZeroU32;
 use tidemill_codec::Encoder;
 use tidemill_core::attach::OwnerError;
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use worlds::{World, in_both_worlds};
 
-#[tokio::test]
-async fn connack_tells_a_5_0_client_what_is_not_served() {
-    let broker = Broker::start_with(broker::CLUSTER).await;
-
-    let (_client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "c")).await;
-
-    assert_eq!(connack.body[..2], [0, 0]);
-    let properties = &connack.body[3..];
-    for expected in [&[0x24, 1][..], &[0x2A, 0], &[0x21, 0x03, 0xE8]] {
-        assert!(properties.windows(expected.len()).any(|window| window == expected), "{expected:02x?}");
-    }
-}
-
-#[tokio::test]
 async fn an_empty_client_id_is_assigned_in_5_0_and_needs_a_clean_session_before() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
 
     let (_client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "")).await;
     assert!(String::from_utf8_lossy(&connack.body).contains("auto-"), "{connack:?}");
@@ -43,9 +32,8 @@ async fn an_empty_client_id_is_assigned_in_5_0_and_needs_a_clean_session_before(
     assert_eq!(client.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn an_unknown_protocol_version_is_answered_and_closed() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::open(broker.address(), Version::V3_1_1).await;
 
     client.send_raw(&[0x10, 13, 0, 4, b'M', b'Q', b'T', b'T', 9, 2, 0, 0, 0, 1, b'x']).await;
@@ -55,9 +43,8 @@ async fn an_unknown_protocol_version_is_answered_and_closed() {
     assert_eq!(client.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn an_authentication_method_is_refused() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut connect = connect(Version::V5, "c");
     connect.authentication_method = Some("SCRAM-SHA-256".into());
 
@@ -67,9 +54,8 @@ async fn an_authentication_method_is_refused() {
 }
 
 /// MQTT-3.1.2-24 and MQTT-3.2.0-1.
-#[tokio::test]
 async fn a_client_that_accepts_no_connack_is_closed_and_told_nothing_else() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::open(broker.address(), Version::V5).await;
     let connect = Connect { maximum_packet_bytes: NonZeroU32::new(8), ..connect(Version::V5, "c") };
 
@@ -78,9 +64,8 @@ async fn a_client_that_accepts_no_connack_is_closed_and_told_nothing_else() {
     assert_eq!(client.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn a_newer_connection_takes_over_and_the_old_will_is_published() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
     let mut first = connect(Version::V5, "same");
@@ -96,9 +81,8 @@ async fn a_newer_connection_takes_over_and_the_old_will_is_published() {
     assert_eq!(second.ping().await, [], "the new session has none of the old subscriptions");
 }
 
-#[tokio::test]
 async fn packets_may_follow_connect_at_once_and_come_byte_by_byte() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::open(broker.address(), Version::V3_1_1).await;
     let mut bytes = BytesMut::new();
     let encoder = Encoder::new(Version::V3_1_1, None);
@@ -120,9 +104,8 @@ async fn packets_may_follow_connect_at_once_and_come_byte_by_byte() {
     }
 }
 
-#[tokio::test]
 async fn a_message_too_large_for_a_subscriber_is_dropped_for_it_alone() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut small = connect(Version::V5, "small");
     small.maximum_packet_bytes = NonZeroU32::new(100);
     let (mut small, _) = Client::connect_with(broker.address(), small).await;
@@ -203,9 +186,8 @@ async fn a_refused_connect_has_the_code_of_its_version_and_the_connection_is_clo
 
 /// MQTT 3.1 sections 3.1 and 3.2: it has its own protocol name and level, client ids are never empty, and CONNACK has
 /// no session-present flag. It allows client ids of 23 characters; this broker accepts longer ones.
-#[tokio::test]
 async fn a_3_1_client_is_served_as_3_1_says() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = Client::open(broker.address(), Version::V3_1).await;
     subscriber.send_raw(b"\x10\x13\0\x06MQIsdp\x03\0\0\x3c\0\x05three").await;
     assert_eq!(subscriber.receive().await.body, [0, 0]);
@@ -242,9 +224,8 @@ async fn a_client_that_accepts_no_connack_is_closed_without_a_word_and_has_no_se
 }
 
 /// MQTT-3.1.0-1, MQTT-3.1.4-1: if the first packet is not a CONNECT, it gets no answer.
-#[tokio::test]
 async fn whoever_does_not_begin_with_connect_is_closed_without_a_word() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
 
     for bytes in [&[0x30, 0, 0][..], &[0xC0, 0], b"GET / HTTP/1.1\r\n\r\n"] {
         let mut bad = Client::open(broker.address(), Version::V3_1_1).await;
@@ -252,3 +233,26 @@ async fn whoever_does_not_begin_with_connect_is_closed_without_a_word() {
         assert_eq!(bad.receive_or_end().await, None, "{bytes:02x?} is no CONNECT");
     }
 }
+
+async fn connack_tells_a_5_0_client_its_limits_and_takes_no_feature_away() {
+    let broker = World::start().await;
+
+    let (_client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "c")).await;
+
+    let has = |property: &[u8]| connack.body[3..].windows(property.len()).any(|window| window == property);
+    assert!(has(&[0x21, 0x03, 0xE8]));
+    assert!(!has(&[0x24, 1]) && !has(&[0x25, 0]) && !has(&[0x2A, 0]));
+}
+
+in_both_worlds!(
+    an_empty_client_id_is_assigned_in_5_0_and_needs_a_clean_session_before,
+    an_unknown_protocol_version_is_answered_and_closed,
+    an_authentication_method_is_refused,
+    a_client_that_accepts_no_connack_is_closed_and_told_nothing_else,
+    a_newer_connection_takes_over_and_the_old_will_is_published,
+    packets_may_follow_connect_at_once_and_come_byte_by_byte,
+    a_message_too_large_for_a_subscriber_is_dropped_for_it_alone,
+    a_3_1_client_is_served_as_3_1_says,
+    whoever_does_not_begin_with_connect_is_closed_without_a_word,
+    connack_tells_a_5_0_client_its_limits_and_takes_no_feature_away,
+);

@@ -2,17 +2,17 @@
 //! disturbs no other client (MQTT 5.0 section 4.13, MQTT 3.1.1 section 4.8).
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "fixture/broker.rs"]
-mod broker;
 #[path = "fixture/client.rs"]
 mod client;
 #[path = "../codec/tests/codec/rows.rs"]
 mod rows;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
-use broker::Broker;
 use client::{Client, Received, connect};
 use rows::Row;
 use tidemill_core::packet::{Packet, QoS, ReasonCode, Version};
+use worlds::{World, in_both_worlds};
 
 /// First byte and code of the broker's answer to a forbidden packet; `None` if MQTT has no answer for it.
 fn expected_answer((_, after, bytes, reason): &Row) -> Option<(u8, u8)> {
@@ -35,9 +35,8 @@ fn code_of(received: &Received) -> (u8, u8) {
 }
 
 /// Every forbidden packet in the table of the codec's tests.
-#[tokio::test]
 async fn every_forbidden_packet_is_answered_with_its_code_closed_and_disturbs_nobody() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut other = Client::connect(broker.address(), Version::V5, "other").await;
     other.subscribe(&[("still/here", QoS::AtMostOnce)]).await;
     let mut wrong = Vec::new();
@@ -65,9 +64,8 @@ async fn every_forbidden_packet_is_answered_with_its_code_closed_and_disturbs_no
 }
 
 /// MQTT-3.1.0-2: a second CONNECT is a protocol error, in every version.
-#[tokio::test]
 async fn a_second_connect_ends_the_connection() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for version in [Version::V3_1, Version::V3_1_1, Version::V5] {
         let mut client = Client::connect(broker.address(), version, "twice").await;
 
@@ -80,9 +78,8 @@ async fn a_second_connect_ends_the_connection() {
 }
 
 /// MQTT-4.12.0-6: a client that named no authentication method must not send AUTH.
-#[tokio::test]
 async fn auth_without_a_method_in_connect_is_a_protocol_error() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for auth in [&b"\xf0\x06\x18\x04\x15\0\x01m"[..], b"\xf0\x06\x19\x04\x15\0\x01m", b"\xf0\x02\x19\0"] {
         let mut client = Client::connect(broker.address(), Version::V5, "auth").await;
 
@@ -94,9 +91,8 @@ async fn auth_without_a_method_in_connect_is_a_protocol_error() {
 }
 
 /// MQTT 5.0 section 3.14.2.2.2: if CONNECT had a session expiry of 0, DISCONNECT must not change it.
-#[tokio::test]
 async fn a_session_expiry_in_disconnect_after_none_in_connect_is_a_protocol_error() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "clean").await;
 
     client.send_raw(b"\xe0\x07\0\x05\x11\0\0\0\x3c").await;
@@ -106,9 +102,8 @@ async fn a_session_expiry_in_disconnect_after_none_in_connect_is_a_protocol_erro
 }
 
 /// The reason string describes what was wrong with the received bytes (MQTT 5.0 section 3.14.2.2.3).
-#[tokio::test]
 async fn a_5_0_client_is_told_in_words_what_was_wrong() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     client.send_raw(b"\xc0\x01x").await;
     let told = client.receive().await;
@@ -121,9 +116,8 @@ async fn a_5_0_client_is_told_in_words_what_was_wrong() {
 }
 
 /// MQTT 5.0 section 3.2.2.3.6: the header is enough to refuse the packet, before the rest arrives.
-#[tokio::test]
 async fn a_packet_beyond_the_maximum_is_answered_with_0x95_before_it_has_come() {
-    let broker = Broker::start_with("limits: {maximumPacketBytes: 200}").await;
+    let broker = World::start_with("limits: {maximumPacketBytes: 200}").await;
     let (mut client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "c")).await;
     assert!(connack.body.windows(5).any(|window| window == [0x27, 0, 0, 0, 200]), "{connack:?}");
     client.publish("t", &[b'x'; 193], None).await;
@@ -136,9 +130,8 @@ async fn a_packet_beyond_the_maximum_is_answered_with_0x95_before_it_has_come() 
 }
 
 /// A client has 10 s to send its CONNECT. MQTT 5.0 section 3.1: "within a reasonable amount of time".
-#[tokio::test]
 async fn a_socket_on_which_no_connect_comes_is_closed() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut silent = Client::open(broker.address(), Version::V3_1_1).await;
     let mut slow = Client::open(broker.address(), Version::V3_1_1).await;
     slow.send_raw(b"\x10\x0d\0\x04MQ").await;
@@ -146,3 +139,13 @@ async fn a_socket_on_which_no_connect_comes_is_closed() {
     assert_eq!(silent.receive_or_end().await, None);
     assert_eq!(slow.receive_or_end().await, None);
 }
+
+in_both_worlds!(
+    every_forbidden_packet_is_answered_with_its_code_closed_and_disturbs_nobody,
+    a_second_connect_ends_the_connection,
+    auth_without_a_method_in_connect_is_a_protocol_error,
+    a_session_expiry_in_disconnect_after_none_in_connect_is_a_protocol_error,
+    a_5_0_client_is_told_in_words_what_was_wrong,
+    a_packet_beyond_the_maximum_is_answered_with_0x95_before_it_has_come,
+    a_socket_on_which_no_connect_comes_is_closed,
+);

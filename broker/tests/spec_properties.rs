@@ -5,6 +5,8 @@
 mod broker;
 #[path = "fixture/client.rs"]
 mod client;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use broker::Broker;
 use client::{Client, Received, connect, publish};
@@ -13,6 +15,7 @@ use std::num::NonZeroU32;
 use tidemill_broker::mailbox::WriteBatch;
 use tidemill_broker::router::{Publisher, RouteCache};
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
+use worlds::{World, in_both_worlds};
 
 fn contains(received: &Received, bytes: &[u8]) -> bool {
     received.body.windows(bytes.len()).any(|window| window == bytes)
@@ -55,9 +58,8 @@ fn with_aliases(client_id: &str, maximum: u16) -> Connect {
 
 /// MQTT-3.3.2-8 to -12: the broker uses aliases only up to the client's maximum, and none if the client does not allow
 /// any.
-#[tokio::test]
 async fn a_topic_that_comes_again_is_named_by_an_alias_where_the_client_accepts_one() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let (mut plain, _) = Client::connect_with(broker.address(), with_aliases("plain", 0)).await;
     let (mut two, _) = Client::connect_with(broker.address(), with_aliases("two", 2)).await;
     for client in [&mut plain, &mut two] {
@@ -83,9 +85,8 @@ async fn a_topic_that_comes_again_is_named_by_an_alias_where_the_client_accepts_
 }
 
 /// MQTT 5.0 section 3.1.2.11.4: the limit applies to the packet as it would be sent.
-#[tokio::test]
 async fn an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut small = with_aliases("small", 10);
     small.maximum_packet_bytes = NonZeroU32::new(60);
     let (mut small, _) = Client::connect_with(broker.address(), small).await;
@@ -110,9 +111,8 @@ async fn an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through()
 }
 
 /// MQTT-3.3.2-7 to -9, section 3.3.4: clients may use aliases up to the maximum in CONNACK.
-#[tokio::test]
 async fn a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "s").await;
     subscriber.subscribe(&[("t/#", QoS::AtMostOnce)]).await;
     let aliased = |topic: &str, alias| PublishPacket {
@@ -159,7 +159,7 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
         let mut cache = RouteCache::new(Publisher::Other);
         let mut batch = WriteBatch::begin(router.metrics());
         for record in [waited(100, 100), waited(1, 0), waited(100, 1_100)] {
-            router.deliver_forwarded(&record, &mut cache, &mut batch);
+            router.deliver_forwarded(&record, &[], &mut cache, &mut batch);
         }
         batch.finish();
     }
@@ -172,9 +172,8 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
 }
 
 /// MQTT-3.1.2-21 and section 3.2.2.3.14.
-#[tokio::test]
 async fn a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced() {
-    let broker = Broker::start_with("mqtt: {maximumKeepAliveSecs: 1}").await;
+    let broker = World::start_with("mqtt: {maximumKeepAliveSecs: 1}").await;
     let keeping = |version, client_id: &str, secs| {
         let mut connect = connect(version, client_id);
         connect.keep_alive_secs = secs;
@@ -195,9 +194,8 @@ async fn a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced
 }
 
 /// MQTT-3.1.2-28: only clients that ask for it receive response information.
-#[tokio::test]
 async fn response_information_goes_to_those_who_ask_with_their_client_id_in_it() {
-    let broker = Broker::start_with("mqtt: {responseInformation: 'answers/{clientId}/#'}").await;
+    let broker = World::start_with("mqtt: {responseInformation: 'answers/{clientId}/#'}").await;
     let asking = |is_asking| {
         let mut connect = connect(Version::V5, "c7");
         connect.request_response_information = is_asking;
@@ -209,7 +207,7 @@ async fn response_information_goes_to_those_who_ask_with_their_client_id_in_it()
 
     assert!(contains(&told, b"\x1a\0\x0canswers/c7/#"), "{told:?}");
     assert!(!contains(&silent, b"answers"));
-    let without = Broker::start().await;
+    let without = World::start().await;
     let (_client, silent) = Client::connect_with(without.address(), asking(true)).await;
     assert!(!contains(&silent, &[0x1a, 0]), "nothing is configured");
 }
@@ -220,9 +218,8 @@ fn says_utf8(id: Option<u16>, payload: &[u8]) -> PublishPacket {
 }
 
 /// MQTT 5.0 section 3.3.2.3.2: the broker may check the payload, and answers with 0x99.
-#[tokio::test]
 async fn a_payload_that_says_it_is_utf_8_and_is_not_is_refused_where_payloads_are_checked() {
-    let broker = Broker::start_with("mqtt: {checkPayloadFormat: true}").await;
+    let broker = World::start_with("mqtt: {checkPayloadFormat: true}").await;
     let mut worded = connect(Version::V5, "c");
     worded.request_problem_information = true;
     let (mut client, _) = Client::connect_with(broker.address(), worded).await;
@@ -245,16 +242,15 @@ async fn a_payload_that_says_it_is_utf_8_and_is_not_is_refused_where_payloads_ar
     let (_refused, connack) = Client::connect_with(broker.address(), willing).await;
     assert_eq!(connack.body[1], 0x99);
 
-    let trusting = Broker::start().await;
+    let trusting = World::start().await;
     let mut client = Client::connect(trusting.address(), Version::V5, "c").await;
     client.send(Packet::Publish(says_utf8(Some(2), b"\xff"))).await;
     assert_eq!(client.receive().await.body, [0, 2, 0x10]);
 }
 
 /// MQTT-3.1.2-29: CONNACK and DISCONNECT may always have reason strings, other packets only if the client allows it.
-#[tokio::test]
 async fn a_client_that_wants_no_problem_information_gets_words_only_where_it_must() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let too_deep = "/".repeat(200);
     for (is_wanted, client_id) in [(true, "wanted"), (false, "unwanted")] {
         let mut connect = connect(Version::V5, client_id);
@@ -275,9 +271,8 @@ async fn a_client_that_wants_no_problem_information_gets_words_only_where_it_mus
 
 /// MQTT-3.3.2-4, -15 to -18: the properties of a message are passed on exactly as the publisher set them, in the same
 /// order.
-#[tokio::test]
 async fn properties_of_a_message_pass_through_unchanged_and_in_order() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
     subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
@@ -299,3 +294,14 @@ async fn properties_of_a_message_pass_through_unchanged_and_in_order() {
 
     assert_eq!(subscriber.receive().await.body, expected[2..]);
 }
+
+in_both_worlds!(
+    a_topic_that_comes_again_is_named_by_an_alias_where_the_client_accepts_one,
+    an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through,
+    a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum,
+    a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced,
+    response_information_goes_to_those_who_ask_with_their_client_id_in_it,
+    a_payload_that_says_it_is_utf_8_and_is_not_is_refused_where_payloads_are_checked,
+    a_client_that_wants_no_problem_information_gets_words_only_where_it_must,
+    properties_of_a_message_pass_through_unchanged_and_in_order,
+);

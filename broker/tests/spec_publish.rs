@@ -5,6 +5,8 @@
 mod broker;
 #[path = "fixture/client.rs"]
 mod client;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use broker::Broker;
 use client::Client;
@@ -18,14 +20,14 @@ use tidemill_broker::mailbox::WriteBatch;
 use tidemill_broker::metrics::Metrics;
 use tidemill_broker::router::{PublishDone, Publisher, RouteCache, Router};
 use tidemill_core::member::{Incarnation, Member, MemberId};
-use tidemill_core::packet::{QoS, Version, Will};
+use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_core::routes::{LiveClass, LiveRoute};
 use tidemill_core::topic::TopicFilter;
+use worlds::{World, in_both_worlds};
 
-#[tokio::test]
 async fn a_message_reaches_every_subscriber_at_the_lower_of_both_qos() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut qos0 = Client::connect(broker.address(), Version::V3_1_1, "qos0").await;
     let mut qos1 = Client::connect(broker.address(), Version::V3_1_1, "qos1").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
@@ -117,7 +119,7 @@ async fn a_forwarded_message_is_delivered_here_and_never_forwarded_again() {
     let mut cache = RouteCache::new(Publisher::Other);
     {
         let mut batch = WriteBatch::begin(router.metrics());
-        router.deliver_forwarded(&record, &mut cache, &mut batch);
+        router.deliver_forwarded(&record, &[], &mut cache, &mut batch);
         batch.finish();
     }
 
@@ -174,25 +176,8 @@ async fn no_publish_falls_between_unknown_and_known_routes() {
     }
 }
 
-#[tokio::test]
-async fn a_will_above_qos_0_asks_the_peer_for_its_word_like_any_publish() {
-    let broker = Broker::start().await;
-    let route = live("gone", LiveClass::AnyQos);
-    broker.data_path.router.set_live_routes(&MemberId::new("peer-1"), [route].into());
-    let mut connect = client::connect(Version::V3_1_1, "c");
-    connect.will = client::will("gone", 0).map(|will| Box::new(Will { qos: QoS::AtLeastOnce, ..*will }));
-    let (client, _) = Client::connect_with(broker.address(), connect).await;
-
-    drop(client);
-
-    broker.until(|broker| !broker.peers.forwards().is_empty()).await;
-    let (to, _, is_asked) = broker.peers.forwards().remove(0);
-    assert_eq!((to.as_str(), is_asked), ("peer-1", true));
-}
-
-#[tokio::test]
 async fn rumqttc_publishes_and_receives() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut options = MqttOptions::new("rumqttc", "127.0.0.1", broker.address().port());
     options.set_clean_session(true);
     let (client, mut events) = AsyncClient::new(options, 10);
@@ -214,9 +199,8 @@ async fn rumqttc_publishes_and_receives() {
     assert_eq!(received, [0, 1, 2, 3, 4]);
 }
 
-#[tokio::test]
 async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let topic = "t".repeat(65_000);
     let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
     subscriber.subscribe(&[("#", QoS::AtLeastOnce)]).await;
@@ -239,3 +223,9 @@ async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_no
     }
     assert_eq!(subscriber.ping().await, []);
 }
+
+in_both_worlds!(
+    a_message_reaches_every_subscriber_at_the_lower_of_both_qos,
+    rumqttc_publishes_and_receives,
+    a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody,
+);

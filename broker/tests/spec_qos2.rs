@@ -18,6 +18,8 @@ mod restart;
 mod resume;
 #[path = "fixture/standalone.rs"]
 mod standalone;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use client::{Client, Received, publish};
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, Version};

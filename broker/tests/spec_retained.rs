@@ -17,6 +17,8 @@ mod message;
 mod order;
 #[path = "spec_retained/subscribe.rs"]
 mod subscribe;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use broker::Broker;
 use client::{Client, connect, options, publish, record, will};
@@ -29,6 +31,7 @@ use tidemill_core::packet::{
     Version,
 };
 use tidemill_core::topic::TopicName;
+use worlds::{World, in_both_worlds};
 
 fn retained(topic: &str, payload: &str, id: Option<u16>) -> PublishPacket {
     PublishPacket { retain: true, ..publish(topic, payload.as_bytes(), id) }
@@ -91,9 +94,8 @@ fn unix_ms() -> u64 {
 /// MQTT-3.3.1-5, MQTT-3.3.1-8: the message is kept even if nobody is subscribed, until the next one replaces it.
 /// MQTT-3.3.1-12, -13: new subscriptions get it with the retain flag; existing ones get the flag only with "retain as
 /// published".
-#[tokio::test]
 async fn the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and_to_present_ones_without() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for version in [Version::V3_1_1, Version::V5] {
         let mut publisher = Client::connect(broker.address(), version, "p").await;
         retain(&mut publisher, &[("a/b", "nobody is there")]).await;
@@ -150,9 +152,8 @@ async fn an_empty_retained_message_clears_the_topic_and_is_itself_delivered() {
 }
 
 /// MQTT-4.7.2-1.
-#[tokio::test]
 async fn wildcards_at_the_first_level_find_no_dollar_topics() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     retain(&mut client, &[("$own/x", "reserved"), ("own/x", "plain")]).await;
 
@@ -202,16 +203,15 @@ async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone(
 }
 
 /// MQTT-3.1.2-17: a will with the retain flag is published as a retained message.
-#[tokio::test]
 async fn a_retained_will_is_kept() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for version in [Version::V3_1_1, Version::V5] {
         let mut dying = connect(version, "dying");
         dying.will = will("will/dying", 0);
         dying.will.as_mut().unwrap().retain = true;
         let (dying, _) = Client::connect_with(broker.address(), dying).await;
         drop(dying);
-        broker.until(|broker| metric(broker, "retained_messages") == 1).await;
+        worlds::until(|| broker.counted("tidemill_retained_messages ") > 0).await;
 
         let mut later = Client::connect(broker.address(), version, "later").await;
         let found = subscribe(&mut later, "will/#", QoS::AtLeastOnce).await;
@@ -219,12 +219,12 @@ async fn a_retained_will_is_kept() {
         assert_eq!(short(&found), [("will/dying", "gone", 0, true)]);
         let mut clearer = Client::connect(broker.address(), version, "clearer").await;
         retain(&mut clearer, &[("will/dying", "")]).await;
+        worlds::until(|| broker.counted("tidemill_retained_messages ") == 0).await;
     }
 }
 
-#[tokio::test]
 async fn a_message_with_every_property_goes_to_an_old_client_without_them() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
     let properties = PublishProperties {
         payload_is_utf8: Some(true),
@@ -251,24 +251,6 @@ async fn a_message_with_every_property_goes_to_an_old_client_without_them() {
 }
 
 #[tokio::test]
-async fn what_a_peer_forwards_with_the_flag_is_retained_here() {
-    let broker = Broker::start().await;
-    let router = &broker.data_path.router;
-    let mut forwarded = record("t", "from afar");
-    std::sync::Arc::make_mut(&mut forwarded.message).retain = true;
-    {
-        let mut batch = WriteBatch::begin(router.metrics());
-        router.deliver_forwarded(&forwarded, &mut RouteCache::new(Publisher::Other), &mut batch);
-        batch.finish();
-    }
-
-    let mut client = Client::connect(broker.address(), Version::V5, "c").await;
-
-    let found = subscribe(&mut client, "t", QoS::AtLeastOnce).await;
-    assert_eq!(short(&found), [("t", "from afar", 1, true)]);
-}
-
-#[tokio::test]
 async fn the_broker_publishes_retained_messages_of_its_own() {
     let broker = Broker::start_with("limits: {retainedBytes: 1}\n").await;
     let router = &broker.data_path.router;
@@ -289,3 +271,10 @@ async fn the_broker_publishes_retained_messages_of_its_own() {
     assert_eq!(subscribe(&mut later, "$SYS/+/version", QoS::AtLeastOnce).await.len(), 1, "the empty one");
     assert_eq!(metric(&broker, "retained_messages"), 0);
 }
+
+in_both_worlds!(
+    a_retained_will_is_kept,
+    the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and_to_present_ones_without,
+    wildcards_at_the_first_level_find_no_dollar_topics,
+    a_message_with_every_property_goes_to_an_old_client_without_them,
+);

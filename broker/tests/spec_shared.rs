@@ -1,8 +1,6 @@
 //! Shared subscriptions (MQTT 5.0 section 4.8.2) over real sockets, in the versions that support them.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "fixture/broker.rs"]
-mod broker;
 #[path = "fixture/client.rs"]
 mod client;
 #[path = "shared/delivery.rs"]
@@ -13,8 +11,9 @@ mod grammar;
 mod loss;
 #[path = "shared/persistent.rs"]
 mod persistent;
-#[path = "fixture/standalone.rs"]
-mod standalone;
+#[path = "fixture/worlds.rs"]
+mod worlds;
+
 #[path = "shared/strategies.rs"]
 mod strategies;
 #[path = "shared/world.rs"]

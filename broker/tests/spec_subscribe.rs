@@ -5,6 +5,8 @@
 mod broker;
 #[path = "fixture/client.rs"]
 mod client;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
 use broker::Broker;
 use bytes::Bytes;
@@ -16,14 +18,14 @@ use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, SubscribeEntry, SubscriptionOptions, Version};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_core::topic::TopicName;
+use worlds::{World, in_both_worlds};
 
 fn entry(filter: &str, options: SubscriptionOptions) -> SubscribeEntry {
     SubscribeEntry { filter: filter.into(), options }
 }
 
-#[tokio::test]
 async fn every_filter_has_a_reason_code_of_its_own() {
-    let broker = Broker::start_with("limits: {subscriptions: 5}\n").await;
+    let broker = World::start_with("limits: {subscriptions: 5}\n").await;
     let deep = "a/".repeat(128);
     let filters = [
         ("a", QoS::AtMostOnce),
@@ -46,9 +48,8 @@ async fn every_filter_has_a_reason_code_of_its_own() {
     assert_eq!(v5.subscribe(&[("f", QoS::AtMostOnce)]).await.body, [0, 1, 0, 0], "there is room again");
 }
 
-#[tokio::test]
 async fn overlapping_subscriptions_bring_one_copy_at_the_highest_qos_with_all_identifiers() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     client.subscribe_with(vec![entry("a/#", options(QoS::AtMostOnce))], Some(7)).await;
     client.subscribe_with(vec![entry("a/+", options(QoS::AtLeastOnce))], Some(3)).await;
@@ -64,9 +65,8 @@ async fn overlapping_subscriptions_bring_one_copy_at_the_highest_qos_with_all_id
     assert_eq!(client.ping().await, [], "one copy only");
 }
 
-#[tokio::test]
 async fn no_local_keeps_a_clients_own_messages_from_it() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtMostOnce) };
     client.subscribe_with(vec![entry("t", no_local)], None).await;
@@ -79,9 +79,8 @@ async fn no_local_keeps_a_clients_own_messages_from_it() {
     assert!(client.receive().await.body.ends_with(b"other"));
 }
 
-#[tokio::test]
 async fn wildcards_at_the_first_level_do_not_match_dollar_topics_and_sys_is_not_writable() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     client.subscribe(&[("#", QoS::AtMostOnce), ("+/x", QoS::AtMostOnce), ("$own/#", QoS::AtMostOnce)]).await;
 
@@ -112,9 +111,8 @@ async fn after_unsubscribe_nothing_comes_and_the_route_is_withdrawn() {
     assert_eq!(broker.data_path.router.announced_live(), []);
 }
 
-#[tokio::test]
 async fn the_clients_receive_maximum_bounds_what_is_in_flight() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = connect(Version::V5, "s");
     subscriber.receive_maximum = std::num::NonZeroU16::new(2);
     let (mut subscriber, _) = Client::connect_with(broker.address(), subscriber).await;
@@ -232,3 +230,11 @@ async fn of_several_entries_with_one_filter_the_last_counts_and_each_has_its_rea
         assert_eq!(client.receive().await.message(), ("a".into(), None, b"m".to_vec()));
     }
 }
+
+in_both_worlds!(
+    every_filter_has_a_reason_code_of_its_own,
+    overlapping_subscriptions_bring_one_copy_at_the_highest_qos_with_all_identifiers,
+    no_local_keeps_a_clients_own_messages_from_it,
+    wildcards_at_the_first_level_do_not_match_dollar_topics_and_sys_is_not_writable,
+    the_clients_receive_maximum_bounds_what_is_in_flight,
+);

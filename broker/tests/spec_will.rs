@@ -1,14 +1,14 @@
 //! Wills: when they are published and when not (MQTT 5.0 sections 3.1.2.5, 3.1.3.2 and 3.14.4), over real sockets.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "fixture/broker.rs"]
-mod broker;
 #[path = "fixture/client.rs"]
 mod client;
+#[path = "fixture/worlds.rs"]
+mod worlds;
 
-use broker::Broker;
 use client::{Client, connect, will};
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use worlds::{World, in_both_worlds};
 
 /// A 5.0 client with a will on `topic` and a session that outlives the connection.
 fn with_will(topic: &str, delay_secs: u32, session_expiry_secs: u32) -> Connect {
@@ -19,20 +19,15 @@ fn with_will(topic: &str, delay_secs: u32, session_expiry_secs: u32) -> Connect 
     connect
 }
 
-async fn watcher(broker: &Broker) -> Client {
+async fn watcher(broker: &World) -> Client {
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
     watcher
 }
 
-async fn until_gone(broker: &Broker) {
-    broker.until(|broker| broker.data_path.registry.find("willing").is_none()).await;
-}
-
 /// MQTT-3.1.3-9 with section 3.1.2.5: the session ends with the connection, so the broker does not wait for the delay.
-#[tokio::test]
 async fn a_will_delay_ends_with_the_session() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = watcher(&broker).await;
     let (clean, _) = Client::connect_with(broker.address(), with_will("will/clean", 3_600, 0)).await;
     drop(clean);
@@ -49,14 +44,13 @@ async fn a_will_delay_ends_with_the_session() {
 }
 
 /// MQTT 5.0 section 3.1.3.2.2: the will is published after its delay.
-#[tokio::test]
 async fn a_will_is_published_after_its_delay() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = watcher(&broker).await;
 
     let (client, _) = Client::connect_with(broker.address(), with_will("will/late", 1, 3_600)).await;
     drop(client);
-    until_gone(&broker).await;
+    broker.until_gone("willing").await;
 
     assert_eq!(watcher.ping().await, [], "the delay runs");
     assert_eq!(watcher.receive().await.message().0, "will/late");
@@ -64,9 +58,8 @@ async fn a_will_is_published_after_its_delay() {
 
 /// MQTT-3.1.4-3 with section 3.1.3.2.2: the old will is published when the old connection closes. With a delay it is
 /// published only if the new connection does not resume the session. The new will is not published.
-#[tokio::test]
 async fn a_takeover_publishes_the_old_will_unless_its_delay_runs_into_the_resumed_session() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = watcher(&broker).await;
     let (mut first, _) = Client::connect_with(broker.address(), with_will("will/1", 0, 3_600)).await;
     let (mut second, _) = Client::connect_with(broker.address(), with_will("will/2", 60, 3_600)).await;
@@ -86,9 +79,8 @@ async fn a_takeover_publishes_the_old_will_unless_its_delay_runs_into_the_resume
 
 /// MQTT-3.1.2-8, MQTT-3.14.4-3: applies to a client that violates the protocol, and to every DISCONNECT with a reason
 /// code other than normal disconnection.
-#[tokio::test]
 async fn a_protocol_error_and_any_failing_disconnect_publish_the_will() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = watcher(&broker).await;
     let ends: [(&str, &[u8]); 4] = [
         ("will/second-connect", b"\x10\x0e\0\x04MQTT\x05\x02\0\x3c\0\0\x01c"),
@@ -105,14 +97,13 @@ async fn a_protocol_error_and_any_failing_disconnect_publish_the_will() {
 }
 
 /// This broker deviates from the standard here: docs/decisions/0009-wills-of-connections-the-broker-closes.md.
-#[tokio::test]
 async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let (mut client, _) = Client::connect_with(broker.address(), with_will("will/called-off", 0, 0)).await;
-    broker.validity.set(0);
+    broker.all()[0].data_path().registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
     assert_eq!(client.farewell().await, 0x8B);
-    until_gone(&broker).await;
-    broker.validity.set(u64::MAX);
+    broker.until_gone("willing").await;
+
     let mut watcher = watcher(&broker).await;
 
     let mut back = with_will("will/back", 0, 0);
@@ -124,28 +115,8 @@ async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() 
     assert_eq!(watcher.ping().await, []);
 }
 
-#[tokio::test]
-async fn a_will_that_cannot_be_published_as_asked_is_refused() {
-    let broker = Broker::start_with(broker::CLUSTER).await;
-    let mut exactly_once = connect(Version::V5, "c");
-    exactly_once.will = will("w", 0);
-    exactly_once.will.as_mut().unwrap().qos = QoS::ExactlyOnce;
-
-    let mut retained = connect(Version::V5, "c");
-    retained.will = will("w", 0);
-    retained.will.as_mut().unwrap().retain = true;
-
-    for (refused, code) in [(exactly_once, 0x9B), (retained, 0x9A)] {
-        let (mut client, connack) = Client::connect_with(broker.address(), refused).await;
-
-        assert_eq!(connack.body[1], code);
-        assert_eq!(client.receive_or_end().await, None);
-    }
-}
-
-#[tokio::test]
 async fn the_will_is_published_on_an_abnormal_end_and_on_0x04_but_not_on_a_normal_one() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("will/#", QoS::AtLeastOnce)]).await;
     let with_will = |topic: &str| {
@@ -169,9 +140,8 @@ async fn the_will_is_published_on_an_abnormal_end_and_on_0x04_but_not_on_a_norma
     assert_eq!(watcher.receive().await.message().0, "will/malformed");
 }
 
-#[tokio::test]
 async fn a_will_with_a_delay_is_cancelled_by_a_reconnect_and_published_by_a_clean_start() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
     let session = |clean_start, topic: Option<&str>| {
@@ -184,11 +154,11 @@ async fn a_will_with_a_delay_is_cancelled_by_a_reconnect_and_published_by_a_clea
 
     let (first, _) = Client::connect_with(broker.address(), session(true, Some("will/cancelled"))).await;
     drop(first);
-    broker.until(|broker| broker.data_path.registry.find("delayed").is_none()).await;
+    broker.until_gone("delayed").await;
     let (second, connack) = Client::connect_with(broker.address(), session(false, Some("will/clean"))).await;
     assert_eq!(connack.body[0], 1, "the session is present");
     drop(second);
-    broker.until(|broker| broker.data_path.registry.find("delayed").is_none()).await;
+    broker.until_gone("delayed").await;
     let (_third, connack) = Client::connect_with(broker.address(), session(true, None)).await;
 
     assert_eq!(connack.body[0], 0);
@@ -196,9 +166,8 @@ async fn a_will_with_a_delay_is_cancelled_by_a_reconnect_and_published_by_a_clea
 }
 
 /// An empty user property takes 5 bytes in CONNECT, but 64 bytes of the broker's memory while the client is connected.
-#[tokio::test]
 async fn a_will_that_would_take_far_more_memory_than_its_packet_had_bytes_is_refused() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for (count, reason) in [(1_000, 0x00), (40_000, 0x97)] {
         let mut connect = with_will("will/large", 0, 0);
         let will = connect.will.as_mut().unwrap();
@@ -211,9 +180,8 @@ async fn a_will_that_would_take_far_more_memory_than_its_packet_had_bytes_is_ref
     }
 }
 
-#[tokio::test]
 async fn a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_is_published() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
     let mut silent = connect(Version::V5, "silent");
@@ -225,3 +193,15 @@ async fn a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_i
     assert_eq!(silent.farewell().await, 0x8D);
     assert_eq!(watcher.receive().await.message().0, "will/silent");
 }
+
+in_both_worlds!(
+    a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back,
+    a_will_delay_ends_with_the_session,
+    a_will_is_published_after_its_delay,
+    a_takeover_publishes_the_old_will_unless_its_delay_runs_into_the_resumed_session,
+    a_protocol_error_and_any_failing_disconnect_publish_the_will,
+    the_will_is_published_on_an_abnormal_end_and_on_0x04_but_not_on_a_normal_one,
+    a_will_with_a_delay_is_cancelled_by_a_reconnect_and_published_by_a_clean_start,
+    a_will_that_would_take_far_more_memory_than_its_packet_had_bytes_is_refused,
+    a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_is_published,
+);

@@ -73,12 +73,6 @@ use status::MqttClusterStatus;
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
         .message("storageClassName is only for embedded: with kafka the volume is an emptyDir")
         .field_path(".storage.storageClassName"),
-    validation = Rule::new("has(self.embedded) || !has(self.limits) || !has(self.limits.retainedBytes)")
-        .message("retainedBytes is only for embedded: with kafka nothing is retained yet")
-        .field_path(".limits.retainedBytes"),
-    validation = Rule::new("has(self.embedded) || !has(self.sharedSubscriptions)")
-        .message("sharedSubscriptions is only for embedded: with kafka shared subscriptions are not served yet")
-        .field_path(".sharedSubscriptions"),
     validation = Rule::new("!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))")
         .message("storage of an embedded cluster cannot change yet: its volume claim is immutable")
         .field_path(".storage")
@@ -115,8 +109,7 @@ pub struct MqttClusterSpec {
     /// Persistent sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,
-    /// How shared subscriptions distribute messages to their members. Only with `embedded`: clusters of several brokers
-    /// do not support shared subscriptions yet.
+    /// How shared subscriptions distribute messages to their members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptions>,
     /// Behaviour that MQTT leaves to the broker.

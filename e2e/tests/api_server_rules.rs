@@ -119,7 +119,6 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
         ),
         (kafka(&[("kafka/bootstrapServers", json!("no port"))]), "spec.kafka.bootstrapServers"),
         (kafka(&[("storage", json!({"storageClassName": "fast"}))]), "storageClassName is only for embedded"),
-        (kafka(&[("limits", json!({"retainedBytes": 1_000_000}))]), "retainedBytes is only for embedded"),
         (kafka(&[("listeners", twice)]), "two listeners have the same port"),
         (
             kafka(&[("listeners", json!([{"name": "peers", "port": 1883}]))]),
@@ -179,7 +178,6 @@ async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::
         (dead_letters(&"é".repeat(513)), "deadLetterTopic must have at most 1024 bytes"),
         (groups(&["a/b"]), "a ShareName has no /, + or #"),
         (groups(&["a", "a"]), "two groups of sharedSubscriptions have the same name"),
-        (kafka(&[("sharedSubscriptions", json!({}))]), "sharedSubscriptions is only for embedded"),
     ];
     for (spec, words) in &refused {
         assert_refused(&clusters, "refused", spec, words).await;

@@ -123,7 +123,7 @@ pub fn desired_topics(topics: &Topics, numbers: TopicNumbers) -> Vec<Topic> {
         kept_topic(topics.log(), numbers),
         compacted_topic(topics.state(), numbers),
         kept_topic(topics.index(), numbers),
-        compacted_topic(topics.retained(), numbers),
+        retained_topic(topics.retained(), numbers),
     ]
 }
 
@@ -146,6 +146,17 @@ fn compacted_topic(name: String, numbers: TopicNumbers) -> Topic {
         // Kafka refuses a minimum above the maximum, and its brokers may have a minimum of their own.
         ("min.compaction.lag.ms", "0".to_owned()),
         ("max.compaction.lag.ms", COMPACTED_AGE_MS.to_string()),
+    ]);
+    topic
+}
+
+fn retained_topic(name: String, numbers: TopicNumbers) -> Topic {
+    let mut topic = compacted_topic(name, numbers);
+    topic.preferences.extend([
+        // 15 minutes: longer than it takes to notice a dead broker and to search for its QoS 2 publishes.
+        ("min.compaction.lag.ms", "900000".to_owned()),
+        // A day. A broker that has not read the topic for half of it reads all of it again.
+        ("delete.retention.ms", "86400000".to_owned()),
     ]);
     topic
 }

@@ -2,14 +2,16 @@
 //! owner are one broker, these values are passed in memory; otherwise they travel as frames between brokers.
 
 pub mod call;
+pub mod group;
 
 use crate::member::{Member, OwnerEpoch};
 use crate::message::Message;
 use crate::packet::{Answer, PacketId, QoS, ReasonCode, SubscriptionOptions, Version, Will};
 use crate::partition::{Offset, Partition, QueueKind};
-use crate::session::in_flight::InFlight;
+use crate::session::in_flight::{InFlight, IncomingPublish};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytestring::ByteString;
+use group::{GroupLeave, GroupMember, HostMembers};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -83,7 +85,7 @@ pub struct AttachRequest {
     pub window: u16,
     /// The authenticated user, to whom the session belongs.
     pub user: Option<ByteString>,
-    /// Lets the owner publish the will if the host dies.
+    /// The owner publishes it.
     pub will: Option<Box<Will>>,
 }
 
@@ -104,7 +106,7 @@ pub struct AttachGrant {
 /// A subscription as the owner stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredSubscription {
-    /// A shared subscription is stored with the session, but its messages do not go through the session's queue.
+    /// A shared subscription is stored with the session, but its messages come from the group.
     pub target: SubscriptionTarget,
     pub options: SubscriptionOptions,
     /// 5.0 subscription identifier.
@@ -150,6 +152,8 @@ pub struct Attachment {
     /// As at attach, except that `clean_start` is false.
     pub request: AttachRequest,
     pub session: SessionNumber,
+    /// As it was granted. Hosts name a connection so, whoever the owner is.
+    pub first: ConnectionEpoch,
     /// As assigned by the former owner.
     pub connection: ConnectionEpoch,
     /// Offsets that the client has finished, if the report to the former owner may not be durable.
@@ -163,11 +167,12 @@ pub struct Attachment {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostAttachments {
     pub attached: Vec<Attachment>,
-    /// Client ids whose attach was under way before `attached` was listed.
+    /// Client ids whose attach was under way before `attached` was listed, or whose end is still being reported.
     pub attaching: Vec<ByteString>,
     /// The highest connection epoch of the group that the host had been granted before it listed `attaching`; `None` if
     /// it knows of none.
     pub granted: Option<ConnectionEpoch>,
+    pub members: HostMembers,
 }
 
 /// Reports that a connection has ended.
@@ -195,24 +200,16 @@ impl Detach {
 /// What happens to the will of a connection that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WillOutcome {
-    /// There is none, or it was published or cancelled.
+    /// The connection has none.
+    Absent,
+    /// It is not to be published.
     #[default]
     Over,
-    /// The host publishes it later, and then reports [`WillOver`].
-    Due {
-        in_ms: u64,
-        /// The broker closed the connection for a reason of its own, so any later CONNECT of the client cancels the
-        /// will.
-        is_brokers_own: bool,
-    },
-}
-
-/// Reports that a delayed will was published or cancelled.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WillOver {
-    pub client_id: ByteString,
-    pub session: SessionNumber,
-    pub connection: ConnectionEpoch,
+    /// It is to be published after its delay.
+    Due,
+    /// The broker closed the connection for a reason of its own, or died: the will waits longer, and any CONNECT of the
+    /// client cancels it.
+    DueUnlessBack,
 }
 
 /// Asks to add subscriptions to a persistent session.
@@ -284,13 +281,19 @@ pub struct DeliveriesDone {
     pub completed: Vec<PacketId>,
     /// QoS 1 subscriptions that have received all the retained messages that they asked for.
     pub retained: Vec<TopicFilter>,
+    /// For a group that goes by the load: what the client has in flight from elsewhere.
+    pub other_load: Option<u16>,
 }
 
 impl DeliveriesDone {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let Self { finished, received, completed, retained } = self;
-        finished.is_empty() && received.is_empty() && completed.is_empty() && retained.is_empty()
+        let Self { finished, received, completed, retained, other_load } = self;
+        finished.is_empty()
+            && received.is_empty()
+            && completed.is_empty()
+            && retained.is_empty()
+            && other_load.is_none()
     }
 }
 
@@ -310,6 +313,9 @@ pub struct ExactlyOnceRequest {
     pub connection: ConnectionEpoch,
     /// Publishes to store before they are appended to the log: the unique id of each by its packet id.
     pub begin: BTreeMap<PacketId, u128>,
+    /// Publishes of former connections that the client repeats: the id of the new attempt of each. The request is
+    /// unavailable until the owner knows what became of the former attempts.
+    pub again: BTreeMap<PacketId, u128>,
     /// Publishes of which all records are in the log.
     pub settled: Vec<PacketId>,
     /// Packet ids whose PUBREL has arrived. PUBCOMP is sent after the answer.
@@ -323,6 +329,10 @@ pub enum OwnerRequest {
     Subscribe(SubscribeRequest),
     Unsubscribe(UnsubscribeRequest),
     ExactlyOnce(ExactlyOnceRequest),
+    /// Adds a member to a shared subscription. Answered when its queue is stored and routed.
+    Join(Box<GroupMember>),
+    /// Repeats ends of connections. Answered when they are stored.
+    Ends(Vec<Detach>),
     /// Reports all connections that a host has in the group, after a change of owner or on a new link.
     Reattach {
         host: Member,
@@ -334,7 +344,7 @@ impl OwnerRequest {
     /// Whether the answer may wait until all members have confirmed new routes.
     #[must_use]
     pub fn waits_for_routes(&self) -> bool {
-        matches!(self, Self::Subscribe(_) | Self::Unsubscribe(_))
+        matches!(self, Self::Subscribe(_) | Self::Unsubscribe(_) | Self::Join(_))
     }
 }
 
@@ -345,8 +355,11 @@ pub enum OwnerReply {
     /// Answers [`OwnerRequest::Subscribe`] and [`OwnerRequest::Unsubscribe`]: the change is durable and routed
     /// everywhere.
     Subscriptions(SubscriptionReasons),
-    /// Answers [`OwnerRequest::ExactlyOnce`]: the progress is durable.
+    /// Answers [`OwnerRequest::ExactlyOnce`], [`OwnerRequest::Join`] and [`OwnerRequest::Ends`]: it is durable.
     Stored,
+    /// The same, with what is stored of the publishes that are repeated.
+    Repeats(BTreeMap<PacketId, IncomingPublish>),
+
     /// Answers [`OwnerRequest::Reattach`] with the new connection epoch of each attachment, in order.
     Reattached(Vec<Result<ConnectionEpoch, OwnerError>>),
 }
@@ -356,5 +369,7 @@ pub enum OwnerReply {
 pub enum OwnerNotice {
     Acked(Acked),
     Detach(Detach),
-    WillOver(WillOver),
+    /// Adds or changes a member of a shared subscription.
+    Member(Box<GroupMember>),
+    Leave(GroupLeave),
 }

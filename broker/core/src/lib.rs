@@ -6,6 +6,7 @@ pub mod attach;
 pub mod binary;
 pub mod claims;
 pub mod cursor;
+pub mod fence;
 pub mod member;
 pub mod membership;
 pub mod message;

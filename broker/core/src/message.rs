@@ -2,7 +2,7 @@
 
 pub(crate) mod codec;
 
-use crate::packet::{PublishProperties, QoS};
+use crate::packet::{PublishProperties, QoS, Will};
 use crate::topic::TopicName;
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -24,6 +24,27 @@ pub struct Message {
 }
 
 impl Message {
+    /// Clears the retained message of `topic`.
+    #[must_use]
+    pub fn clearing(topic: TopicName, now_ms: u64) -> Self {
+        Self {
+            topic,
+            payload: Bytes::new(),
+            qos: QoS::AtMostOnce,
+            retain: true,
+            properties: None,
+            publisher: ByteString::new(),
+            publish_time_ms: now_ms,
+        }
+    }
+
+    /// The will of a client, published now.
+    #[must_use]
+    pub fn of_will(will: Will, client_id: ByteString, now_ms: u64) -> Self {
+        let Will { topic, payload, qos, retain, properties, delay_secs: _ } = will;
+        Self { topic, payload, qos, retain, properties, publisher: client_id, publish_time_ms: now_ms }
+    }
+
     /// Bytes of topic, payload and the texts of its properties.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -5,9 +5,9 @@
 //! calls it takes all effects with [`Owner::poll_effect`] and carries them out in order.
 //!
 //! Each type below keeps one set of fields: [`Clients`] who is connected, [`OwnedPartition`] the queues and sessions of a
-//! partition, [`Changes`] the subscriptions under way, [`Wills`] the stored wills, [`Reattachment`] who was heard after a
-//! change of owner. What touches several of them is decided here, one file for each way: [`attach`], [`reattach`],
-//! [`subscribe`] and [`deliver`].
+//! partition, [`Changes`] the subscriptions under way, [`Wills`] the wills, [`Groups`] the shared subscriptions,
+//! [`Reattachment`] who was heard after a change of owner. What touches several of them is decided here, one file for each way:
+//! [`attach`], [`reattach`], [`subscribe`], [`join`], [`publishes`] and [`deliver`].
 
 pub mod attach;
 pub mod deliver;
@@ -24,15 +24,18 @@ pub mod wills;
 
 mod clients;
 mod exchanges;
+mod groups;
+mod join;
 #[cfg(test)]
 mod model_tests;
+mod publishes;
 mod retained_due;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
 
-use crate::attach::{ExactlyOnceRequest, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, SessionNumber};
-use crate::member::OwnerEpoch;
+use crate::attach::{OwnerNotice, OwnerRequest, SessionNumber};
+use crate::member::{Incarnation, Member, OwnerEpoch};
 use crate::partition::{Partition, Partitioning, QueueKind};
 use crate::session::in_flight::InFlight;
 use crate::state::key::StateKey;
@@ -42,11 +45,12 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use clients::Clients;
 use effect::{AfterCommit, Effect, Outbox, Ticket};
+use groups::Groups;
 use numbering::Numbering;
 use partition::OwnedPartition;
 use partition::store::Counts;
 use reattach::Reattachment;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use stored::LoadedGroup;
 use subscriptions::{ChangeRequest, Changes};
@@ -62,6 +66,8 @@ pub struct OwnerLimits {
     pub subscriptions: usize,
     /// Longest key that the state takes.
     pub key_bytes: usize,
+    /// Hosts may be other brokers, whose appends go on when this one is gone, or the other way round.
+    pub has_peers: bool,
 }
 
 /// How many clients and sessions there are.
@@ -124,7 +130,10 @@ pub struct Owner<S> {
     waiting: VecDeque<WaitingAttach>,
     reattachment: Reattachment,
     changes: Changes<S>,
-    wills: Wills<S>,
+    wills: Wills,
+    groups: Groups,
+    /// Clients with QoS 2 publishes that were under way when the state was loaded, by host.
+    left_publishers: BTreeMap<Incarnation, BTreeSet<ByteString>>,
     queues: Queues<S>,
     outbox: Outbox,
 }
@@ -148,7 +157,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
             waiting: VecDeque::new(),
             reattachment: Reattachment::new(now),
             changes: Changes::new(hasher.clone()),
-            wills: Wills::new(partitioning, hasher.clone()),
+            wills: Wills::new(partitioning, limits.has_peers, hasher.hash_one(epoch)),
+            groups: Groups::default(),
+            left_publishers: BTreeMap::new(),
             queues: Queues::Loading,
             outbox: Outbox::default(),
         }
@@ -172,6 +183,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 self.handle_change(ticket, ChangeRequest::Unsubscribe(request));
             }
             OwnerRequest::ExactlyOnce(request) => self.handle_exactly_once(ticket, request, now),
+            OwnerRequest::Join(member) => self.handle_join(ticket, *member, now),
+            OwnerRequest::Ends(ends) => self.handle_ends(ticket, ends, now),
             OwnerRequest::Reattach { host, attachments } => {
                 self.handle_reattach(ticket, &host, attachments, now);
             }
@@ -183,10 +196,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
         match notice {
             OwnerNotice::Acked(acked) => self.handle_acked(&acked, now),
             OwnerNotice::Detach(detach) => self.handle_detach(detach, now),
-            OwnerNotice::WillOver(over) => {
-                let partition = self.partition_of(&over.client_id);
-                self.wills.forget(partition, over, &mut self.outbox);
-            }
+            OwnerNotice::Member(member) => self.handle_member(*member, now),
+            OwnerNotice::Leave(leave) => self.handle_leave(&leave, now),
         }
     }
 
@@ -206,32 +217,18 @@ impl<S: BuildHasher + Clone> Owner<S> {
             AfterCommit::Change(ticket) => self.handle_change_committed(ticket),
             AfterCommit::Deliver(deliver) => self.hand_over_stored(*deliver),
             AfterCommit::Release { queue, packet_ids } => self.release(queue, packet_ids),
-            AfterCommit::ExactlyOnce(ticket) => self.outbox.answer(ticket, Ok(OwnerReply::Stored)),
+            AfterCommit::Answer(ticket, reply) => self.outbox.answer(ticket, Ok(reply)),
+            AfterCommit::Abandoned { client_id, attempts } => {
+                self.outbox.push(Effect::Search { client_id, attempts })
+            }
+            AfterCommit::Wills(marked) => self.wills.handle_marked(&marked, &mut self.outbox),
+            AfterCommit::Join(ticket) => self.handle_join_committed(ticket),
         }
-    }
-
-    /// A publisher's next steps at QoS 2; answered when they are stored.
-    fn handle_exactly_once(&mut self, ticket: Ticket, request: ExactlyOnceRequest, now: Now) {
-        let ExactlyOnceRequest { client_id, connection, begin, settled, releases } = request;
-        let partition = self.partition_of(&client_id);
-        let attached = self.clients.attached(&client_id).filter(|attached| attached.is(connection));
-        let number = attached.map(|attached| attached.session);
-        let Some(queues) = self.queues.served(partition) else {
-            return self.outbox.answer(ticket, Err(OwnerError::Unavailable));
-        };
-        let session = queues.sessions.get_mut(&client_id);
-        let Some(session) = session.filter(|session| Some(session.id.number) == number) else {
-            return self.outbox.answer(ticket, Err(OwnerError::TakenOver));
-        };
-        for (key, value) in session.advance_incoming(releases, settled, begin, now.unix_ms) {
-            self.outbox.write(partition, key, value);
-        }
-        self.outbox.push(Effect::AwaitCommit(AfterCommit::ExactlyOnce(ticket)));
     }
 
     /// Log and state are there: serves the queues.
     pub fn handle_loaded(&mut self, loaded: LoadedGroup<S>, now: Now) {
-        let LoadedGroup { epoch, partitions, wills, refused: _ } = loaded;
+        let LoadedGroup { epoch, partitions, wills, groups, refused: _ } = loaded;
         self.raise_epoch(epoch);
         if self.numbering.epoch > epoch {
             // Raised above the connections that hosts told of while the state was loading.
@@ -241,15 +238,20 @@ impl<S: BuildHasher + Clone> Owner<S> {
         self.announce_routes();
         self.discard_replaced_sessions();
         self.bind_unbound(now);
-        self.wills.take_left(wills);
+        for left in wills {
+            let is_back = self.clients.attached(&left.session.name).is_some();
+            self.wills.restore(left, is_back, now, &mut self.outbox);
+        }
+        self.restore_publishes();
+        self.restore_groups(groups, now);
         self.end_lost_connections(now);
-        self.restore_wills(now);
         self.retry_waiting();
     }
 
     /// The state is damaged: the queues are not served, clean sessions are.
     pub fn handle_damaged(&mut self, now: Now) {
         self.queues = Queues::Refused;
+        self.wills.handle_damaged(&mut self.outbox);
         self.bind_unbound(now);
         self.retry_waiting();
     }
@@ -257,6 +259,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// Looks at deadlines. Call it from time to time, at the latest when [`OwnedPartition::next_expiry_ms`] has passed.
     pub fn handle_timeout(&mut self, now: Now) {
         self.expire_waiting(now);
+        self.wills.handle_timeout(self.reattachment.has_heard_all(), now, &mut self.outbox);
+        self.resume_attaches(now);
+        self.expire_groups(now);
         let mut left = EXPIRED_MAX;
         for queues in self.queues.all_served() {
             for client_id in queues.sessions.expired(now.unix_ms, left) {
@@ -265,6 +270,12 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 self.outbox.push(Effect::SessionExpired(client_id));
             }
         }
+    }
+
+    /// In how many milliseconds the next will is due.
+    #[must_use]
+    pub fn next_will_in_ms(&self, now: Now) -> Option<u64> {
+        self.wills.next_due_ms().map(|at_ms| at_ms.saturating_sub(now.monotonic_ms))
     }
 
     /// Whether requests wait for something that has a bound of its own.
@@ -289,6 +300,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// Writes what is stored of the partition itself, last of all.
     pub fn store_partition(&mut self, partition: Partition) {
         if let Some(queues) = self.queues.stored(partition) {
+            self.wills.store(partition, &mut self.outbox);
             queues.store_owner(self.numbering, &mut self.outbox);
         }
     }
@@ -310,10 +322,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
         OwnerCounts { attached, attached_sessions: self.clients.attached_session_count(), sessions }
     }
 
-    /// The hosts that clients are attached at.
+    /// The hosts of attached clients, and of members of groups.
     #[must_use]
-    pub fn hosts(&self) -> std::collections::BTreeSet<&crate::member::Member> {
-        self.clients.hosts()
+    pub fn hosts(&self) -> BTreeSet<&Member> {
+        self.clients.hosts().into_iter().chain(self.groups.hosts()).collect()
     }
 
     /// All partitions in order, also refused ones; none while the state is not there.

@@ -22,7 +22,7 @@ pub type Offset = u64;
 pub enum QueueKind {
     /// Of a persistent session. Its name is the client id.
     Session = 1,
-    /// Of a durable shared subscription. Its name is the ShareName.
+    /// Of a durable shared subscription. Its name is `$share/<ShareName>/<filter>`; the ShareName alone gives its partition.
     SharedGroup = 2,
     /// Of a consumer of a stream.
     StreamConsumer = 3,

@@ -9,6 +9,7 @@ pub mod partition;
 pub mod progress;
 pub mod queue_index;
 pub mod receivers;
+mod sharing;
 mod sorted;
 pub mod subscription;
 

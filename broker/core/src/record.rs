@@ -45,12 +45,11 @@ pub struct Origin {
 /// One record of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// For QoS 2 in a cluster: a publisher repeated the PUBLISH, and its first record may be in the log already. Readers
-    /// deliver only one of them.
+    /// It repeats a retained message that a late record would hide: see [`crate::retained::copy`].
     pub retry: bool,
     /// Who appended it, and when in its sequence.
     pub origin: Origin,
-    /// Identifies a QoS 2 publish: the same in all its records, and in those of a repeated PUBLISH.
+    /// Identifies an attempt of a publish that must not come twice: the same in all its records.
     pub unique_id: Option<u128>,
     /// What was published. Shared: a publish has a record for each partition, and a record a delivery for each receiver.
     pub message: Arc<Message>,
@@ -222,7 +221,7 @@ impl Head {
 }
 
 /// Upper half (the incarnation of the broker that gave it) and lower half (a counter) of a unique id.
-fn halves(unique_id: u128) -> (u64, u64) {
+pub(crate) fn halves(unique_id: u128) -> (u64, u64) {
     let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).expect("the upper half is cut off");
     (half(unique_id >> 64), half(unique_id))
 }

@@ -4,6 +4,7 @@
 //! can stop anywhere and continue later while the store changes. Topics that start with `$` have a tree of their own, because
 //! wildcards at the first level do not match them (MQTT-4.7.2-1).
 
+pub mod copy;
 pub mod stored;
 
 mod node;
@@ -116,9 +117,7 @@ impl RetainedStore {
             return Ok(self.clear(&message.topic));
         }
         let topic = message.topic.clone();
-        let (former, levels_bytes) = self.root(&topic).find(topic.as_str());
-        let former_bytes = former.map_or(0, |former| former.retained_bytes());
-        let bytes = self.bytes - former_bytes + message.retained_bytes() + levels_bytes;
+        let bytes = self.bytes_with(&message);
         if bytes > bytes_max {
             return Err(StoreFull { bytes });
         }
@@ -134,6 +133,15 @@ impl RetainedStore {
             Some(_) => {}
         }
         Ok(former)
+    }
+
+    /// The size of the store if `message` replaced that of its topic.
+    #[must_use]
+    pub fn bytes_with(&self, message: &Message) -> usize {
+        let (former, levels_bytes) = self.root(&message.topic).find(message.topic.as_str());
+        self.bytes - former.map_or(0, |former| former.retained_bytes())
+            + message.retained_bytes()
+            + levels_bytes
     }
 
     /// Removes the message of a topic.

@@ -1,6 +1,6 @@
 //! Live routes: what brokers tell each other about the receivers that they serve from memory.
 
-use crate::topic::TopicFilter;
+use crate::topic::{SharedFilter, TopicFilter};
 
 /// Which publishes a live route is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -10,6 +10,8 @@ pub enum LiveClass {
     AnyQos = 1,
     /// Publishes at QoS 0: a persistent session gets all others from its queue.
     QosZeroOnly = 2,
+    /// Members of a shared subscription, for publishes at QoS 0. The filter is `<number of members>/<ShareName>/<filter>`.
+    Shared = 3,
 }
 
 /// A broker has receivers for a filter.
@@ -19,6 +21,27 @@ pub struct LiveRoute {
     pub filter: TopicFilter,
     /// What is sent to them.
     pub class: LiveClass,
+}
+
+impl LiveRoute {
+    /// Says that a broker has so many members of a group; `None` for none.
+    #[must_use]
+    pub fn of_group(target: &SharedFilter, members: usize) -> Option<Self> {
+        // Six digits take the place of `$share`, so the text is no longer than the client's was.
+        let text = format!("{}/{}/{}", members.min(999_999), target.share(), target.filter().as_str());
+        TopicFilter::parse(text)
+            .ok()
+            .filter(|_| members > 0)
+            .map(|filter| Self { filter, class: LiveClass::Shared })
+    }
+
+    /// The group and the number of its members, if the route is of one.
+    #[must_use]
+    pub fn group(&self) -> Option<(SharedFilter, usize)> {
+        let (members, rest) =
+            (self.class == LiveClass::Shared).then(|| self.filter.as_str().split_once('/'))??;
+        Some((SharedFilter::parse(&format!("$share/{rest}").into())?, members.parse().ok()?))
+    }
 }
 
 /// Live routes of one broker that come and go together. One that is in both stays.

@@ -2,6 +2,7 @@
 //! chosen now, in the order of their names, and the choice among them. The order of joining decides nothing.
 
 pub mod backlog;
+pub mod brokers;
 pub mod strategy;
 #[cfg(test)]
 mod tests;
@@ -44,16 +45,16 @@ pub type Places = Chain<Range<usize>, Range<usize>>;
 /// The members of one group, each with what the caller knows of it.
 ///
 /// Invariants: names ascend and are unique; `turn` is below the number of members, or 0.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members<M> {
-    strategy: Strategy,
+    pub(crate) strategy: Strategy,
     members: Vec<Member<M>>,
     /// Who is next ([`Strategy::RoundRobin`], and among equals [`Strategy::LeastInFlight`]), or who has it
     /// ([`Strategy::Sticky`]).
     turn: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Member<M> {
     name: ByteString,
     /// Of the name, for the strategies that hash.
@@ -129,8 +130,8 @@ impl<M> Members<M> {
             Strategy::Random => scale(keys.random, count),
             Strategy::RoundRobin | Strategy::Sticky => self.turn,
             Strategy::LeastInFlight => self.least(load),
-            Strategy::HashPublisher => self.highest(keys.publisher),
-            Strategy::HashTopic => self.highest(keys.topic),
+            Strategy::HashPublisher => self.highest(xxh3_64(keys.publisher.as_bytes())),
+            Strategy::HashTopic => self.highest(xxh3_64(keys.topic.as_bytes())),
         };
         (first..count).chain(0..first.min(count))
     }
@@ -154,13 +155,13 @@ impl<M> Members<M> {
 
     /// Rendezvous hashing: each pair of member and key has a weight of its own, and the heaviest member has the key. One
     /// that comes takes only the keys for which it is the heaviest; one that goes leaves only its own.
-    fn highest(&self, key: &str) -> usize {
-        let key = xxh3_64(key.as_bytes()).to_le_bytes();
+    pub(crate) fn highest(&self, key_hash: u64) -> usize {
+        let key = key_hash.to_le_bytes();
         let weights = self.members.iter().map(|member| xxh3_64_with_seed(&key, member.hash));
         weights.enumerate().max_by_key(|(_, weight)| *weight).map_or(0, |(place, _)| place)
     }
 
-    fn place_of(&self, name: &str) -> Result<usize, usize> {
+    pub(crate) fn place_of(&self, name: &str) -> Result<usize, usize> {
         self.members.binary_search_by(|member| (*member.name).cmp(name))
     }
 }

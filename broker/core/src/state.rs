@@ -15,6 +15,9 @@
 //! | 8 | session, connection (owner epoch, counter) | [`StoredWill`](will::StoredWill) |
 //! | 9 | session, connection (owner epoch, counter) | [`WillDue`](will::WillDue) |
 //! | 10 | session, filter | only a version: [`mark`](value::mark) |
+//! | 11 | session, connection (owner epoch, counter) | a will that is being published, as kind 6 |
+//! | 12 | offset | a [fence](crate::fence) |
+//! | 13 | queue | [`GroupLifetime`](value::GroupLifetime) |
 //!
 //! Numbers and lengths are unsigned LEB128, fixed-size integers little endian.
 

@@ -161,6 +161,15 @@ pub struct SharedFilter {
 }
 
 impl SharedFilter {
+    /// Reads `$share/<name>/<filter>`; `None` for any other text.
+    #[must_use]
+    pub fn parse(text: &ByteString) -> Option<Self> {
+        match SubscriptionTarget::parse(text).ok()? {
+            SubscriptionTarget::Shared(shared) => Some(shared),
+            SubscriptionTarget::Filter(_) => None,
+        }
+    }
+
     /// The ShareName: not empty, without `/`, `+` and `#`.
     #[must_use]
     pub fn share(&self) -> &ByteString {

@@ -9,6 +9,7 @@ use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
@@ -17,6 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// The header that has the record of a deletion.
+pub const RECORD_HEADER: &str = "tidemill-record";
 /// Most bytes that small records share in one request. A larger record has a request of its own, so that Kafka refuses it
 /// alone if it is too large.
 pub const SHARED_REQUEST_BYTES_MAX: usize = 256 << 10;
@@ -118,6 +121,30 @@ impl<R: RecordReports> GaplessProducer<R> {
     pub fn send(&self, topic: &str, partition: i32, id: usize, record: &[u8]) -> KafkaResult<()> {
         let outgoing =
             BaseRecord::<(), [u8], _>::with_opaque_to(topic, id).partition(partition).payload(record);
+        self.client.send(outgoing).map_err(|(error, _)| error)
+    }
+
+    /// As [`Self::send`], for a compacted topic. If the record `deletes` its key it travels in a header, because Kafka knows a
+    /// deletion by its missing value.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::send`].
+    pub fn send_keyed(
+        &self,
+        topic: &str,
+        partition: i32,
+        id: usize,
+        key: &str,
+        record: &[u8],
+        deletes: bool,
+    ) -> KafkaResult<()> {
+        let outgoing = BaseRecord::<str, [u8], _>::with_opaque_to(topic, id).partition(partition).key(key);
+        let outgoing = if deletes {
+            outgoing.headers(OwnedHeaders::new().insert(Header { key: RECORD_HEADER, value: Some(record) }))
+        } else {
+            outgoing.payload(record)
+        };
         self.client.send(outgoing).map_err(|(error, _)| error)
     }
 }

@@ -35,7 +35,6 @@ enum Refusal {
     BadRequest(String),
     OfBroker(TopicName),
     NotFound(TopicName),
-    NotRetaining,
     Unavailable(String),
 }
 
@@ -68,7 +67,8 @@ async fn list(
         return Err(Refusal::BadRequest(format!("limit {limit} is not within 1 to {LIMIT_MAX}")));
     }
     let from = query.after.as_deref().map(decode_cursor).transpose()?;
-    let page = state.parts.router.list_retained(&filter, from, limit).ok_or(Refusal::NotRetaining)?;
+    catch_up(&state.parts.router).await?;
+    let page = state.parts.router.list_retained(&filter, from, limit).unwrap_or_default();
     Ok(Json(RetainedPage {
         messages: page.messages.iter().map(|message| build_summary(message)).collect(),
         next: page.next.as_ref().map(encode_cursor),
@@ -80,9 +80,10 @@ async fn show(
     topic: Result<Path<String>, PathRejection>,
 ) -> Result<Json<RetainedMessage>, Refusal> {
     let topic = parse_topic(topic)?;
+    catch_up(&state.parts.router).await?;
     match state.parts.router.find_retained(&topic) {
         Some(message) => Ok(Json(build_message(&message))),
-        None => Err(missing(&state.parts.router, topic)),
+        None => Err(Refusal::NotFound(topic)),
     }
 }
 
@@ -95,18 +96,19 @@ async fn clear(
         return Err(Refusal::OfBroker(topic));
     }
     let router = &state.parts.router;
+    catch_up(router).await?;
     match tokio::time::timeout(CLEAR_DEADLINE, router.clear_retained(&topic)).await {
         Ok(Ok(true)) => {
             tracing::info!(%topic, "retained message cleared by an administrator");
             Ok(StatusCode::NO_CONTENT)
         }
-        Ok(Ok(false)) => Err(missing(router, topic)),
+        Ok(Ok(false)) => Err(Refusal::NotFound(topic)),
         Ok(Err(error)) => {
-            Err(Refusal::Unavailable(format!("topic {topic:?} is cleared in memory only: {error}")))
+            Err(Refusal::Unavailable(format!("the clear of topic {topic:?} is not stored: {error}")))
         }
         Err(_) => {
             let detail = format!(
-                "topic {topic:?} is cleared, but not on disk within {} s; it will be",
+                "the clear of topic {topic:?} is not stored within {} s; it will be",
                 CLEAR_DEADLINE.as_secs()
             );
             Err(Refusal::Unavailable(detail))
@@ -119,8 +121,11 @@ fn parse_topic(topic: Result<Path<String>, PathRejection>) -> Result<TopicName, 
     TopicName::parse(topic.as_str()).map_err(|error| Refusal::BadRequest(format!("topic {topic:?}: {error}")))
 }
 
-fn missing(router: &Router, topic: TopicName) -> Refusal {
-    if router.is_retaining() { Refusal::NotFound(topic) } else { Refusal::NotRetaining }
+/// Waits until this broker has what other brokers have retained.
+async fn catch_up(router: &Router) -> Result<(), Refusal> {
+    let caught_up = tokio::time::timeout(CLEAR_DEADLINE, router.catch_up_retained()).await;
+    caught_up
+        .map_err(|_| Refusal::Unavailable("the retained messages cannot be read from Kafka now".to_owned()))
 }
 
 fn encode_cursor(position: &Position) -> String {
@@ -184,10 +189,7 @@ impl IntoResponse for Refusal {
                 let detail = format!("topic {topic:?} has no retained message");
                 problem(StatusCode::NOT_FOUND, "no retained message", detail)
             }
-            Self::NotRetaining => {
-                let detail = "this broker does not retain messages".to_owned();
-                problem(StatusCode::NOT_FOUND, "nothing is retained", detail)
-            }
+
             Self::Unavailable(detail) => {
                 problem(StatusCode::SERVICE_UNAVAILABLE, "store unavailable", detail)
             }

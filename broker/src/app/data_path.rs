@@ -4,10 +4,10 @@ use crate::admin::partitions::PartitionDirectory;
 use crate::admin::sessions::SessionDirectory;
 use crate::admin::{IsReachable, ListTroubles, WaitingFor};
 use crate::cluster::{ClusterView, Forwarder, RouteExchange, Validity};
-use crate::connection::{ServiceParts, Services, Wills};
+use crate::connection::{ServiceParts, Services};
 use crate::log::Log;
 use crate::log::logs::Logs;
-use crate::log::retained::{LoadError, RetainedLog};
+use crate::log::retained::{LoadError, RetainedStorage};
 use crate::metrics::Metrics;
 use crate::owner::OwnerSide;
 use crate::registry::Registry;
@@ -15,9 +15,9 @@ use crate::router::Router;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
-use tidemill_contract::config::Config;
+use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
-use tidemill_core::owner::wills::RestoredWill;
+
 use tidemill_core::partition::Partitioning;
 use tokio::sync::watch;
 
@@ -32,7 +32,7 @@ pub struct Foundation {
     /// The log of the cluster.
     pub log: Arc<dyn Log>,
     /// Where retained messages are stored; `None` if they end with the broker.
-    pub retained: Option<Arc<dyn RetainedLog>>,
+    pub retained: Option<RetainedStorage>,
 }
 
 /// The parts that owner and peers work with.
@@ -44,7 +44,7 @@ pub struct DataPath {
     pub router: Arc<Router>,
     /// Also the [`HostSide`](crate::owner::HostSide) of this broker.
     pub registry: Arc<Registry>,
-    pub wills: Arc<Wills>,
+
     pub metrics: Metrics,
 }
 
@@ -86,26 +86,20 @@ impl DataPath {
         let metrics = Metrics::new()?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
-        let wills = Arc::new(Wills::new(Arc::clone(&router), partitioning));
-        Ok(Self { own, validity, partitioning, router, registry, wills, metrics })
+
+        Ok(Self { own, validity, partitioning, router, registry, metrics })
     }
 
-    /// Takes over the will of a connection whose broker died: it is published when it is due, unless its client comes
-    /// back.
-    pub fn restore_will(&self, will: RestoredWill) {
-        self.wills.restore(will);
-    }
-
-    /// Loads the stored retained messages, if `config` enables them. Must complete before anything is published.
-    pub(super) async fn load_retained(
+    /// Prepares the router, with the stored retained messages. Must complete before anything is published.
+    pub(super) async fn prepare(
         &self,
         config: &Config,
-        log: Option<Arc<dyn RetainedLog>>,
+        retained: Option<RetainedStorage>,
     ) -> Result<(), LoadError> {
-        if Services::features_of(config).retained {
-            self.router.serve_retained(config.limits.retained_bytes, log).await?;
+        if config.coordination == Coordination::Kubernetes {
+            self.router.join_cluster(config.shared_subscriptions.clone(), Services::mailbox_limits(config));
         }
-        Ok(())
+        self.router.serve_retained(config.limits.retained_bytes, retained).await
     }
 
     /// Connects router and registry to owner and peers. After this, clients may connect.
@@ -121,7 +115,7 @@ impl DataPath {
                 validity: Arc::clone(&self.validity),
                 router: Arc::clone(&self.router),
                 registry: Arc::clone(&self.registry),
-                wills: Arc::clone(&self.wills),
+
                 owner: Arc::clone(&wiring.owner),
             },
         )

@@ -1,7 +1,11 @@
 //! Connects the owner and the cluster, which do not know router and registry, to them.
 
+use super::queues;
 use crate::app::DataPath;
+use crate::cluster::node::ClusterNode;
+use crate::cluster::peer::table::LinkTable;
 use crate::cluster::{Coordination, ForwardDone, LocalBroker};
+use crate::log::AppendError;
 use crate::mailbox::{WriteBatch, begin_rounds, end_rounds};
 use crate::metrics::Metrics;
 use crate::owner::parts::Surroundings;
@@ -13,13 +17,16 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
-use tidemill_core::member::{Member, MemberId, OwnerEpoch};
-use tidemill_core::owner::wills::RestoredWill;
+use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
+use tidemill_core::message::Message;
+use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::record::Record;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
-use tidemill_core::topic::TopicFilter;
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::topic::{SharedFilter, TopicFilter};
 
 /// Router and registry, as the cluster uses them.
 pub(super) struct ClusterBridge {
@@ -79,10 +86,16 @@ impl LocalBroker for ClusterBridge {
         end_rounds();
     }
 
-    fn deliver_forwarded(&self, peer: &MemberId, record: &Record, taken: Option<ForwardDone>) {
+    fn deliver_forwarded(
+        &self,
+        peer: &MemberId,
+        record: &Record,
+        groups: &[String],
+        taken: Option<ForwardDone>,
+    ) {
         let cache = self.cache(peer);
         let mut batch = WriteBatch::begin(&self.metrics);
-        self.router.deliver_forwarded(record, &mut cache.lock(), &mut batch);
+        self.router.deliver_forwarded(record, groups, &mut cache.lock(), &mut batch);
         batch.finish_with_round();
         // A full mailbox has closed its client, so the message counts as taken either way.
         if let Some(taken) = taken {
@@ -108,6 +121,14 @@ impl LocalBroker for ClusterBridge {
 
     fn attachments(&self, group: PartitionGroup) -> Vec<Attachment> {
         self.registry.attachments(group)
+    }
+
+    fn members(&self, group: PartitionGroup) -> HostMembers {
+        self.registry.members(group)
+    }
+
+    fn rejoined(&self, group: PartitionGroup, told: &HostMembers) {
+        self.registry.rejoined(group, told);
     }
 
     fn reattached(
@@ -136,11 +157,12 @@ impl LocalBroker for ClusterBridge {
 pub(super) struct BrokerSurroundings {
     coordination: Arc<dyn Coordination>,
     data_path: DataPath,
+    links: Arc<LinkTable>,
 }
 
 impl BrokerSurroundings {
-    pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath) -> Self {
-        Self { coordination, data_path }
+    pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
+        Self { coordination, data_path, links: Arc::clone(node.links()) }
     }
 }
 
@@ -157,18 +179,46 @@ impl Surroundings for BrokerSurroundings {
         if view.members.len() > 1 { peers.map(|info| info.member.id.clone()).collect() } else { Vec::new() }
     }
 
-    fn is_dead(&self, host: &Member) -> bool {
-        let view = self.coordination.view();
-        let view = view.borrow();
-        view.members.get(&host.id).is_none_or(|info| info.member != *host)
+    fn is_dead(&self, host: Incarnation) -> bool {
+        self.coordination.view().borrow().members.values().all(|info| info.member.incarnation != host)
+    }
+
+    fn is_linked(&self, host: &Member) -> bool {
+        *host == self.data_path.own || self.links.to(host).is_some()
     }
 
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
         self.coordination.raise_epoch(group, epoch);
     }
 
-    fn restore_will(&self, will: RestoredWill) {
-        self.data_path.restore_will(will);
+    fn publish_will(
+        &self,
+        will: Message,
+        attempt: Option<IncomingPublish>,
+    ) -> BoxFuture<'static, WillPublished> {
+        let client_id = will.publisher.clone();
+        let published = queues::publish(
+            &self.data_path.router,
+            &Arc::new(will),
+            attempt.as_ref(),
+            &mut RouteCache::new(Publisher::Other),
+        );
+        Box::pin(async move {
+            match published.await {
+                Ok(Ok(())) => WillPublished::Over,
+                Ok(Err(error @ AppendError::Refused { .. })) => {
+                    tracing::warn!(%client_id, %error, "the log refuses a will");
+                    WillPublished::Over
+                }
+                Ok(Err(AppendError::ProducerFailed { .. } | AppendError::Closed)) | Err(_) => {
+                    WillPublished::Unknown
+                }
+            }
+        })
+    }
+
+    fn set_group_path(&self, target: SharedFilter, path: GroupPath) {
+        self.data_path.router.set_group_path(target, path);
     }
 
     fn may_get_retained(&self, filter: &TopicFilter) -> bool {

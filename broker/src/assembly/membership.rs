@@ -41,14 +41,14 @@ pub enum MembershipError {
 }
 
 /// This broker's membership, with what keeps it.
-pub(super) struct Joined {
-    pub(super) coordination: Arc<dyn Coordination>,
+pub struct Joined {
+    pub coordination: Arc<dyn Coordination>,
     /// How long a durable SUBACK waits at most until all members know its routes.
-    pub(super) durable_gate: DurableGate,
+    pub durable_gate: DurableGate,
     /// `None` for a broker that has no peers.
-    pub(super) peers: Option<PeerAccess>,
+    pub peers: Option<PeerAccess>,
     /// The tasks that keep the membership.
-    pub(super) tasks: JoinSet<()>,
+    pub tasks: JoinSet<()>,
 }
 
 /// Becomes a member. With leases, waits until this broker holds its member lease.

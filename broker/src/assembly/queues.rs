@@ -1,4 +1,4 @@
-//! The queue rules of the config, and how owners publish dead letters.
+//! The queue rules of the config, and how owners publish dead letters and wills.
 
 use crate::app::DataPath;
 use crate::log::AppendError;
@@ -15,6 +15,7 @@ use tidemill_contract::config::{self, Sessions};
 use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy};
 use tidemill_core::queue::pace::TokenBucket;
+use tidemill_core::session::in_flight::IncomingPublish;
 use tokio::sync::oneshot;
 
 /// Builds the queue rules from the config. The broker's replay budget is full at `now_ms`.
@@ -68,11 +69,7 @@ impl PublishEnd for Told {
 
 impl DeadLetters for RouterDeadLetters {
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), DeadLetterError>> {
-        let (told, is_told) = oneshot::channel();
-        let end: Arc<dyn PublishEnd> = Arc::new(Told(Mutex::new(Some(told))));
-        let mut batch = WriteBatch::begin(self.router.metrics());
-        self.router.publish(&message, &mut self.cache.lock(), PublishDone::Internal(&end), &mut batch);
-        batch.finish();
+        let is_told = publish(&self.router, &message, None, &mut self.cache.lock());
         async move {
             match is_told.await {
                 Ok(Ok(())) => Ok(()),
@@ -84,4 +81,19 @@ impl DeadLetters for RouterDeadLetters {
         }
         .boxed()
     }
+}
+
+/// Publishes a message of an owner.
+pub(super) fn publish(
+    router: &Router,
+    message: &Arc<Message>,
+    attempt: Option<&IncomingPublish>,
+    cache: &mut RouteCache,
+) -> oneshot::Receiver<Result<(), AppendError>> {
+    let (told, is_told) = oneshot::channel();
+    let end: Arc<dyn PublishEnd> = Arc::new(Told(Mutex::new(Some(told))));
+    let mut batch = WriteBatch::begin(router.metrics());
+    router.publish(message, cache, PublishDone::Internal(&end, attempt), &mut batch);
+    batch.finish();
+    is_told
 }

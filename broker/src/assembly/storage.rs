@@ -5,7 +5,7 @@ use crate::log::Log;
 use crate::log::embedded::{DataDirectory, Durability, EmbeddedMetrics, EmbeddedStorage, OpenStorageError};
 use crate::log::kafka::{KafkaMetrics, KafkaSettings, KafkaStorage};
 use crate::log::logs::{LogId, Logs, OpenLogError};
-use crate::log::retained::RetainedLog;
+use crate::log::retained::RetainedStorage;
 use crate::log::state::State;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +30,13 @@ pub enum StorageError {
     Partitioning(#[from] PartitioningError),
 }
 
-pub(super) struct Storage {
+/// Logs, state and retained messages of a broker.
+pub struct Storage {
     pub(super) logs: Arc<dyn Logs>,
     /// The log of the cluster.
     pub(super) log: Arc<dyn Log>,
     pub(super) state: Arc<dyn State>,
-    /// `None` with Kafka, where retained messages end with the broker.
-    pub(super) retained: Option<Arc<dyn RetainedLog>>,
+    pub(super) retained: RetainedStorage,
     /// Locks the data directory, also with Kafka, so that a second broker on this machine does not fence this one by
     /// accident.
     pub(super) directory: DataDirectory,
@@ -56,20 +56,30 @@ pub(super) async fn open(
     if let Some(kafka) = &config.kafka {
         let storage = connect(config, kafka, environment).await?;
         let metrics = Some(storage.metrics().clone());
-        return Ok(Storage { kafka: metrics, ..Storage::new(storage, directory).await? });
+        let retained = RetainedStorage::Shared(storage.retained());
+        return Ok(Storage { kafka: metrics, ..Storage::new(storage, retained, directory).await? });
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
     storage.hold_appends();
-    let (retained, embedded) = (Some(storage.retained()), Some(storage.metrics().clone()));
-    Ok(Storage { retained, embedded, ..Storage::new(storage, directory).await? })
+    let (retained, embedded) = (RetainedStorage::Own(storage.retained()), Some(storage.metrics().clone()));
+    Ok(Storage { embedded, ..Storage::new(storage, retained, directory).await? })
 }
 
 impl Storage {
-    async fn new<S: Logs + State>(storage: Arc<S>, directory: DataDirectory) -> Result<Self, StorageError> {
+    /// Opens the log of the cluster in `storage`.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Log`].
+    pub async fn new<S: Logs + State>(
+        storage: Arc<S>,
+        retained: RetainedStorage,
+        directory: DataDirectory,
+    ) -> Result<Self, StorageError> {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
-        Ok(Self { logs, log, state: storage, retained: None, directory, embedded: None, kafka: None })
+        Ok(Self { logs, log, state: storage, retained, directory, embedded: None, kafka: None })
     }
 }
 

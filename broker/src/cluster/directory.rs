@@ -5,6 +5,7 @@
 //! link ended or whose target was not the owner is repeated while its time lasts. Owners treat a repeated request like
 //! a new one.
 
+mod ends;
 mod incoming;
 mod owners;
 mod reattach;
@@ -17,6 +18,7 @@ use super::wire::Body;
 use super::wire::call::{Refusal, Tell};
 use super::{ClusterView, DurableGate, GroupOwner, LocalParts};
 use crate::owner::{HostSide, OwnerSide};
+use ends::Ends;
 use futures::future::BoxFuture;
 use owners::Target;
 use parking_lot::Mutex;
@@ -54,6 +56,8 @@ struct Inner {
     takeovers: Requests<()>,
     /// The highest connection epoch that this broker has been granted in each group.
     granted: Mutex<BTreeMap<PartitionGroup, ConnectionEpoch>>,
+    /// Empty for a broker without peers, where no report is lost.
+    ends: BTreeMap<PartitionGroup, Ends>,
     /// Limits the requests of peers that are being answered.
     permits: Arc<Semaphore>,
     durable_gate: DurableGate,
@@ -68,7 +72,13 @@ impl Directory {
         links: Arc<LinkTable>,
         durable_gate: DurableGate,
     ) -> Self {
+        // A broker that peers can reach has an endpoint.
+        let is_alone = {
+            let view = view.borrow();
+            view.members.get(&view.own.id).is_some_and(|own| own.endpoint.is_empty())
+        };
         let inner = Inner {
+            ends: partitioning.groups().filter(|_| !is_alone).map(|group| (group, Ends::default())).collect(),
             partitioning,
             view,
             links,
@@ -103,6 +113,17 @@ impl Inner {
         self.view().owners.get(usize::from(group.0)).cloned().flatten()
     }
 
+    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
+        match self.target(group) {
+            None => {}
+            Some(Target::Local(owner)) => owner.tell(group, notice),
+            Some(Target::Remote(link)) => {
+                // The next re-attach makes up for what is lost with the link.
+                let _ = link.send(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
+            }
+        }
+    }
+
     /// Notes that this broker was granted `connection`.
     fn note_granted(&self, group: PartitionGroup, connection: ConnectionEpoch) {
         let mut granted = self.granted.lock();
@@ -132,16 +153,13 @@ impl OwnerSide for Directory {
         })
     }
 
-    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
-        match self.inner.target(group) {
-            None => {}
-            Some(Target::Local(owner)) => owner.tell(group, notice),
-            Some(Target::Remote(link)) => {
-                // The next re-attach makes up for what is lost with the link. Only a will whose end is lost is
-                // published once more if this broker dies before the session ends.
-                let _ = link.send(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
-            }
+    fn tell(&self, group: PartitionGroup, mut notice: OwnerNotice) {
+        if let Some(ends) = self.inner.ends.get(&group)
+            && let OwnerNotice::Detach(detach) = notice
+        {
+            notice = OwnerNotice::Detach(ends.keep(detach));
         }
+        self.inner.tell(group, notice);
     }
 }
 
@@ -175,6 +193,7 @@ impl HostSide for Directory {
         connection: ConnectionEpoch,
     ) -> BoxFuture<'static, ()> {
         if *host == self.inner.view().own {
+            self.inner.repeat_end_of(client_id);
             return match self.inner.local.get() {
                 Some(local) => local.broker.take_over(client_id, connection),
                 None => Box::pin(std::future::ready(())),

@@ -120,7 +120,7 @@ impl Forwards {
     ) -> Result<(), WireError> {
         let record = Record::decode(forward.record)?;
         if forward.sequence == 0 {
-            broker.deliver_forwarded(&link.peer().id, &record, None);
+            broker.deliver_forwarded(&link.peer().id, &record, &forward.groups, None);
             return Ok(());
         }
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
@@ -135,7 +135,7 @@ impl Forwards {
                 let ack = entry.lock().taken(&link_of_ack, sequence);
                 send_ack(&link_of_ack, ack);
             });
-            broker.deliver_forwarded(&link.peer().id, &record, Some(taken));
+            broker.deliver_forwarded(&link.peer().id, &record, &[], Some(taken));
         }
         Ok(())
     }
@@ -186,26 +186,27 @@ impl Forwards {
 
 impl Forwarder for Forwards {
     fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>) {
-        let entry = self.outgoing.read().get(to).cloned();
-        let Some(entry) = entry else {
+        let Some(done) = done else { return self.forward_to_groups(to, record, Vec::new()) };
+        let given_up = match self.outgoing.read().get(to) {
+            Some(entry) => entry.lock().send(record.clone(), done),
             // Never linked, so it cannot have announced a route. It counts as gone.
-            return self.give_up(done.into_iter().collect());
+            None => Some(done),
         };
-        let record = record.clone();
-        match done {
-            None => {
-                let link = entry.lock().link();
-                let sent = link
-                    .map(|link| link.send(Body::Forward(Forward { sequence: 0, record }), Crowding::Shed));
-                if sent != Some(Ok(())) {
-                    self.counts.shed.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-            Some(done) => {
-                let given_up = entry.lock().send(record, done);
-                self.give_up(given_up.into_iter().collect());
-            }
+        if let Some(done) = given_up {
+            self.give_up(vec![done]);
         }
+    }
+
+    fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>) {
+        let link = self.outgoing.read().get(to).and_then(|entry| entry.lock().link());
+        let forward = Body::Forward(Forward { sequence: 0, record: record.clone(), groups });
+        if link.is_none_or(|link| link.send(forward, Crowding::Shed).is_err()) {
+            self.counts.shed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn is_linked(&self, peer: &MemberId) -> bool {
+        self.outgoing.read().get(peer).is_some_and(|entry| entry.lock().link().is_some())
     }
 }
 

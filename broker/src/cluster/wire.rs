@@ -7,6 +7,7 @@ pub mod attach;
 pub mod call;
 pub mod deliver;
 pub mod exactly_once;
+pub mod group;
 pub mod in_flight;
 pub mod link;
 pub mod part;

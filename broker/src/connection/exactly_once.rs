@@ -1,4 +1,4 @@
-//! QoS 2 publishes of a persistent session that go to the log. The owner stores the packet id of each before it is
+//! QoS 2 publishes of a persistent session that can outlive this broker. The owner stores the packet id of each before it is
 //! appended, and deletes it before PUBCOMP, so that a repeat is recognised whatever fails in between.
 //!
 //! One request is under way at a time; what arrives in the meantime goes with the next one. Bounded by the receive
@@ -43,8 +43,11 @@ struct Work {
     /// When `unsettled` is checked again.
     settle_at: Option<Pin<Box<Sleep>>>,
     waiting: Steps,
-    under_way: Option<(BoxFuture<'static, Result<(), OwnerError>>, Steps)>,
+    under_way: Option<(BoxFuture<'static, Stored>, Steps)>,
 }
+
+/// The owner's answer: what it has of the publishes that are repeated.
+type Stored = Result<BTreeMap<PacketId, IncomingPublish>, OwnerError>;
 
 /// What continues once the owner has stored it.
 #[derive(Default)]
@@ -59,6 +62,8 @@ struct Steps {
 struct Held {
     packet_id: PacketId,
     publish: IncomingPublish,
+    /// A former connection has sent it, and the owner knows how far it has come.
+    is_repeat: bool,
     ticket: Ticket,
     message: Arc<Message>,
 }
@@ -102,9 +107,8 @@ impl ExactlyOnceWork {
         if incoming.is_empty() {
             return Self(None);
         }
-        let unsettled = incoming.iter().filter(|(_, publish)| !publish.is_settled).map(|(id, _)| *id);
-        let (stored, unsettled) = (incoming.keys().copied().collect(), unsettled.collect());
-        Self(Some(Box::new(Work { stored, unsettled, ..Work::default() })))
+        // None of them can be reported as settled before the client has repeated it.
+        Self(Some(Box::new(Work { stored: incoming.keys().copied().collect(), ..Work::default() })))
     }
 
     fn is_idle(&self) -> bool {
@@ -120,35 +124,45 @@ impl Connection {
         message.qos == QoS::ExactlyOnce
             && self.registered.is_persistent()
             && (message.retain
+                || self.services.router.is_in_cluster()
                 || !self.exactly_once.is_idle()
                 || self.services.router.needs_log(&message.topic, &mut self.cache))
     }
 
     /// Publishes `message` once its packet id is stored.
     pub(super) fn publish_stored(&mut self, packet_id: PacketId, ticket: Ticket, message: Arc<Message>) {
+        self.hold(packet_id, ticket, message, false);
+    }
+
+    fn hold(&mut self, packet_id: PacketId, ticket: Ticket, message: Arc<Message>, is_repeat: bool) {
         let publish = IncomingPublish::new(self.services.router.unique_id(), message.publish_time_ms);
         let work = self.exactly_once.0.get_or_insert_default();
         work.stored.insert(packet_id);
         work.unsettled.insert(packet_id);
-        work.waiting.publishes.push(Held { packet_id, publish, ticket, message });
+        work.waiting.publishes.push(Held { packet_id, publish, is_repeat, ticket, message });
     }
 
     /// Handles a publish that is repeated on a new connection and whose packet id is stored: it waits for the request
     /// under way, or is published.
     pub(super) fn publish_again(
         &mut self,
-        stored: IncomingPublish,
+        packet_id: PacketId,
+        stored: &IncomingPublish,
         ticket: Ticket,
-        message: &Arc<Message>,
+        message: Arc<Message>,
         batch: &mut WriteBatch,
     ) {
+        if self.services.router.is_in_cluster() {
+            return self.hold(packet_id, ticket, message, true);
+        }
+        self.exactly_once.0.get_or_insert_default().unsettled.insert(packet_id);
         let router = &self.services.router;
         match router.join(stored.unique_id, &self.mailbox, ticket) {
             Joined::UnderWay => {}
             Joined::Ended(reason) => self.mailbox.complete(ticket, reason, batch),
             Joined::Unknown => {
                 let done = PublishDone::Stored(&self.mailbox, ticket, stored);
-                router.publish(message, &mut self.cache, done, batch);
+                router.publish(&message, &mut self.cache, done, batch);
             }
         }
     }
@@ -186,11 +200,15 @@ impl Connection {
                 }
                 return;
             }
-            let begin = steps.publishes.iter().map(|held| (held.packet_id, held.publish.unique_id));
+            let ids = |is_repeat| {
+                let meant = steps.publishes.iter().filter(|held| held.is_repeat == is_repeat);
+                meant.map(|held| (held.packet_id, held.publish.attempt_id)).collect()
+            };
             let request = ExactlyOnceRequest {
                 client_id: self.registered.request.client_id.clone(),
-                connection: *self.registered.connection.lock(),
-                begin: begin.collect(),
+                connection: self.registered.first,
+                begin: ids(false),
+                again: ids(true),
                 settled: steps.settled.clone(),
                 releases: steps.releases.clone(),
             };
@@ -207,14 +225,18 @@ impl Connection {
         }
     }
 
-    fn handle_stored(&mut self, answer: Result<(), OwnerError>, steps: Steps) {
-        if let Err(error) = answer {
-            tracing::debug!(client_id = %self.registered.request.client_id, %error, "closing connection");
-            return self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
-        }
+    fn handle_stored(&mut self, answer: Stored, steps: Steps) {
+        let repeats = match answer {
+            Ok(repeats) => repeats,
+            Err(error) => {
+                tracing::debug!(client_id = %self.registered.request.client_id, %error, "closing connection");
+                return self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
+            }
+        };
         let mut batch = WriteBatch::begin(&self.services.metrics);
-        for Held { publish, ticket, message, .. } in steps.publishes {
-            let done = PublishDone::Stored(&self.mailbox, ticket, publish);
+        for Held { packet_id, publish, ticket, message, .. } in steps.publishes {
+            let done =
+                PublishDone::Stored(&self.mailbox, ticket, repeats.get(&packet_id).unwrap_or(&publish));
             self.services.router.publish(&message, &mut self.cache, done, &mut batch);
         }
         for packet_id in steps.releases {

@@ -1,7 +1,7 @@
 //! Validates CONNECT, attaches the session at its owner, and queues CONNACK.
 
+use super::Services;
 use super::input::Input;
-use super::{Services, will};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch};
 use crate::owner::OwnerSideExt;
 use crate::registry::{Registered, TakenOver};
@@ -15,15 +15,16 @@ use std::time::Duration;
 use tidemill_codec::{Codec, DecodeError, DecodeLimits};
 use tidemill_core::attach::{AttachGrant, AttachRequest, Detach, OwnerNotice, SessionLifetime};
 use tidemill_core::packet::{
-    Answer, ConnAck, ConnAckProperties, Connect, Packet, PacketId, QoS, ReasonCode, Version, reason_string,
+    Answer, ConnAck, ConnAckProperties, Connect, Packet, PacketId, ReasonCode, Version, Will, reason_string,
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
+use tidemill_core::session::inbound::PayloadFormat;
 use tidemill_core::session::timers::KeepAlive;
 
 /// A client has this long to send its CONNECT.
 const CONNECT_WAIT: Duration = Duration::from_secs(10);
 /// Largest CONNECT: a will and a user property of full size fit.
-pub(super) const CONNECT_BYTES_MAX: u32 = 256 * 1024;
+const CONNECT_BYTES_MAX: u32 = 256 * 1024;
 /// Topic aliases that a 5.0 client may use.
 pub(super) const TOPIC_ALIAS_MAXIMUM: u16 = 32;
 
@@ -173,7 +174,7 @@ async fn admit(
     let request = AttachRequest { lifetime: granted_lifetime(&grant, request.lifetime), ..request };
 
     let resumed = Resumed::of(&mut grant);
-    services.wills.handle_connect(&client_id, connect.clean_start);
+
     let mut batch = WriteBatch::begin(&services.metrics);
     let keep_alive_secs = answer.properties.server_keep_alive_secs.unwrap_or(connect.keep_alive_secs);
     mailbox.open(OpenedClient {
@@ -218,10 +219,25 @@ fn check(services: &Services, connect: &Connect) -> Result<(), ReasonCode> {
     if let Some(will) = &connect.will {
         // 3.x has no code for it; "not authorized" is final at least.
         let refusal = |reason| if connect.version.is_v5() { reason } else { ReasonCode::NOT_AUTHORIZED };
-        will::check(will, services.features, services.payload_format).map_err(refusal)?;
+        check_will(will, services.payload_format).map_err(refusal)?;
     }
     if !services.validity.is_valid() || services.is_stopping() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    Ok(())
+}
+
+/// Refuses a will that this broker cannot publish as asked.
+fn check_will(will: &Will, payload_format: PayloadFormat) -> Result<(), ReasonCode> {
+    // User properties can take far more memory than they had bytes in the packet.
+    if will.held_bytes() as u64 > u64::from(CONNECT_BYTES_MAX) {
+        return Err(ReasonCode::QUOTA_EXCEEDED);
+    }
+    if will.topic.is_of_broker() {
+        return Err(ReasonCode::TOPIC_NAME_INVALID);
+    }
+    if !payload_format.allows(&will.payload, will.properties.as_deref()) {
+        return Err(ReasonCode::PAYLOAD_FORMAT_INVALID);
     }
     Ok(())
 }
@@ -276,11 +292,10 @@ fn acceptance(services: &Services, connect: &Connect, client_id: &ByteString) ->
     let properties = ConnAckProperties {
         session_expiry_secs: (asked_secs > services.max_expiry_secs).then_some(services.max_expiry_secs),
         receive_maximum: NonZeroU16::new(services.limits.receive_maximum),
-        maximum_qos: (!services.features.exactly_once).then_some(QoS::AtLeastOnce),
-        retain_available: (!services.features.retained).then_some(false),
+
         maximum_packet_bytes: Some(services.limits.maximum_packet_bytes),
         topic_alias_maximum: TOPIC_ALIAS_MAXIMUM,
-        shared_subscription_available: (!services.features.shared).then_some(false),
+
         server_keep_alive_secs: server_keep_alive(services.mqtt.maximum_keep_alive_secs, connect),
         response_information: response_information(services, connect, client_id),
         ..ConnAckProperties::default()

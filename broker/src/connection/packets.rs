@@ -6,10 +6,10 @@ use crate::router::PublishDone;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tidemill_contract::topics::RECORD_OVERHEAD_BYTES;
-use tidemill_core::attach::{Acked, OwnerNotice, QueueId};
+use tidemill_core::attach::OwnerNotice;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode};
-use tidemill_core::partition::QueueKind;
+
 use tidemill_core::session::ack_window::Opened;
 use tidemill_core::session::delivery::AckError;
 use tidemill_core::session::inbound::PublishRefusal;
@@ -85,7 +85,7 @@ impl Connection {
                 self.services.router.publish(&message, &mut self.cache, done, batch);
             }
             (Ok(message), Some(Opened::Again(ticket, stored))) => {
-                self.publish_again(stored, ticket, &message, batch);
+                self.publish_again(packet_id.unwrap_or(PacketId::MIN), &stored, ticket, message, batch);
             }
             (Err(reason), Some(Opened::New(ticket) | Opened::Again(ticket, _))) => {
                 self.mailbox.complete(ticket, reason, batch);
@@ -114,9 +114,7 @@ impl Connection {
     /// that need a congested log or store wait for it; a retained message at any QoS.
     fn must_wait(&mut self, publish: &PublishPacket) -> bool {
         let router = &self.services.router;
-        if publish.retain
-            && let Some(relief) = router.retained_relief()
-        {
+        if let Some(relief) = router.retained_relief(publish.retain, &self.cache) {
             self.relief = Some(relief);
             return true;
         }
@@ -160,17 +158,10 @@ impl Connection {
 
     /// Reports to the owner what the client has acknowledged, once per turn.
     pub(super) fn report_acked(&mut self) {
-        if self.done.is_empty() {
-            return;
+        if !self.done.is_empty()
+            && let Some(acked) = self.registered.acked(std::mem::take(&mut self.done))
+        {
+            self.services.owner.tell(self.registered.group, OwnerNotice::Acked(acked));
         }
-        let receiver = self.registered.receiver_id();
-        let (name, number) = (receiver.client_id.clone(), self.registered.session);
-        let acked = Acked {
-            receiver,
-            queue: QueueId { kind: QueueKind::Session, name, number },
-            partition: self.registered.partition,
-            done: std::mem::take(&mut self.done),
-        };
-        self.services.owner.tell(self.registered.group, OwnerNotice::Acked(acked));
     }
 }

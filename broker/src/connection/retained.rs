@@ -8,6 +8,8 @@
 use super::Connection;
 use crate::mailbox::WriteBatch;
 use crate::router::{LiveSubscription, RetainedProgress, RetainedRequest};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Context;
@@ -28,7 +30,12 @@ struct Requests {
     queue: VecDeque<RetainedRequest>,
     /// Subscriptions at QoS 1 of a persistent session that were sent everything, but have not acknowledged all of it.
     sent: Vec<TopicFilter>,
+    /// Nothing is sent before this completes.
+    behind: Option<CatchingUp>,
 }
+
+/// Completes when this broker's copy of the retained messages is up to date.
+pub(super) type CatchingUp = BoxFuture<'static, ()>;
 
 impl Requests {
     fn is_empty(&self) -> bool {
@@ -41,6 +48,11 @@ impl RetainedFeed {
     pub(super) fn begin(&mut self, request: RetainedRequest) {
         self.forget(&request.filter);
         self.0.get_or_insert_default().queue.push_back(request);
+    }
+
+    /// Sends nothing before `behind` completes.
+    pub(super) fn wait_for(&mut self, behind: CatchingUp) {
+        self.0.get_or_insert_default().behind = Some(behind);
     }
 
     /// The subscription to `filter` has ended.
@@ -56,7 +68,7 @@ impl RetainedFeed {
 
     /// At the end of the connection: what the session continues with.
     pub(super) fn take_due(&mut self) -> Vec<RetainedDue> {
-        let Some(Requests { queue, sent }) = self.0.take().map(|requests| *requests) else {
+        let Some(Requests { queue, sent, .. }) = self.0.take().map(|requests| *requests) else {
             return Vec::new();
         };
         let sent = sent.into_iter().map(|filter| RetainedDue { filter, from: RetainedFrom::Sent });
@@ -86,9 +98,6 @@ impl Connection {
     /// What a subscription gets of the retained messages after its SUBACK: everything, if it is new or asks for it with
     /// every SUBSCRIBE (MQTT-3.3.1-9 to -11).
     pub(super) fn plan_retained(&mut self, subscription: &LiveSubscription) -> Option<RetainedRequest> {
-        if !self.services.features.retained {
-            return None;
-        }
         let options = subscription.options;
         let request = self.retained_request(&subscription.filter, options, subscription.identifier);
         if !options.retain_handling.is_due(subscription.replaces.is_none()) {
@@ -113,8 +122,22 @@ impl Connection {
         }
     }
 
-    /// Continues what former connections of the session were sending.
-    pub(super) fn restore_retained(&mut self, due: Vec<RetainedDue>) {
+    /// Whether what is sent for these filters depends on a copy that may be behind.
+    pub(super) fn needs_copy<'a>(&self, mut filters: impl Iterator<Item = &'a TopicFilter>) -> bool {
+        let needs_copy = self.services.router.has_retained_copy()
+            && filters.any(|filter| !filter.as_str().starts_with("$SYS/"));
+        if needs_copy && self.registered.is_persistent() {
+            self.mailbox.watch_overtaking();
+        }
+        needs_copy
+    }
+
+    /// Continues what former connections of the session were sending, once the peers know its routes.
+    pub(super) fn restore_retained(&mut self, due: Vec<RetainedDue>, gate: BoxFuture<'static, ()>) {
+        if self.needs_copy(due.iter().map(|due| &due.filter)) {
+            let router = Arc::clone(&self.services.router);
+            self.retained.wait_for(gate.then(move |()| router.catch_up_retained()).boxed());
+        }
         for RetainedDue { filter, from } in due {
             let Some(subscription) = self.subscriptions.get(&filter) else { continue };
             let request = self.retained_request(&filter, subscription.options, subscription.identifier);
@@ -131,7 +154,9 @@ impl Connection {
 
     /// Sends retained messages as far as there is room. The task is woken when there is more.
     pub(super) fn poll_retained(&mut self, context: &mut Context<'_>) {
-        if self.retained.0.is_none() {
+        let Some(requests) = &mut self.retained.0 else { return };
+        requests.behind.take_if(|behind| behind.as_mut().poll(context).is_ready());
+        if requests.behind.is_some() {
             return;
         }
         let mut batch = WriteBatch::begin(&self.services.metrics);
@@ -169,6 +194,9 @@ impl Connection {
         }
         if requests.is_empty() {
             self.retained.0 = None;
+            if !self.work.is_under_way() {
+                self.mailbox.forget_overtaking();
+            }
         }
         self.report_acked();
     }

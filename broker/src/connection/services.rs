@@ -1,6 +1,5 @@
 //! What all connections of a broker share.
 
-use super::will::Wills;
 use crate::cluster::Validity;
 use crate::mailbox::{MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
@@ -10,16 +9,16 @@ use crate::router::Router;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tidemill_contract::config::{Config, Coordination, Limits, Mqtt, SharedSubscriptions};
+use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::member::Member;
-use tidemill_core::session::features::Features;
+
 use tidemill_core::session::inbound::PayloadFormat;
 
 /// What all connections of a broker use.
 #[derive(Debug)]
 pub struct Services {
     pub own: Member,
-    pub features: Features,
+
     pub limits: Limits,
     pub shared_subscriptions: SharedSubscriptions,
     pub mqtt: Mqtt,
@@ -29,7 +28,7 @@ pub struct Services {
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
     pub owner: OwnerHandle,
-    pub wills: Arc<Wills>,
+
     pub mailboxes: Arc<MailboxContext>,
     pub metrics: Metrics,
     /// Set once, when the broker stops.
@@ -60,7 +59,7 @@ pub struct ServiceParts {
     pub validity: Arc<Validity>,
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
-    pub wills: Arc<Wills>,
+
     pub owner: Arc<dyn OwnerSide>,
 }
 
@@ -68,18 +67,15 @@ impl Services {
     /// Builds the services with the limits of `config`.
     #[must_use]
     pub fn new(config: &Config, parts: ServiceParts) -> Arc<Self> {
-        let ServiceParts { own, validity, router, registry, wills, owner } = parts;
-        wills.connect(OwnerHandle(Arc::clone(&owner)));
-        let limits = MailboxLimits {
-            messages: usize::try_from(config.limits.mailbox_messages).unwrap_or(usize::MAX),
-            bytes: usize::try_from(config.limits.mailbox_bytes).unwrap_or(usize::MAX),
-        };
+        let ServiceParts { own, validity, router, registry, owner } = parts;
+
+        let limits = Self::mailbox_limits(config);
         let metrics = router.metrics().clone();
         let membership = Arc::clone(&validity);
         let may_acknowledge = Box::new(move || membership.is_valid());
         Arc::new(Self {
             own,
-            features: Self::features_of(config),
+
             limits: config.limits.clone(),
             shared_subscriptions: config.shared_subscriptions.clone(),
             mqtt: config.mqtt.clone(),
@@ -90,7 +86,6 @@ impl Services {
             },
             max_expiry_secs: config.sessions.max_expiry_secs,
             validity,
-            wills,
             router,
             registry,
             owner: OwnerHandle(owner),
@@ -100,12 +95,12 @@ impl Services {
         })
     }
 
-    /// The MQTT features that `config` enables.
+    /// What a mailbox may hold.
     #[must_use]
-    pub fn features_of(config: &Config) -> Features {
-        match config.coordination {
-            Coordination::Local => Features::STANDALONE,
-            Coordination::Kubernetes => Features::CLUSTER,
+    pub fn mailbox_limits(config: &Config) -> MailboxLimits {
+        MailboxLimits {
+            messages: usize::try_from(config.limits.mailbox_messages).unwrap_or(usize::MAX),
+            bytes: usize::try_from(config.limits.mailbox_bytes).unwrap_or(usize::MAX),
         }
     }
 

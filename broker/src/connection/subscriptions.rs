@@ -4,14 +4,17 @@
 mod planned;
 
 use super::Connection;
+use super::retained::CatchingUp;
+use super::shared::Joining;
 use crate::mailbox::{CloseReason, WriteBatch};
 use crate::owner::OwnerSideExt;
 use crate::router::{LiveSubscription, RetainedRequest};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture, join};
 use planned::Planned;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use tidemill_core::attach::{
     OwnerError, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
 };
@@ -21,6 +24,7 @@ use tidemill_core::packet::{
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::state::Subscribed;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
+use tokio::time::timeout;
 
 /// SUBSCRIBE and UNSUBSCRIBE packets that wait for the one before them; at the bound the socket is not read.
 const WAITING_MAX: usize = 16;
@@ -35,6 +39,8 @@ struct Work {
 }
 
 enum Stage {
+    /// The owners of shared subscriptions take the client in.
+    Joining(Joining, Planned<StoredSubscription>),
     /// The owner of a persistent session stores subscriptions.
     Subscribing(
         BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>,
@@ -44,7 +50,7 @@ enum Stage {
     /// The owner of a persistent session ends subscriptions.
     Unsubscribing(BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>, Planned<SubscriptionTarget>),
     /// Peers learn the live routes; then the answer leaves, and retained messages follow it.
-    Gate(BoxFuture<'static, ()>, Packet, Vec<RetainedRequest>),
+    Gate(BoxFuture<'static, Option<CatchingUp>>, Packet, Vec<RetainedRequest>),
 }
 
 /// Subscriptions that a SUBSCRIBE lowers to QoS 0, as they were before. They are served from memory before the owner
@@ -62,10 +68,11 @@ impl SubscriptionWork {
 }
 
 impl Connection {
-    /// Restores the subscriptions of a resumed session: what it gets at QoS 0 is served from memory again.
-    pub(super) fn restore(&mut self, stored: Vec<StoredSubscription>) {
+    /// Restores the subscriptions of a resumed session: what it gets at QoS 0 is served from memory again. The future
+    /// completes when the peers know.
+    pub(super) fn restore(&mut self, stored: Vec<StoredSubscription>) -> BoxFuture<'static, ()> {
         let live = self.take_subscriptions(stored);
-        drop(self.services.router.subscribe_live(&self.mailbox, live));
+        self.services.router.subscribe_live(&self.mailbox, live)
     }
 
     pub(super) fn begin_work(&mut self, packet: Packet, batch: &mut WriteBatch) {
@@ -86,38 +93,45 @@ impl Connection {
         let mut batch = WriteBatch::begin(&self.services.metrics);
         // Ends: each round takes a packet away or waits.
         while let Some(mut work) = self.work.0.take() {
-            let next = match &mut work.stage {
-                Stage::Subscribing(owner, planned, lowered) => match owner.as_mut().poll(context) {
-                    Poll::Ready(answer) => Self::subscribed(self, answer, planned, lowered),
-                    Poll::Pending => {
-                        self.work.0 = Some(work);
-                        break;
-                    }
-                },
-                Stage::Unsubscribing(owner, planned) => match owner.as_mut().poll(context) {
-                    Poll::Ready(answer) => Self::unsubscribed(self, answer, planned),
-                    Poll::Pending => {
-                        self.work.0 = Some(work);
-                        break;
-                    }
-                },
-                Stage::Gate(gate, answer, retained) => match gate.as_mut().poll(context) {
-                    Poll::Ready(()) => {
-                        self.mailbox.send(answer, &mut batch);
-                        retained.drain(..).for_each(|request| self.retained.begin(request));
-                        // Messages that waited for a member follow its SUBACK.
-                        self.drain_shared(&mut batch);
-                        None
-                    }
-                    Poll::Pending => {
-                        self.work.0 = Some(work);
-                        break;
-                    }
-                },
+            let Poll::Ready(next) = self.poll_stage(&mut work.stage, context, &mut batch) else {
+                self.work.0 = Some(work);
+                break;
             };
             self.advance(work, next, &mut batch);
         }
         batch.finish();
+    }
+
+    fn poll_stage(
+        &mut self,
+        stage: &mut Stage,
+        context: &mut Context<'_>,
+        batch: &mut WriteBatch,
+    ) -> Poll<Option<Stage>> {
+        Poll::Ready(match stage {
+            Stage::Joining(owners, planned) => {
+                let planned = planned.without(&ready!(owners.as_mut().poll(context)));
+                self.subscribe(planned, batch)
+            }
+            Stage::Subscribing(owner, planned, lowered) => {
+                self.subscribed(ready!(owner.as_mut().poll(context)), planned, lowered)
+            }
+            Stage::Unsubscribing(owner, planned) => {
+                self.unsubscribed(ready!(owner.as_mut().poll(context)), planned)
+            }
+            Stage::Gate(gate, answer, retained) => {
+                let behind = ready!(gate.as_mut().poll(context));
+                self.mailbox.send(answer, batch);
+                retained.drain(..).for_each(|request| self.retained.begin(request));
+                if let Some(behind) = behind {
+                    self.retained.wait_for(behind);
+                }
+                // Messages that waited for a member follow its SUBACK.
+                self.drain_shared(batch);
+                self.confirm_joins();
+                None
+            }
+        })
     }
 
     /// The next stage of the packet under way, or else the first stage of the next packet that has one.
@@ -152,16 +166,24 @@ impl Connection {
 
     fn begin_subscribe(&mut self, subscribe: &Subscribe, batch: &mut WriteBatch) -> Option<Stage> {
         let planned = self.plan(subscribe);
+        match self.ask_groups(&planned.newest()) {
+            Some(joining) => Some(Stage::Joining(joining, planned)),
+            None => self.subscribe(planned, batch),
+        }
+    }
+
+    fn subscribe(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
         let accepted = planned.newest();
         if accepted.is_empty() {
             let reasons = planned.reasons([]);
             self.mailbox.send(&Packet::SubAck(SubAck { packet_id: planned.packet_id, reasons }), batch);
+            self.confirm_joins();
             return None;
         }
         if self.registered.is_persistent() {
             let request = SubscribeRequest {
                 client_id: self.registered.request.client_id.clone(),
-                connection: *self.registered.connection.lock(),
+                connection: self.registered.first,
                 subscriptions: accepted,
             };
             let (gate, lowered) = self.lower(&request.subscriptions);
@@ -179,9 +201,22 @@ impl Connection {
     /// Adds live receivers. The SUBACK leaves when all peers know of them; at once if there are none.
     fn serve_live(&mut self, accepted: Vec<StoredSubscription>, answer: SubAck) -> Stage {
         let live = self.take_subscriptions(accepted);
-        let retained = live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
+        let retained: Vec<_> =
+            live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
         let gate = self.services.router.subscribe_live(&self.mailbox, live);
-        Stage::Gate(gate, Packet::SubAck(answer), retained)
+        let groups =
+            self.is_member.then(|| self.services.router.announce_groups(self.subscriptions.shared()));
+        let router = self
+            .needs_copy(retained.iter().map(|request| &request.filter))
+            .then(|| Arc::clone(&self.services.router));
+        let gate = async move {
+            join(gate, OptionFuture::from(groups)).await;
+            // What is retained from now on finds the routes.
+            let router = router?;
+            let mut behind = router.catch_up_retained();
+            timeout(router.retained_patience(), &mut behind).await.is_err().then_some(behind)
+        };
+        Stage::Gate(gate.boxed(), Packet::SubAck(answer), retained)
     }
 
     /// Serves what is lowered to QoS 0 from memory. The future completes when all peers know of it.
@@ -207,7 +242,7 @@ impl Connection {
         let is_kept = |former: &&StoredSubscription| accepted.iter().all(|new| new.target != former.target);
         let kept: Vec<_> = former.iter().filter(is_kept).cloned().collect();
         if !kept.is_empty() {
-            self.restore(kept);
+            drop(self.restore(kept));
         }
     }
 
@@ -234,13 +269,7 @@ impl Connection {
     }
 
     fn begin_unsubscribe(&mut self, unsubscribe: &Unsubscribe, batch: &mut WriteBatch) -> Option<Stage> {
-        let plan = |text| match SubscriptionTarget::parse(text) {
-            Ok(SubscriptionTarget::Shared(_)) if !self.services.features.shared => {
-                Err(ReasonCode::NO_SUBSCRIPTION_EXISTED)
-            }
-            Ok(target) => Ok(target),
-            Err(_) => Err(ReasonCode::TOPIC_FILTER_INVALID),
-        };
+        let plan = |text| SubscriptionTarget::parse(text).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID);
         let entries: Vec<_> = unsubscribe.filters.iter().map(plan).collect();
         let planned = Planned { packet_id: unsubscribe.packet_id, entries };
         let targets: Vec<_> =
@@ -248,7 +277,7 @@ impl Connection {
         if self.registered.is_persistent() && !targets.is_empty() {
             let request = UnsubscribeRequest {
                 client_id: self.registered.request.client_id.clone(),
-                connection: *self.registered.connection.lock(),
+                connection: self.registered.first,
                 targets,
             };
             let asked = self.services.owner.call(self.registered.group, request);
@@ -272,7 +301,7 @@ impl Connection {
             }
         }
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
-        Some(Stage::Gate(futures::future::ready(()).boxed(), answer, Vec::new()))
+        Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()))
     }
 
     fn answers(&self, answer: Result<SubscriptionReasons, OwnerError>, count: usize) -> SubscriptionReasons {
@@ -287,22 +316,19 @@ impl Connection {
     /// Refuses what is not supported or exceeds a limit; lowers the rest to the supported QoS.
     fn plan(&self, subscribe: &Subscribe) -> Planned<StoredSubscription> {
         let (mut new, mut new_bytes) = (BTreeSet::new(), 0);
-        let highest = if self.services.features.exactly_once { QoS::ExactlyOnce } else { QoS::AtLeastOnce };
         let plan = |entry: &tidemill_core::packet::SubscribeEntry| {
-            let target = match SubscriptionTarget::parse(&entry.filter) {
-                Ok(SubscriptionTarget::Shared(_)) if !self.services.features.shared => {
-                    return Err(ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
-                }
-                Ok(target) => target,
-                Err(_) => return Err(ReasonCode::TOPIC_FILTER_INVALID),
-            };
+            let target =
+                SubscriptionTarget::parse(&entry.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
             if !new.contains(&target) && !self.subscriptions.has_room_for(&target, new.len(), new_bytes) {
                 return Err(ReasonCode::QUOTA_EXCEEDED);
             }
             if !self.subscriptions.contains(&target) && new.insert(target.clone()) {
                 new_bytes += target.filter().as_str().len();
             }
-            let qos = entry.options.qos.min(highest);
+            // Exactly once would need the owners of both the group and the session for each message.
+            let is_lowered =
+                matches!(target, SubscriptionTarget::Shared(_)) && self.services.router.is_in_cluster();
+            let qos = if is_lowered { entry.options.qos.min(QoS::AtLeastOnce) } else { entry.options.qos };
             let options = SubscriptionOptions { qos, ..entry.options };
             Ok(StoredSubscription { target, options, identifier: subscribe.identifier })
         };

@@ -1,5 +1,5 @@
 //! The logs and the state in Kafka. Each log is a topic: `<prefix>.log` for the cluster, `<prefix>.stream-<name>` for a
-//! stream. The state is in `<prefix>.state`.
+//! stream. The state is in `<prefix>.state`, retained messages are in `<prefix>.retained`.
 
 mod clients;
 mod consumers;
@@ -10,6 +10,7 @@ mod producer;
 mod reach;
 mod reader;
 mod renewal;
+mod retained;
 mod seats;
 mod source;
 mod state;
@@ -128,6 +129,7 @@ pub struct KafkaStorage {
     clients: Arc<SharedClients>,
     index: Arc<KafkaIndex>,
     logs: OpenLogs<KafkaLog>,
+    retained: Arc<KafkaLog>,
     state: Arc<StateTopic>,
     reach: Reach,
     _renewal: Renewal,
@@ -171,6 +173,9 @@ impl KafkaStorage {
         let cluster = cluster.map_err(unavailable)?;
         let index = Arc::new(KafkaIndex::new(&settings, Arc::clone(&clients), cluster.closings()));
         let logs = OpenLogs::new(cluster.with_index(Arc::clone(&index)));
+        let retained =
+            KafkaLog::start(&settings, settings.topics.retained(), Arc::clone(&clients), Arc::clone(&check));
+        let retained = Arc::new(retained.map_err(unavailable)?);
         let state = Arc::new(StateTopic::new(
             Arc::clone(&settings),
             Arc::clone(&clients),
@@ -188,6 +193,7 @@ impl KafkaStorage {
                 clients,
                 index,
                 logs,
+                retained,
                 state,
                 reach,
                 _renewal: renewal,
@@ -195,6 +201,18 @@ impl KafkaStorage {
                 _checking: checking,
             }
         }))
+    }
+
+    /// The log of the retained messages.
+    #[must_use]
+    pub fn retained(&self) -> Arc<dyn Log> {
+        Arc::clone(&self.retained) as _
+    }
+
+    fn all_logs(&self) -> Vec<Arc<KafkaLog>> {
+        let mut logs = self.logs.present();
+        logs.push(Arc::clone(&self.retained));
+        logs
     }
 
     /// What its logs count.
@@ -213,7 +231,7 @@ impl KafkaStorage {
         self.clients.renew()?;
         self.state.renew();
         self.index.renew();
-        self.logs.present().iter().for_each(|log| log.renew());
+        self.all_logs().iter().for_each(|log| log.renew());
         Ok(())
     }
 
@@ -256,7 +274,7 @@ impl Logs for KafkaStorage {
         let is_away = !troubles.is_empty();
         troubles.extend(self.check.troubles());
         troubles.extend(self.state.troubles());
-        let of_logs = self.logs.present().into_iter().flat_map(|log| log.troubles());
+        let of_logs = self.all_logs().into_iter().flat_map(|log| log.troubles());
         // While Kafka does not answer at all, single partitions say nothing new.
         let is_news = |trouble: &Trouble| !is_away || !matches!(trouble.affected, Affected::Partition(_));
         troubles.extend(of_logs.filter(is_news));
@@ -264,7 +282,7 @@ impl Logs for KafkaStorage {
     }
 
     fn give_up_appends(&self, reason: &str) {
-        self.logs.present().iter().for_each(|log| log.give_up(reason));
+        self.all_logs().iter().for_each(|log| log.give_up(reason));
     }
 
     /// Only for wrong topics: what else fails in Kafka is repeated or answered, and nothing of it is stored in this process.
@@ -273,7 +291,8 @@ impl Logs for KafkaStorage {
     }
 
     fn close(&self) -> BoxFuture<'static, ()> {
-        let logs = self.logs.close();
+        let mut logs = self.logs.close();
+        logs.push(Arc::clone(&self.retained));
         let closings: Vec<_> = logs.iter().map(|log| log.close()).collect();
         Box::pin(async move {
             futures::future::join_all(closings).await;

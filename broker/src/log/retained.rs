@@ -1,10 +1,34 @@
 //! Retained messages beside the log: the last one of each topic, with a version that grows with every change. A log
 //! that is compacted by topic.
 
-use super::AppendError;
+use super::{AppendError, Log};
 use bytes::Bytes;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
+use std::sync::Arc;
+use tidemill_core::partition::Partition;
+
+/// Where a broker's retained messages are stored.
+#[derive(Clone)]
+pub enum RetainedStorage {
+    /// Only this broker uses it, so the order in memory is the order on disk.
+    Own(Arc<dyn RetainedLog>),
+    /// A compacted log that all brokers append to and read, in [`RETAINED_PARTITION`]. Its order counts.
+    Shared(Arc<dyn Log>),
+}
+
+impl RetainedStorage {
+    #[must_use]
+    pub fn shared(self) -> Option<Arc<dyn Log>> {
+        match self {
+            Self::Own(_) => None,
+            Self::Shared(log) => Some(log),
+        }
+    }
+}
+
+/// One partition, so that there is one order and one end to ask for.
+pub const RETAINED_PARTITION: Partition = Partition(0);
 
 /// Grows with every change of any topic in one store, also over restarts; gaps are legal.
 pub type RetainedVersion = u64;

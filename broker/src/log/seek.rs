@@ -36,6 +36,27 @@ pub async fn offset_at(log: &dyn Log, partition: Partition, time_ms: u64) -> Res
     Ok(older)
 }
 
+/// As [`offset_at`], for a log where each look costs as much as thousands of records: it goes back up to four times too far.
+///
+/// # Errors
+///
+/// [`ReadError`]: the log cannot be read now.
+pub async fn offset_before(
+    log: &dyn Log,
+    partition: Partition,
+    bounds: Bounds,
+    time_ms: u64,
+) -> Result<Offset, ReadError> {
+    let mut step = CLOSE;
+    while step < bounds.end - bounds.start {
+        if is_older(log, partition, bounds.end - step, time_ms).await? {
+            return Ok(bounds.end - step);
+        }
+        step *= 4;
+    }
+    Ok(bounds.start)
+}
+
 /// Whether the first record at or behind `from` was appended before `time_ms`. False at the end, and where the log is
 /// damaged.
 async fn is_older(

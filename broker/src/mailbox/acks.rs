@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::packet::{Ack, AckKind, Answer, PacketId, QoS, ReasonCode, reason_string};
+use tidemill_core::partition::Offset;
 use tidemill_core::session::ack_window::{Opened, Ticket};
 use tidemill_core::session::delivery::{AckError, Received};
 
@@ -117,16 +118,40 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Sends PUBREL after the owner has stored that PUBREC was received.
-    pub fn release_stored(self: &Arc<Self>, packet_ids: &[PacketId], batch: &mut WriteBatch) {
+    /// Sends PUBREL after the owner has stored that PUBREC was received. Returns the packet ids whose PUBCOMP the
+    /// owner has missed.
+    pub fn release_stored(
+        self: &Arc<Self>,
+        packet_ids: &[PacketId],
+        batch: &mut WriteBatch,
+    ) -> Vec<PacketId> {
         let mut inner = self.inner.lock();
         if !inner.takes_messages() {
-            return;
+            return Vec::new();
         }
         for packet_id in packet_ids {
             if inner.outbound.release_stored(*packet_id) {
                 self.answer(&mut inner, &Ack::new(AckKind::PubRel, *packet_id, ReasonCode::SUCCESS), batch);
             }
+        }
+        packet_ids.iter().copied().filter(|packet_id| !inner.outbound.is_in_use(*packet_id)).collect()
+    }
+
+    /// What a new owner may have missed since it was told that `told` were in flight.
+    #[must_use]
+    pub fn done_since(&self, told: &[Offset]) -> DeliveriesDone {
+        let inner = self.inner.lock();
+        if inner.is_handed_over {
+            return DeliveriesDone::default();
+        }
+        let (in_flight, received) = (inner.outbound.in_flight_offsets(), inner.outbound.received_offsets());
+        let is_over = |offset: &Offset| {
+            in_flight.binary_search(offset).is_err() && received.binary_search(offset).is_err()
+        };
+        DeliveriesDone {
+            finished: told.iter().copied().filter(is_over).collect(),
+            received,
+            ..DeliveriesDone::default()
         }
     }
 

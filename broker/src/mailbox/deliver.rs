@@ -122,6 +122,9 @@ impl Mailbox {
             return done;
         }
         for delivery in deliveries {
+            if let Some(overtaken) = inner.overtaken.as_mut().filter(|_| delivery.message.retain) {
+                overtaken.note(&delivery.message);
+            }
             let source = Source::Queue(delivery.offset);
             let kept = || OutgoingDelivery {
                 message: Arc::clone(&delivery.message),
@@ -145,6 +148,12 @@ impl Mailbox {
                 }
                 Admission::Wait => {}
                 Admission::InFlight => {}
+                Admission::Done
+                    if delivery.packet_id.is_some()
+                        && inner.outbound.received_offsets().contains(&delivery.offset) =>
+                {
+                    done.received.push(delivery.offset)
+                }
                 Admission::Done => done.finished.push(delivery.offset),
             }
         }
@@ -159,12 +168,24 @@ impl Mailbox {
     /// Retained messages fill at most half of the mailbox, which leaves room for new messages, and they never cause a disconnect.
     pub fn deliver_retained(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) -> bool {
         let mut inner = self.inner.lock();
+        inner.overtaken.as_ref().is_some_and(|overtaken| overtaken.has(delivery.message))
+            || self.take_if_room(&mut inner, delivery, Source::Live, batch)
+    }
+
+    /// Delivers a message that can wait elsewhere, as [`Self::deliver_retained`] describes.
+    pub(super) fn take_if_room(
+        self: &Arc<Self>,
+        inner: &mut Inner,
+        delivery: LiveDelivery<'_>,
+        source: Source,
+        batch: &mut WriteBatch,
+    ) -> bool {
         if !inner.takes_messages() {
             return false;
         }
         let limits = self.context.limits;
         let half = MailboxLimits { messages: limits.messages.div_ceil(2), bytes: limits.bytes / 2 };
-        if half.are_reached(&inner, delivery.message.held_bytes()) {
+        if half.are_reached(inner, delivery.message.held_bytes()) {
             inner.is_room_awaited = true;
             return false;
         }
@@ -172,7 +193,7 @@ impl Mailbox {
         if !inner.outbound.takes_at_once(delivery.qos) {
             return false;
         }
-        self.take(&mut inner, delivery, Source::Live, batch);
+        self.take(inner, delivery, source, batch);
         true
     }
 

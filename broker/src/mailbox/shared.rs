@@ -5,6 +5,7 @@ use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
 use crate::metrics::DropReason;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tidemill_core::partition::Offset;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::outbound::Lost;
 use tidemill_core::shared::{LostDelivery, ShareId};
@@ -52,6 +53,22 @@ impl Mailbox {
         }
         self.take(&mut inner, delivery, Source::Shared(share), batch);
         Offer::Taken
+    }
+
+    /// Delivers a message from the queue of a group if it can be sent now; else the connection's task is woken when it can.
+    pub fn deliver_of_group(
+        self: &Arc<Self>,
+        delivery: LiveDelivery<'_>,
+        share: ShareId,
+        offset: Offset,
+        batch: &mut WriteBatch,
+    ) -> bool {
+        self.take_if_room(&mut self.inner.lock(), delivery, Source::Group(share, offset), batch)
+    }
+
+    /// Those of them above QoS 0 that have ended since the last call.
+    pub fn take_done_of_groups(&self) -> Vec<(ShareId, Offset)> {
+        self.inner.lock().outbound.take_done_of_groups()
     }
 
     /// Takes the unacknowledged deliveries of shared subscriptions from a closed connection, in order, for other members.

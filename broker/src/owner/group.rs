@@ -25,8 +25,9 @@ mod scan;
 mod trim;
 mod unreadable;
 
-pub(super) use inbox::{GroupHandle, Request};
+pub(super) use inbox::{GroupHandle, ReplySender, Request};
 
+use super::fence_search::FenceSearch;
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
 use crate::log::health::Affected;
@@ -34,7 +35,7 @@ use crate::log::state::KEY_BYTES_MAX;
 use alarm::Alarm;
 use commit::Ledger;
 use futures::StreamExt;
-use inbox::{Inbox, ReplySender};
+use inbox::Inbox;
 use job::{Job, Jobs};
 use partition_run::PartitionRun;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -55,21 +56,31 @@ use tracing::{debug, error, info, warn};
 /// How long a stopping group tries to store its last cursors. What is not stored is delivered again.
 const LAST_COMMIT_WAIT: Duration = Duration::from_secs(1);
 
+/// How long members of shared subscriptions keep their messages without a link to their host.
+const LINK_WAIT: Duration = Duration::from_secs(2);
+
 /// Creates the task of a group and the handle to it. Nothing happens before [`Group::run`].
 pub(super) fn prepare(
     parts: Arc<OwnerParts>,
     intent_search: Arc<IntentSearch>,
+    fence_search: Arc<FenceSearch>,
     group: PartitionGroup,
     epoch: OwnerEpoch,
 ) -> (GroupHandle, Group) {
     let (handle, inbox) = inbox::open();
     let started = Instant::now();
-    let limits = OwnerLimits { subscriptions: parts.subscriptions_max, key_bytes: KEY_BYTES_MAX };
+    let limits = OwnerLimits {
+        subscriptions: parts.subscriptions_max,
+        key_bytes: KEY_BYTES_MAX,
+        has_peers: parts.has_peers,
+    };
     let now = Now { unix_ms: parts.surroundings.now_ms(), monotonic_ms: 0 };
     let group = Group {
         owner: Owner::new(parts.partitioning, epoch, limits, &RandomState::new(), now),
         parts,
         intent_search,
+        fence_search,
+        unlinked: BTreeMap::new(),
         group,
         started,
         runs: BTreeMap::new(),
@@ -100,6 +111,7 @@ enum End {
 pub(super) struct Group {
     parts: Arc<OwnerParts>,
     intent_search: Arc<IntentSearch>,
+    fence_search: Arc<FenceSearch>,
     group: PartitionGroup,
     /// Makes all decisions; its effects are carried out in `effects`.
     owner: Owner<RandomState>,
@@ -113,6 +125,8 @@ pub(super) struct Group {
     answers: HashMap<Ticket, ReplySender>,
     /// The numbers of clients and sessions that the metrics have.
     counted: OwnerCounts,
+    /// Hosts of members of shared subscriptions that have no link, and since when.
+    unlinked: BTreeMap<Member, Instant>,
     ledger: Ledger,
     jobs: Jobs,
     inbox: Inbox,
@@ -183,6 +197,9 @@ impl Group {
             Request::ShowSession(client_id, answer) => {
                 drop(answer.send(self.owner.show_session(&client_id, now.unix_ms)));
             }
+            Request::ListGroups(query, answer) => {
+                drop(answer.send(self.owner.list_groups(&query, now.unix_ms)))
+            }
             Request::ListRefused(answer) => drop(answer.send(Ok(self.refused_partitions()))),
             Request::AcceptLoss(partition, answer) => drop(answer.send(self.accept_loss(partition))),
         }
@@ -206,7 +223,7 @@ impl Group {
                 // The old connection's host reported its end, and what it had in flight, before it answered.
                 let notices = self.inbox.notices.take_now();
                 self.handle_notices(notices);
-                let is_lost = !is_closed || self.parts.surroundings.is_dead(&host);
+                let is_lost = !is_closed || self.parts.surroundings.is_dead(host.incarnation);
                 let old = if is_lost { OldConnection::Lost } else { OldConnection::Closed };
                 let now = self.now();
                 self.owner.handle_taken_over(&client_id, ticket, old, now);
@@ -231,6 +248,8 @@ impl Group {
             }
             Job::ConnectionsClosed { partition } => self.set_back(partition),
             Job::LossAccepted { partition, bounds } => self.handle_loss_accepted(partition, bounds),
+            Job::Searched { client_id, found } => self.owner.handle_searched(&client_id, &found, self.now()),
+            Job::WillPublished { of, outcome } => self.owner.handle_will_published(&of, outcome, self.now()),
             Job::Nothing => {}
         }
         self.carry_out();
@@ -238,13 +257,25 @@ impl Group {
 
     fn handle_tick(&mut self) {
         let now = self.now();
-        let is_dead = |host: &&Member| self.parts.surroundings.is_dead(host);
+        let is_dead = |host: &&Member| self.parts.surroundings.is_dead(host.incarnation);
         let dead: BTreeSet<Member> = self.owner.hosts().into_iter().filter(is_dead).cloned().collect();
         self.owner.handle_dead_hosts(&dead, now);
+        self.owner.handle_living(|host| !self.parts.surroundings.is_dead(host));
+        self.drop_unlinked_members(now);
         self.owner.handle_timeout(now);
         self.carry_out();
         self.scan_queues();
         self.plan_trims();
+    }
+
+    fn drop_unlinked_members(&mut self, now: Now) {
+        let unlinked =
+            self.owner.member_hosts().into_iter().filter(|host| !self.parts.surroundings.is_linked(host));
+        self.unlinked = unlinked
+            .map(|host| (host.clone(), self.unlinked.get(host).copied().unwrap_or_else(Instant::now)))
+            .collect();
+        let overdue = self.unlinked.iter().filter(|(_, since)| since.elapsed() >= LINK_WAIT);
+        self.owner.handle_unreachable_hosts(&overdue.map(|(host, _)| host.clone()).collect(), now);
     }
 
     /// Lets new connections in when every member has re-attached its own, or after a bound.
@@ -275,6 +306,8 @@ impl Group {
         self.answers.clear();
         self.ledger.drop_waiters();
         if matches!(end, Some(End::Stopped(_))) {
+            let notices = self.inbox.notices.take_now();
+            self.handle_notices(notices);
             // With stored cursors, less is delivered again. The next owner fences this one in any case.
             let last = tokio::time::timeout(LAST_COMMIT_WAIT, self.commit_last());
             if last.await.is_err() {

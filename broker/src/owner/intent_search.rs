@@ -1,4 +1,4 @@
-//! Searches the log for the records of QoS 2 publishes that were under way when their host died.
+//! Searches the log for the records of QoS 2 publishes that were under way when a broker without peers died.
 //!
 //! After a start, all groups open at about the same time, and each searches every partition. What was read for one
 //! serves the others: the unique ids of the last seconds are kept until each group has opened once.

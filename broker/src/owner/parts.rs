@@ -6,15 +6,19 @@ use crate::cluster::{RouteExchange, Validity};
 use crate::log::Log;
 use crate::log::health::Troubles;
 use crate::log::state::State;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::member::{Member, MemberId, OwnerEpoch};
-use tidemill_core::owner::wills::RestoredWill;
+use tidemill_core::attach::group::GroupPath;
+use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
+use tidemill_core::message::Message;
+use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
 use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::pace::TokenBucket;
-use tidemill_core::topic::TopicFilter;
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::topic::{SharedFilter, TopicFilter};
 
 /// What the owner asks and tells the rest of the broker. Calls must not block.
 pub trait Surroundings: Send + Sync + 'static {
@@ -24,12 +28,22 @@ pub trait Surroundings: Send + Sync + 'static {
     /// peers.
     fn awaited_members(&self) -> Vec<MemberId>;
     /// Whether this incarnation of a member is dead, so that its connections are gone.
-    fn is_dead(&self, host: &Member) -> bool;
+    fn is_dead(&self, host: Incarnation) -> bool;
+
+    /// Whether deliveries can reach `host` now.
+    fn is_linked(&self, host: &Member) -> bool;
     /// Reports that the group is served with a higher epoch than its lease has.
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
-    /// Hands over the will of a connection whose broker died: it is published when it is due, unless the client comes
-    /// back.
-    fn restore_will(&self, will: RestoredWill);
+    /// Publishes a will as a client would. Nothing depends on whether the future is polled.
+    fn publish_will(
+        &self,
+        will: Message,
+        attempt: Option<IncomingPublish>,
+    ) -> BoxFuture<'static, WillPublished>;
+
+    /// Reports whether a shared subscription has a queue.
+    fn set_group_path(&self, target: SharedFilter, path: GroupPath);
+
     /// Whether a new subscription to `filter` may get retained messages that outlive this broker. May return true where
     /// the exact answer would take long.
     fn may_get_retained(&self, filter: &TopicFilter) -> bool;
@@ -69,6 +83,8 @@ impl Default for QueueRules {
 pub struct OwnerParts {
     /// This broker.
     pub member: Member,
+    /// Whether there can be other brokers.
+    pub has_peers: bool,
     pub partitioning: Partitioning,
     /// How often a partition's trim floor is computed when little is read.
     pub trim_interval: Duration,
@@ -78,6 +94,8 @@ pub struct OwnerParts {
     /// Offsets in one block of the index, if the state keeps an index.
     pub index_block_offsets: Offset,
     pub log: Arc<dyn Log>,
+    /// The retained messages, if they are in a log that all brokers share.
+    pub retained: Option<Arc<dyn Log>>,
     pub state: Arc<dyn State>,
     pub hosts: Arc<dyn HostSide>,
     pub dead_letters: Arc<dyn DeadLetters>,

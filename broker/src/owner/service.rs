@@ -1,7 +1,8 @@
 //! The entry to the owner: passes requests to the task of their group, and returns the replies.
 
 use super::OwnerSide;
-use super::group::{self, GroupHandle, Request};
+use super::fence_search::FenceSearch;
+use super::group::{self, GroupHandle, ReplySender, Request};
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
 use super::refused::{Acceptance, RefusedPartition};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
 use tidemill_core::member::OwnerEpoch;
-use tidemill_core::owner::standing::{SessionDetail, SessionQuery, SessionStanding};
+use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -27,6 +28,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(10);
 pub struct OwnerService {
     parts: Arc<OwnerParts>,
     intent_search: Arc<IntentSearch>,
+    fence_search: Arc<FenceSearch>,
     groups: RwLock<BTreeMap<PartitionGroup, GroupHandle>>,
 }
 
@@ -35,7 +37,12 @@ impl OwnerService {
     #[must_use]
     pub fn new(parts: OwnerParts) -> Arc<Self> {
         let intent_search = Arc::new(IntentSearch::new(Arc::clone(&parts.log), parts.partitioning));
-        Arc::new(Self { parts: Arc::new(parts), intent_search, groups: RwLock::default() })
+        Arc::new(Self {
+            parts: Arc::new(parts),
+            intent_search,
+            fence_search: Arc::default(),
+            groups: RwLock::default(),
+        })
     }
 
     /// Starts and stops groups as told, until `commands` closes; then stops all. A group that ended by itself (fenced,
@@ -46,8 +53,10 @@ impl OwnerService {
     /// When the task of a group panicked: the process must end.
     pub async fn run(self: Arc<Self>, mut commands: mpsc::Receiver<GroupCommand>) {
         let mut tasks: JoinSet<PartitionGroup> = JoinSet::new();
+        let mut searching = std::pin::pin!(self.fence_search.run(&self.parts));
         loop {
             tokio::select! {
+                () = &mut searching => break,
                 command = commands.recv() => match command {
                     Some(GroupCommand::Start { group, epoch }) => self.start(group, epoch, &mut tasks),
                     Some(GroupCommand::Stop { group, stopped }) => self.stop(group, stopped),
@@ -65,8 +74,13 @@ impl OwnerService {
     }
 
     fn start(&self, group: PartitionGroup, epoch: OwnerEpoch, tasks: &mut JoinSet<PartitionGroup>) {
-        let (handle, runner) =
-            group::prepare(Arc::clone(&self.parts), Arc::clone(&self.intent_search), group, epoch);
+        let (handle, runner) = group::prepare(
+            Arc::clone(&self.parts),
+            Arc::clone(&self.intent_search),
+            Arc::clone(&self.fence_search),
+            group,
+            epoch,
+        );
         // A group that is started again while it runs continues only under the new claim; fencing keeps the two apart.
         let former = self.groups.write().insert(group, handle);
         if let Some(former) = former {
@@ -110,15 +124,32 @@ impl OwnerService {
     ///
     /// [`OwnerError::Unavailable`] when a group does not serve its queues now, or not within 10 s.
     pub async fn list_sessions(&self, query: SessionQuery) -> Result<Vec<SessionStanding>, OwnerError> {
+        self.list(query, Request::ListSessions, |session| &session.client_id).await
+    }
+
+    /// The same for shared subscriptions, in the order of their names.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::list_sessions`].
+    pub async fn list_groups(&self, query: SessionQuery) -> Result<Vec<GroupStanding>, OwnerError> {
+        self.list(query, Request::ListGroups, |group| &group.name).await
+    }
+
+    async fn list<T: Send + 'static>(
+        &self,
+        query: SessionQuery,
+        request: fn(SessionQuery, ReplySender<Vec<T>>) -> Request,
+        name: fn(&T) -> &str,
+    ) -> Result<Vec<T>, OwnerError> {
         let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
-        let ask = |handle| {
-            let query = query.clone();
-            Self::ask_group(Some(handle), ANSWER_WAIT, |answer| Request::ListSessions(query, answer))
-        };
-        let mut sessions = try_join_all(handles.into_iter().map(ask)).await?.concat();
-        sessions.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
-        sessions.truncate(query.limit);
-        Ok(sessions)
+        let ask =
+            |handle| Self::ask_group(Some(handle), ANSWER_WAIT, |answer| request(query.clone(), answer));
+        let mut listed: Vec<T> =
+            try_join_all(handles.into_iter().map(ask)).await?.into_iter().flatten().collect();
+        listed.sort_unstable_by(|one, other| name(one).cmp(name(other)));
+        listed.truncate(query.limit);
+        Ok(listed)
     }
 
     /// The persistent session of `client_id`; `None` when it has none, or another broker owns it.

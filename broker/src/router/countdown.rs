@@ -1,5 +1,6 @@
 //! Waits until all parts of a publish are done, and notifies whoever waits for that.
 
+use super::Router;
 use super::unsettled::Unsettled;
 use crate::log::AppendError;
 use crate::log::retained::StoreDone;
@@ -14,14 +15,14 @@ use tidemill_core::session::in_flight::IncomingPublish;
 /// Who is notified when a publish is done.
 #[derive(Debug, Clone, Copy)]
 pub enum PublishDone<'a> {
-    /// Nobody: QoS 0, or a will.
+    /// Nobody: QoS 0.
     Nobody,
     /// A client: its acknowledgement window completes the ticket.
     Ticket(&'a Arc<Mailbox>, Ticket),
     /// A client with a persistent session, whose owner has stored this QoS 2 publish.
-    Stored(&'a Arc<Mailbox>, Ticket, IncomingPublish),
-    /// The broker itself. The message must not be retained.
-    Internal(&'a Arc<dyn PublishEnd>),
+    Stored(&'a Arc<Mailbox>, Ticket, &'a IncomingPublish),
+    /// The broker itself, perhaps with the attempt that it has stored.
+    Internal(&'a Arc<dyn PublishEnd>, Option<&'a IncomingPublish>),
 }
 
 /// Is notified of the outcome of a publish by the broker itself.
@@ -35,21 +36,22 @@ impl<'a> PublishDone<'a> {
     /// The mailbox and ticket of a client that waits.
     pub(super) fn ticket(self) -> Option<(&'a Arc<Mailbox>, Ticket)> {
         match self {
-            Self::Nobody | Self::Internal(_) => None,
+            Self::Nobody | Self::Internal(..) => None,
             Self::Ticket(mailbox, ticket) | Self::Stored(mailbox, ticket, _) => Some((mailbox, ticket)),
         }
     }
 
     /// What the owner has stored of the publish.
-    pub(super) fn stored(self) -> Option<IncomingPublish> {
+    pub(super) fn stored(self) -> Option<&'a IncomingPublish> {
         match self {
-            Self::Nobody | Self::Ticket(..) | Self::Internal(_) => None,
+            Self::Nobody | Self::Ticket(..) => None,
+            Self::Internal(_, stored) => stored,
             Self::Stored(_, _, stored) => Some(stored),
         }
     }
 
     pub(super) fn is_internal(self) -> bool {
-        matches!(self, Self::Internal(_))
+        matches!(self, Self::Internal(..))
     }
 }
 
@@ -76,13 +78,15 @@ pub(super) struct Countdown {
 impl Countdown {
     /// Starts with one part, held by the caller; [`Countdown::end_here`] releases it. So the publish cannot be complete before
     /// all its parts were added. `None` if nobody waits.
-    pub(super) fn begin(done: PublishDone<'_>, unsettled: &Arc<Unsettled>) -> Option<Arc<Self>> {
-        let waits = if let PublishDone::Internal(end) = done {
+    pub(super) fn begin(done: PublishDone<'_>, router: &Router) -> Option<Arc<Self>> {
+        let waits = if let PublishDone::Internal(end, _) = done {
             Waits::Internal(Arc::clone(end))
         } else {
             let (mailbox, ticket) = done.ticket()?;
-            done.stored().inspect(|stored| unsettled.begin(stored.unique_id, mailbox, ticket));
-            let stored = done.stored().map(|stored| (stored.unique_id, Arc::clone(unsettled)));
+            let stored = done.stored().filter(|_| !router.is_in_cluster()).map(|stored| {
+                router.unsettled.begin(stored.unique_id, mailbox, ticket);
+                (stored.unique_id, Arc::clone(&router.unsettled))
+            });
             Waits::Ticket { mailbox: Arc::clone(mailbox), ticket, stored }
         };
         let reason = AtomicU8::new(ReasonCode::SUCCESS.0);

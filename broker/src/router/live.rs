@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
-use tidemill_core::topic::TopicFilter;
+use tidemill_core::topic::{SharedFilter, TopicFilter};
 
 /// A subscription that is served from memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +25,13 @@ pub struct LiveSubscription {
     pub replaces: Option<LiveClass>,
 }
 
-/// Number of local receivers of each announced route.
+/// What the peers were told.
 #[derive(Debug, Default)]
-pub(super) struct Announced(HashMap<LiveRoute, usize>);
+pub(super) struct Announced {
+    /// Number of local receivers of each route.
+    receivers: HashMap<LiveRoute, usize>,
+    groups: HashMap<SharedFilter, LiveRoute>,
+}
 
 /// Changes to announce to the peers. Holds the lock until they are sent, so that peers see all changes in the same order.
 struct Announcement<'a> {
@@ -39,17 +43,17 @@ struct Announcement<'a> {
 impl Announcement<'_> {
     fn add(&mut self, filter: &TopicFilter, class: LiveClass) {
         let route = LiveRoute { filter: filter.clone(), class };
-        *self.announced.0.entry(route.clone()).or_insert(0) += 1;
+        *self.announced.receivers.entry(route.clone()).or_insert(0) += 1;
         // Also a route that was announced before: not all peers may know it yet.
         self.changes.added.push(route);
     }
 
     fn remove(&mut self, filter: &TopicFilter, class: LiveClass) {
         let route = LiveRoute { filter: filter.clone(), class };
-        let Some(count) = self.announced.0.get_mut(&route) else { return };
+        let Some(count) = self.announced.receivers.get_mut(&route) else { return };
         *count -= 1;
         if *count == 0 {
-            self.announced.0.remove(&route);
+            self.announced.receivers.remove(&route);
             self.changes.removed.push(route);
         }
     }
@@ -110,6 +114,24 @@ impl Router {
         drop(announcement.map(Announcement::send));
     }
 
+    /// Tells the peers how many members these groups have here now. The future is as that of [`Self::subscribe_live`].
+    pub fn announce_groups<'a>(
+        &self,
+        targets: impl IntoIterator<Item = &'a SharedFilter>,
+    ) -> BoxFuture<'static, ()> {
+        let Some(mut announcement) = self.announcement().filter(|_| self.is_in_cluster()) else {
+            return futures::future::ready(()).boxed();
+        };
+        for target in targets {
+            let route = LiveRoute::of_group(target, self.own_members(target));
+            let former = announcement.announced.groups.remove(target);
+            announcement.changes.removed.extend(former.filter(|former| Some(former) != route.as_ref()));
+            announcement.announced.groups.extend(route.clone().map(|route| (target.clone(), route)));
+            announcement.changes.added.extend(route);
+        }
+        announcement.send()
+    }
+
     /// Closes clean sessions that have subscribed to `routes` above QoS 0, because messages for them may have been lost.
     /// Returns how many there were.
     pub fn close_receivers(&self, routes: &[LiveRoute]) -> usize {
@@ -144,7 +166,7 @@ impl Router {
     #[must_use]
     pub fn announced_live(&self) -> Vec<LiveRoute> {
         let Some(links) = self.links.get() else { return Vec::new() };
-        links.announced.lock().0.keys().cloned().collect()
+        links.announced.lock().receivers.keys().cloned().collect()
     }
 
     /// Starts an announcement; `None` without peers.

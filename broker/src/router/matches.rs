@@ -127,7 +127,9 @@ impl Gathered {
 /// At most 256 topics. An entry keeps mailboxes of closed connections alive, but not their sockets and buffers.
 #[derive(Debug)]
 pub struct RouteCache {
-    publisher: Publisher,
+    pub(super) publisher: Publisher,
+    /// The place of its last message in the line of those that wait for the retained log; 0 once that is known to be routed.
+    pub(super) place_in_line: u64,
     last: Option<(TopicName, Arc<Matches>)>,
     /// Allocated once a publisher uses a second topic.
     #[expect(clippy::box_collection, reason = "keeps idle connections small")]
@@ -138,7 +140,7 @@ impl RouteCache {
     /// An empty cache for one publisher.
     #[must_use]
     pub fn new(publisher: Publisher) -> Self {
-        Self { publisher, last: None, topics: None }
+        Self { publisher, place_in_line: 0, last: None, topics: None }
     }
 
     pub(super) fn look_up(&mut self, tables: &Tables, topic: &TopicName) -> Arc<Matches> {

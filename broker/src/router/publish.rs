@@ -4,29 +4,41 @@
 use super::countdown::{Countdown, PublishDone};
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
+use super::shared::GroupsOfPeers;
 use super::unsettled::Joined;
 use super::{Router, partitions_of};
 use crate::log::{AppendDone, Sequence};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
+use crate::metrics::DropReason;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
-use tidemill_core::record::{Origin, Record};
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::record::Record;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::ack_window::Ticket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::TopicName;
 
-/// A message and, at QoS 2, the unique id that all its records have.
+/// A message, and what is known of it before it is routed.
 #[derive(Clone, Copy)]
-struct Publication<'a> {
-    message: &'a Arc<Message>,
-    unique_id: Option<u128>,
+pub(super) struct Publication<'a> {
+    pub(super) message: &'a Arc<Message>,
+    /// What an owner has stored of it.
+    pub(super) stored: Option<&'a IncomingPublish>,
+    /// Its offset in a shared log of retained messages.
+    pub(super) version: Option<Offset>,
+}
+
+impl<'a> Publication<'a> {
+    fn new(message: &'a Arc<Message>, done: PublishDone<'a>) -> Self {
+        Self { message, stored: done.stored(), version: None }
+    }
 }
 
 /// Who waits for the end of a publish when it is routed.
-enum Waiting<'a> {
+pub(super) enum Waiting<'a> {
     /// A countdown is only needed if the message is forwarded or appended.
     Done(PublishDone<'a>),
     /// A retained message has a countdown already, because it is being stored.
@@ -47,9 +59,12 @@ impl Router {
         done: PublishDone<'_>,
         batch: &mut WriteBatch,
     ) {
+        if (message.retain || cache.place_in_line > 0) && self.line_up(message, cache, done, batch) {
+            return;
+        }
         match self.retained.get().filter(|_| message.retain) {
             Some(retained) => self.publish_retained(retained, message, cache, done, batch),
-            None => self.route(message, cache, done.stored(), Waiting::Done(done), batch),
+            None => self.route(Publication::new(message, done), cache, Waiting::Done(done), batch),
         }
     }
 
@@ -63,15 +78,15 @@ impl Router {
     ) {
         let order = retained.lock_topic(&message.topic);
         let refusable = done.ticket().filter(|(mailbox, _)| mailbox.version().is_v5());
-        let countdown = if retained.is_durable() { Countdown::begin(done, &self.unsettled) } else { None };
+        let countdown = if retained.is_durable() { Countdown::begin(done, self) } else { None };
         let stored = countdown.as_ref().map(Countdown::store_done);
         let change = Change { message, can_be_refused: refusable.is_some(), done: stored };
         let is_retained = self.retain(retained, change, batch.now_ms());
         match (is_retained, countdown, refusable) {
             (true, Some(countdown), _) => {
-                self.route(message, cache, done.stored(), Waiting::Counted(countdown), batch);
+                self.route(Publication::new(message, done), cache, Waiting::Counted(countdown), batch);
             }
-            (true, None, _) => self.route(message, cache, done.stored(), Waiting::Done(done), batch),
+            (true, None, _) => self.route(Publication::new(message, done), cache, Waiting::Done(done), batch),
             (false, countdown, refusable) => {
                 countdown.inspect(|countdown| countdown.forget_unsettled());
                 if let Some((mailbox, ticket)) = refusable {
@@ -88,35 +103,39 @@ impl Router {
         (cache.look_up(&self.tables, topic).durable | unknown) != 0
     }
 
-    fn route(
+    pub(super) fn route(
         &self,
-        message: &Arc<Message>,
+        publication: Publication<'_>,
         cache: &mut RouteCache,
-        stored: Option<IncomingPublish>,
         waiting: Waiting<'_>,
         batch: &mut WriteBatch,
     ) {
+        let Publication { message, stored, .. } = publication;
         // Read before the match. The routes of a partition are added to the tables before it counts as known, so a partition
         // with interested queues is in one of the two.
         let unknown = self.unknown_partitions.load(Ordering::Acquire);
         let matches = cache.look_up(&self.tables, &message.topic);
-        self.deliver_local(message, &matches, batch);
-        for group in &matches.groups {
-            group.deliver(message, batch);
+        if self.is_first_delivery(stored.map(|stored| stored.unique_id), &matches) {
+            self.deliver_local(message, &matches, batch);
         }
+        let groups_of_peers = if matches.groups.is_empty() {
+            Vec::new()
+        } else {
+            self.deliver_to_groups(message, &matches.groups, batch)
+        };
 
         let durable = match message.qos {
             QoS::AtMostOnce => 0,
             // Partitions that have a record from before a crash do not get another one.
             QoS::AtLeastOnce | QoS::ExactlyOnce => {
-                (matches.durable | unknown) & !stored.map_or(0, |stored| stored.found)
+                (matches.durable | unknown) & !stored.map_or(0, |stored| stored.found.partitions)
             }
         };
         let peers = matches.peers_of(message.qos).count();
         let appends = usize::try_from(durable.count_ones()).unwrap_or(0);
         let (countdown, ticket) = match waiting {
             Waiting::Done(done) if peers + appends > 0 || done.is_internal() => {
-                (Countdown::begin(done, &self.unsettled), None)
+                (Countdown::begin(done, self), None)
             }
             Waiting::Done(done) => (None, done.ticket()),
             Waiting::Counted(countdown) => (Some(countdown), None),
@@ -124,17 +143,17 @@ impl Router {
         if let Some(countdown) = &countdown {
             countdown.add(peers + appends);
         }
-        let is_identified = message.qos == QoS::ExactlyOnce && peers + appends > 0;
-        let unique_id =
-            is_identified.then(|| stored.map_or_else(|| self.unique_id(), |stored| stored.unique_id));
-        let publication = Publication { message, unique_id };
-        if peers > 0 {
-            self.forward(publication, &matches, countdown.as_ref());
+        if peers > 0 || !groups_of_peers.is_empty() {
+            self.forward(publication, &matches, groups_of_peers, countdown.as_ref());
         }
-        for partition in partitions_of(durable) {
-            self.append(partition, publication, countdown.as_ref());
+        if appends > 0 {
+            let unique_id = stored
+                .map(|stored| stored.attempt_id)
+                .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));
+            for partition in partitions_of(durable) {
+                self.append(partition, message, unique_id, countdown.as_ref());
+            }
         }
-
         let reason = if peers + appends == 0 && matches.targets.is_empty() && matches.groups.is_empty() {
             ReasonCode::NO_MATCHING_SUBSCRIBERS
         } else {
@@ -153,21 +172,37 @@ impl Router {
         self.unsettled.join(unique_id, mailbox, ticket)
     }
 
-    /// Delivers a message that a peer forwarded to local receivers, and retains it if its retain flag is set. It is never
+    /// Delivers a message that a peer forwarded to local receivers, and to one member of each of `groups`. It is never
     /// forwarded again. `cache` belongs to the link. When this returns, the forward may be acknowledged.
-    pub fn deliver_forwarded(&self, record: &Record, cache: &mut RouteCache, batch: &mut WriteBatch) {
+    pub fn deliver_forwarded(
+        &self,
+        record: &Record,
+        groups: &[String],
+        cache: &mut RouteCache,
+        batch: &mut WriteBatch,
+    ) {
         self.metrics.count_forwarded_in();
-        let retained = self.retained.get().filter(|_| record.message.retain);
-        let order = retained.map(|retained| retained.lock_topic(&record.message.topic));
-        if let Some(retained) = retained {
-            let change = Change { message: &record.message, can_be_refused: false, done: None };
-            self.retain(retained, change, batch.now_ms());
+        let message = &record.message;
+        if let Some(version) = record.origin.sequence.checked_sub(1) {
+            self.copy_ahead(message, version);
         }
-        let matches = cache.look_up(&self.tables, &record.message.topic);
-        if !matches.targets.is_empty() {
-            self.deliver_local(&record.message, &matches, batch);
+        let matches = cache.look_up(&self.tables, &message.topic);
+        if self.is_first_delivery(record.unique_id, &matches) {
+            self.deliver_local(message, &matches, batch);
         }
-        drop(order);
+        for name in groups {
+            match matches.groups.iter().find(|group| group.name() == name) {
+                Some(group) => group.deliver(message, batch),
+                None => self.metrics.count_drop(DropReason::NoSharedMember),
+            }
+        }
+    }
+
+    /// False if the local receivers have had this publish from another attempt.
+    fn is_first_delivery(&self, unique_id: Option<u128>, matches: &Matches) -> bool {
+        let Some((unique_id, cluster)) = unique_id.zip(self.cluster.get()) else { return true };
+        matches.targets.iter().all(|target| target.class != LiveClass::AnyQos)
+            || cluster.delivered.lock().insert(unique_id)
     }
 
     pub(super) fn deliver_local(&self, message: &Arc<Message>, matches: &Matches, batch: &mut WriteBatch) {
@@ -186,10 +221,28 @@ impl Router {
         }
     }
 
-    fn forward(&self, publication: Publication<'_>, matches: &Matches, countdown: Option<&Arc<Countdown>>) {
+    /// Sends one frame to each peer that has receivers, or was chosen for a group.
+    fn forward(
+        &self,
+        publication: Publication<'_>,
+        matches: &Matches,
+        groups: GroupsOfPeers,
+        countdown: Option<&Arc<Countdown>>,
+    ) {
         // A forward has no place in the sequence of a partition: the links number their frames.
-        let record = self.record(publication, Sequence { producer: 0, sequence: 0 }).encode();
+        let place = Sequence { producer: 0, sequence: publication.version.map_or(0, |version| version + 1) };
+        let record = self
+            .record(publication.message, publication.stored.map(|stored| stored.unique_id), place)
+            .encode();
         for peer in matches.peers_of(publication.message.qos) {
+            let is_chosen = groups.iter().any(|(chosen, _)| *chosen == peer.member);
+            // Nobody answers at QoS 0, not even a will that waits.
+            if publication.message.qos == QoS::AtMostOnce {
+                countdown.inspect(|countdown| countdown.release_elsewhere());
+            }
+            if is_chosen {
+                continue;
+            }
             self.metrics.count_forward();
             // A forward above QoS 0 is acknowledged by the peer, even if nobody waits for that.
             let done = (publication.message.qos > QoS::AtMostOnce).then(|| {
@@ -205,12 +258,19 @@ impl Router {
                 None => done.into_iter().for_each(|done| done()),
             }
         }
+        for (peer, groups) in groups {
+            self.metrics.count_forward();
+            if let Some(links) = self.links.get() {
+                links.forwarder.forward_to_groups(&peer, &record, groups);
+            }
+        }
     }
 
     fn append(
         &self,
-        partition: tidemill_core::partition::Partition,
-        publication: Publication<'_>,
+        partition: Partition,
+        message: &Arc<Message>,
+        unique_id: Option<u128>,
         countdown: Option<&Arc<Countdown>>,
     ) {
         let metrics = self.metrics.clone();
@@ -222,13 +282,13 @@ impl Router {
                 (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
                 (Some(countdown), Err(error)) => countdown.fail(&error),
                 (None, Ok(_)) => {}
-                (None, Err(error)) => tracing::warn!(%error, "append of a will failed"),
+                (None, Err(error)) => tracing::warn!(%error, "append failed that nobody waited for"),
             }
         });
         self.metrics.count_append();
         let is_shared = self.log.is_shared();
         let build = &mut |sequence| {
-            let record = self.record(publication, sequence);
+            let record = self.record(message, unique_id, sequence);
             if is_shared { record.encode() } else { record.encode_compact() }
         };
         self.log.append(partition, build, done);
@@ -240,12 +300,7 @@ impl Router {
         u128::from(self.own.incarnation.0) << 64 | u128::from(number)
     }
 
-    fn record(&self, publication: Publication<'_>, place: Sequence) -> Record {
-        Record {
-            retry: false,
-            origin: Origin { member: self.own.clone(), producer: place.producer, sequence: place.sequence },
-            unique_id: publication.unique_id,
-            message: Arc::clone(publication.message),
-        }
+    pub(super) fn record(&self, message: &Arc<Message>, unique_id: Option<u128>, place: Sequence) -> Record {
+        Record { retry: false, origin: place.origin(&self.own), unique_id, message: Arc::clone(message) }
     }
 }

@@ -8,7 +8,12 @@
 //!
 //! A third rule ensures the same order on disk: every change of the store is passed to the [`RetainedLog`] under the store's
 //! write lock. Locks are taken in the order topic, store, mailbox, and no socket is written while one is held.
+//!
+//! A log that brokers share gives the order instead: a message is routed when it is there ([`line`]), and the store is a
+//! [`copy`] of it.
 
+mod copy;
+mod line;
 mod load;
 mod lookup;
 
@@ -46,6 +51,8 @@ pub(super) struct Retained {
     store: RwLock<RetainedStore>,
     /// Stores the messages on disk; `None` if they are only in memory.
     log: Option<Arc<dyn RetainedLog>>,
+    /// Instead of `log`.
+    shared: Option<copy::SharedLog>,
     hasher: RandomState,
     topics: Vec<Mutex<()>>,
 }
@@ -89,6 +96,7 @@ impl Retained {
             bytes_max,
             store: RwLock::new(store),
             log,
+            shared: None,
             hasher: RandomState::new(),
             topics: (0..TOPIC_LOCKS).map(|_| Mutex::new(())).collect(),
         }
@@ -96,7 +104,7 @@ impl Retained {
 
     /// Whether messages survive a restart of the broker.
     pub(super) fn is_durable(&self) -> bool {
-        self.log.is_some()
+        self.log.is_some() || self.shared.is_some()
     }
 
     /// Locks out other retained publishes to the topic until the guard is dropped.
@@ -133,8 +141,8 @@ impl Retained {
         former.map(drop)
     }
 
-    /// Retains a message of the broker itself, in memory only. The caller holds [`Retained::lock_topic`].
-    fn set_own(&self, message: &Message, metrics: &Metrics, now_ms: u64) {
+    /// Retains a message of the broker itself or of a shared log, whatever the bound.
+    fn set_in_memory(&self, message: &Message, metrics: &Metrics, now_ms: u64) {
         let message = Arc::new(message.to_compact());
         let mut store = self.store.write();
         let former = store.set(message, usize::MAX, now_ms);
@@ -185,11 +193,18 @@ impl Retained {
 }
 
 impl Router {
-    /// What a retained publish has to wait for before it is passed to [`Router::publish`]: the log is congested, or its disk is
-    /// full. `None` if it need not wait.
+    /// What a publish has to wait for before it is passed to [`Router::publish`], if it `retains` or follows one that does: the
+    /// log is congested, or its disk is full. `None` if it need not wait.
     #[must_use]
-    pub fn retained_relief(&self) -> Option<BoxFuture<'static, ()>> {
-        let log = self.retained.get()?.log.as_ref()?;
+    pub fn retained_relief(&self, retains: bool, cache: &RouteCache) -> Option<BoxFuture<'static, ()>> {
+        if !retains && cache.place_in_line == 0 {
+            return None;
+        }
+        let retained = self.retained.get()?;
+        if let Some(shared) = &retained.shared {
+            return shared.line.relief().filter(|_| retains || shared.line.has(cache.place_in_line));
+        }
+        let log = retained.log.as_ref()?;
         log.is_congested().then(|| log.relieved())
     }
 
@@ -210,7 +225,7 @@ impl Router {
         let retained = self.retained.get();
         let order = retained.map(|retained| retained.lock_topic(&message.topic));
         if let Some(retained) = retained {
-            retained.set_own(&message, &self.metrics, batch.now_ms());
+            retained.set_in_memory(&message, &self.metrics, batch.now_ms());
         }
         let matches = RouteCache::new(Publisher::Other).look_up(&self.tables, &message.topic);
         self.deliver_local(&message, &matches, &mut batch);

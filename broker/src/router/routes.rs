@@ -23,12 +23,12 @@ impl Router {
         let routes = known.peers.entry(member.clone()).or_default();
         for route in &changes.added {
             routes.insert(route.clone());
-            self.tables.insert(&route.filter, Entry::peer(member, route.class));
+            self.add_live(member, route);
         }
         // After the additions, so that a filter whose class changes always has a route.
         for route in &changes.removed {
             routes.remove(route);
-            self.tables.remove(&route.filter, &Entry::peer(member, route.class));
+            self.remove_live(member, route);
         }
     }
 
@@ -37,10 +37,10 @@ impl Router {
         let mut known = self.known.lock();
         let former = known.peers.remove(member).unwrap_or_default();
         for route in routes.difference(&former) {
-            self.tables.insert(&route.filter, Entry::peer(member, route.class));
+            self.add_live(member, route);
         }
         for route in former.difference(&routes) {
-            self.tables.remove(&route.filter, &Entry::peer(member, route.class));
+            self.remove_live(member, route);
         }
         if !routes.is_empty() {
             known.peers.insert(member.clone(), routes);
@@ -75,6 +75,23 @@ impl Router {
     /// Marks the durable routes of a partition as unknown, so that every publish above QoS 0 is appended to it.
     pub fn forget_partition_routes(&self, partition: Partition) {
         self.unknown_partitions.fetch_or(bit(partition), Ordering::AcqRel);
+    }
+
+    fn add_live(&self, member: &MemberId, route: &LiveRoute) {
+        match route.group() {
+            Some((target, members)) => self.count_members_of(member, &target, |_| members),
+            None => drop(self.tables.insert(&route.filter, Entry::peer(member, route.class))),
+        }
+    }
+
+    fn remove_live(&self, member: &MemberId, route: &LiveRoute) {
+        match route.group() {
+            // Another number may have replaced this one.
+            Some((target, members)) => {
+                self.count_members_of(member, &target, |known| if known == members { 0 } else { known })
+            }
+            None => drop(self.tables.remove(&route.filter, &Entry::peer(member, route.class))),
+        }
     }
 
     fn add_durable(&self, known: &mut KnownRoutes, partition: Partition, filter: &TopicFilter) {

@@ -1,7 +1,12 @@
 //! Shared subscriptions: groups, their members, and messages of a lost member that others get.
 //!
 //! A group is identified by its ShareName and filter, and is in the routing table like any other receiver. Its members are
-//! connected clients and disconnected persistent sessions. Groups are in memory, and each broker has its own.
+//! connected clients and disconnected persistent sessions. What is here serves them from memory:
+//!
+//! | | QoS 0 | QoS 1 | QoS 2 |
+//! |---|---|---|---|
+//! | one broker | here | here, unless the group has a queue | here |
+//! | cluster | here, or at the broker that is chosen here | the queue | the queue |
 
 mod group;
 mod groups;
@@ -11,17 +16,24 @@ pub(super) use groups::Groups;
 
 use super::Router;
 use super::tables::Entry;
-use crate::mailbox::{Mailbox, WriteBatch, monotonic_us};
+use crate::mailbox::{Mailbox, MailboxLimits, WriteBatch, monotonic_us};
 use crate::metrics::DropReason;
 use bytestring::ByteString;
 use group::ConnectedMember;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tidemill_contract::config::{SharedStrategy, SharedSubscriptions};
+use tidemill_core::attach::group::GroupPath;
+use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
-use tidemill_core::packet::SubscriptionOptions;
+use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::shared::{LostDelivery, ShareId};
 use tidemill_core::topic::SharedFilter;
+
+/// For each chosen peer, the names of the groups that it serves.
+pub(super) type GroupsOfPeers = Vec<(MemberId, Vec<String>)>;
 
 /// One client's subscription to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,22 +66,95 @@ impl Router {
         let SharedSubscription { target, strategy, options, identifier } = subscription;
         let client_id = mailbox.client_id();
         let mut index = self.shared.index.lock();
-        let (group, is_new) = match index.find(&target) {
-            Some(group) => (Arc::clone(group), false),
-            None => {
-                let (metrics, backlogs) = (&self.metrics, &self.shared.backlogs);
-                let make =
-                    |id| ShareGroup::new(id, target.clone(), strategy, mailbox.limits(), metrics, backlogs);
-                (index.add(make), true)
-            }
-        };
+        let group = self.find_or_add(&mut index, &target, strategy, mailbox.limits());
         index.note_return(&client_id, &target);
         if group.join(client_id, ConnectedMember::new(mailbox, options, identifier)) {
             self.metrics.add_subscriptions(1);
         }
-        if is_new {
-            self.tables.insert(target.filter(), Entry::Shared(group));
+        if self.is_in_cluster() {
+            group.count_members_of(&self.own.id, |_, connected| connected);
         }
+    }
+
+    fn find_or_add(
+        &self,
+        index: &mut groups::Index,
+        target: &SharedFilter,
+        strategy: Strategy,
+        limits: MailboxLimits,
+    ) -> Arc<ShareGroup> {
+        if let Some(group) = index.find(target) {
+            return Arc::clone(group);
+        }
+        let group = index.add(|id| {
+            ShareGroup::new(id, target.clone(), strategy, limits, &self.metrics, &self.shared.backlogs)
+        });
+        group.has_queue.store(index.with_queue.contains(target), Ordering::Release);
+        self.tables.insert(target.filter(), Entry::Shared(Arc::clone(&group)));
+        group
+    }
+
+    /// The owner says whether a group has a queue. In a cluster each has one.
+    pub fn set_group_path(&self, target: SharedFilter, path: GroupPath) {
+        if self.is_in_cluster() {
+            return;
+        }
+        let mut index = self.shared.index.lock();
+        if let Some(group) = index.find(&target) {
+            group.has_queue.store(path == GroupPath::Queue, Ordering::Release);
+        }
+        match path {
+            GroupPath::Queue => index.with_queue.insert(target),
+            GroupPath::Memory => index.with_queue.remove(&target),
+        };
+    }
+
+    /// Changes the number of members that a peer has in a group.
+    pub(super) fn count_members_of(
+        &self,
+        peer: &MemberId,
+        target: &SharedFilter,
+        count: impl FnOnce(usize) -> usize,
+    ) {
+        let Some(cluster) = self.cluster.get() else { return };
+        let mut index = self.shared.index.lock();
+        let group =
+            self.find_or_add(&mut index, target, strategy_of(&cluster.strategies, target), cluster.limits);
+        group.count_members_of(peer, |known, _| count(known));
+        self.remove_if_empty(&mut index, &group);
+    }
+
+    pub(super) fn own_members(&self, target: &SharedFilter) -> usize {
+        self.shared.index.lock().find(target).map_or(0, |group| group.connected_count())
+    }
+
+    /// Serves the groups that get this message from memory. Returns those that a peer is to serve.
+    pub(super) fn deliver_to_groups(
+        &self,
+        message: &Arc<Message>,
+        groups: &[Arc<ShareGroup>],
+        batch: &mut WriteBatch,
+    ) -> GroupsOfPeers {
+        let mut of_peers = GroupsOfPeers::new();
+        let is_reachable = |broker: &MemberId| {
+            *broker == self.own.id || self.links.get().is_some_and(|links| links.forwarder.is_linked(broker))
+        };
+        for group in groups {
+            match (self.is_in_cluster(), message.qos) {
+                (false, QoS::AtLeastOnce) if group.has_queue.load(Ordering::Acquire) => {}
+                (false, _) => group.deliver(message, batch),
+                (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => {}
+                (true, QoS::AtMostOnce) => match group.choose_broker(message, is_reachable) {
+                    None => self.metrics.count_drop(DropReason::NoSharedMember),
+                    Some(broker) if broker == self.own.id => group.deliver(message, batch),
+                    Some(broker) => match of_peers.iter_mut().find(|(peer, _)| *peer == broker) {
+                        Some((_, names)) => names.push(group.name().to_owned()),
+                        None => of_peers.push((broker, vec![group.name().to_owned()])),
+                    },
+                },
+            }
+        }
+        of_peers
     }
 
     /// Removes a client from groups, and removes groups without members. Messages that are in flight to the client stay there.
@@ -88,6 +173,9 @@ impl Router {
                 continue;
             }
             self.metrics.add_subscriptions(-1);
+            if self.is_in_cluster() {
+                group.count_members_of(&self.own.id, |_, connected| connected);
+            }
             if let MemberLeaves::UntilReturn { expires_at_ms } = leaves {
                 index.note_away(&client_id, target, expires_at_ms);
             }
@@ -181,5 +269,18 @@ impl Router {
             index.remove(group);
             self.tables.remove(group.target().filter(), &Entry::Shared(Arc::clone(group)));
         }
+    }
+}
+
+/// The strategy of a group.
+#[must_use]
+pub fn strategy_of(config: &SharedSubscriptions, target: &SharedFilter) -> Strategy {
+    match config.strategy_of(target.share()) {
+        SharedStrategy::Random => Strategy::Random,
+        SharedStrategy::RoundRobin => Strategy::RoundRobin,
+        SharedStrategy::Sticky => Strategy::Sticky,
+        SharedStrategy::LeastInFlight => Strategy::LeastInFlight,
+        SharedStrategy::HashPublisher => Strategy::HashPublisher,
+        SharedStrategy::HashTopic => Strategy::HashTopic,
     }
 }

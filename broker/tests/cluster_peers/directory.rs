@@ -166,7 +166,7 @@ fn detach_in_flight() -> Detach {
         connection: CONNECTION,
         session_expiry_secs: None,
         in_flight: Some(Box::new(in_flight)),
-        will: WillOutcome::Due { in_ms: 30_000, is_brokers_own: true },
+        will: WillOutcome::DueUnlessBack,
     }
 }
 
@@ -238,6 +238,7 @@ async fn every_host_tells_a_new_owner_its_attachments_once_even_if_it_has_none()
         request: request(&nodes[0]),
         session: SessionNumber::new(OwnerEpoch(1), 1),
         connection: CONNECTION,
+        first: CONNECTION,
         done: vec![3],
         in_flight: vec![4, 5],
     };
@@ -314,6 +315,7 @@ async fn steps_of_qos_2_are_stored_by_an_owner_elsewhere_and_released_at_the_hos
         client_id: "client".into(),
         connection: CONNECTION,
         begin: [(id(7), u128::MAX - 7)].into(),
+        again: [].into(),
         settled: vec![id(6)],
         releases: vec![id(8), id(9)],
     };
@@ -322,7 +324,7 @@ async fn steps_of_qos_2_are_stored_by_an_owner_elsewhere_and_released_at_the_hos
     let stored = nodes[0].node.directory().call(GROUP, request.clone()).await;
     nodes[1].node.directory().release(&nodes[0].member, release.clone());
 
-    assert_eq!(stored, Ok(()));
+    assert_eq!(stored, Ok([].into()));
     assert_eq!(nodes[1].seen().stored, [request]);
     let seen = nodes[0].until("the release", |seen| !seen.released.is_empty()).await;
     assert_eq!(seen.released, [release]);

@@ -124,6 +124,7 @@ async fn pass(
     (number, connections): (u64, Arc<Mutex<Connections>>),
 ) {
     let Ok(server) = TcpStream::connect(target).await else { return };
+    [&client, &server].iter().for_each(|socket| drop(socket.set_nodelay(true)));
     let (client_in, client_out) = client.into_split();
     let (server_in, server_out) = server.into_split();
     let one_way = |mut from: tokio::net::tcp::OwnedReadHalf,
@@ -142,6 +143,7 @@ async fn pass(
             tokio::select! {
                 read = from.read(&mut buffer), if !stalled => match read {
                     Ok(0) | Err(_) => return,
+                    Ok(_) if *state.borrow() == Wire::Cut => return,
                     Ok(count) => if to.write_all(&buffer[..count]).await.is_err() { return },
                 },
                 changed = state.changed() => if changed.is_err() { return },

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_broker::cluster::{ClusterView, Coordination, ForwardDone, GroupCommand, LocalBroker, Validity};
 use tidemill_broker::owner::OwnerSide;
+use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, Detach, ExactlyOnceRequest,
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release, SessionNumber,
-    StoredSubscription, SubscribeRequest, WillOver,
+    StoredSubscription, SubscribeRequest,
 };
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::packet::ReasonCode;
@@ -75,7 +76,7 @@ pub(crate) struct Seen {
     pub(crate) delivered: Vec<Deliver>,
     pub(crate) taken_over: Vec<(String, ConnectionEpoch)>,
     pub(crate) stored: Vec<ExactlyOnceRequest>,
-    pub(crate) wills_over: Vec<WillOver>,
+
     pub(crate) released: Vec<Release>,
 }
 
@@ -170,7 +171,7 @@ impl LocalBroker for Surroundings {
     }
     fn begin_forwards(&self) {}
     fn end_forwards(&self) {}
-    fn deliver_forwarded(&self, _: &MemberId, record: &Record, taken: Option<ForwardDone>) {
+    fn deliver_forwarded(&self, _: &MemberId, record: &Record, _: &[String], taken: Option<ForwardDone>) {
         let text = String::from_utf8_lossy(&record.message.payload).chars().take(20).collect();
         match taken {
             Some(taken) if *self.takes_forwards.lock() => taken(),
@@ -191,6 +192,12 @@ impl LocalBroker for Surroundings {
     fn attachments(&self, _: PartitionGroup) -> Vec<Attachment> {
         self.attachments.lock().clone()
     }
+    fn members(&self, _: PartitionGroup) -> HostMembers {
+        HostMembers::default()
+    }
+
+    fn rejoined(&self, _: PartitionGroup, _: &HostMembers) {}
+
     fn reattached(
         &self,
         _: PartitionGroup,
@@ -232,6 +239,7 @@ impl OwnerSide for Surroundings {
                 self.note(|seen| seen.stored.push(request));
                 OwnerReply::Stored
             }
+            OwnerRequest::Join(_) | OwnerRequest::Ends(_) => OwnerReply::Stored,
             OwnerRequest::Reattach { host, attachments } => {
                 let answer = attachments.attached.iter().map(|_| Ok(self.connection())).collect();
                 self.note(|seen| {
@@ -248,7 +256,7 @@ impl OwnerSide for Surroundings {
         self.note(|seen| match notice {
             OwnerNotice::Acked(acked) => seen.acked.push(acked),
             OwnerNotice::Detach(detach) => seen.detached.push(detach),
-            OwnerNotice::WillOver(over) => seen.wills_over.push(over),
+            OwnerNotice::Member(_) | OwnerNotice::Leave(_) => {}
         });
     }
 }

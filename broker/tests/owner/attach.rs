@@ -73,6 +73,9 @@ async fn clean_start_discards_the_session_its_messages_and_its_state() {
             | StateKey::IncomingPublish { .. }
             | StateKey::Will { .. }
             | StateKey::WillDue { .. }
+            | StateKey::WillAttempt { .. }
+            | StateKey::Fence { .. }
+            | StateKey::Group { .. }
             | StateKey::RetainedDue { .. }) => panic!("{key:?}"),
         }
     }

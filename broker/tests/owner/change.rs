@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tidemill_broker::log::memory::UnknownCommit;
 use tidemill_broker::log::state::{CommitOutcome, State, StateEntry, StateWrite};
 use tidemill_broker::log::{AppendError, Log};
+use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     AttachRequest, Attachment, ConnectionEpoch, HostAttachments, OwnerError, SessionLifetime, SessionNumber,
 };
@@ -225,7 +226,7 @@ async fn records_lost_with_the_power_do_not_keep_a_partition_from_being_served_a
 }
 
 fn attachment(request: AttachRequest, session: SessionNumber, connection: ConnectionEpoch) -> Attachment {
-    Attachment { request, session, connection, done: Vec::new(), in_flight: Vec::new() }
+    Attachment { request, session, first: connection, connection, done: Vec::new(), in_flight: Vec::new() }
 }
 
 fn told(attached: Vec<Attachment>) -> HostAttachments {
@@ -245,6 +246,7 @@ async fn connections_whose_end_was_lost_end_with_the_next_word_of_their_host_and
     world.attach(clean).await.unwrap();
     let listed = &clients[2];
     let word = HostAttachments {
+        members: HostMembers::default(),
         attached: vec![attachment(request("attached"), listed.grant.session, listed.grant.connection)],
         attaching: vec!["attaching".into()],
         granted: Some(listed.grant.connection),

@@ -25,7 +25,11 @@ fn granted(client: &Client) -> InFlight {
 
 /// What the owner has stored of QoS 2 publishes: packet id, unique id, and the partitions that have it.
 fn stored(in_flight: &InFlight) -> Vec<(u16, u128, u64)> {
-    in_flight.incoming.iter().map(|(id, publish)| (id.get(), publish.unique_id, publish.found)).collect()
+    in_flight
+        .incoming
+        .iter()
+        .map(|(id, publish)| (id.get(), publish.unique_id, publish.found.partitions))
+        .collect()
 }
 
 fn exactly_once(topic: &str, payload: &str) -> Message {

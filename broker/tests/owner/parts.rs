@@ -12,13 +12,16 @@ use tidemill_broker::cluster::wire::{Body, Frame};
 use tidemill_broker::cluster::{GateClosed, RouteExchange};
 use tidemill_broker::owner::parts::Surroundings;
 use tidemill_broker::owner::{DeadLetterError, DeadLetters, HostSide};
+use tidemill_core::attach::group::GroupPath;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, Delivery, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
-use tidemill_core::owner::wills::RestoredWill;
+use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::PacketId;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::routes::LiveChanges;
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::topic::SharedFilter;
 use tidemill_core::topic::{TopicFilter, TopicName};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -207,7 +210,7 @@ pub(crate) struct Around {
     pub(crate) dead: Mutex<Vec<Member>>,
     /// How often the owner asked who is dead: once per host whenever it checks its deadlines.
     pub(crate) asked_dead: AtomicUsize,
-    pub(crate) wills: Mutex<Vec<RestoredWill>>,
+
     pub(crate) raised: Mutex<Vec<(PartitionGroup, OwnerEpoch)>>,
     pub(crate) fenced: watch::Sender<Vec<PartitionGroup>>,
 }
@@ -222,7 +225,7 @@ impl Default for Around {
             awaited: Mutex::default(),
             dead: Mutex::default(),
             asked_dead: AtomicUsize::new(0),
-            wills: Mutex::default(),
+
             raised: Mutex::default(),
             fenced: watch::Sender::default(),
         }
@@ -242,18 +245,24 @@ impl Surroundings for Around {
         self.awaited.lock().clone()
     }
 
-    fn is_dead(&self, host: &Member) -> bool {
+    fn is_dead(&self, host: Incarnation) -> bool {
         self.asked_dead.fetch_add(1, Ordering::SeqCst);
-        self.dead.lock().contains(host)
+        self.dead.lock().iter().any(|dead| dead.incarnation == host)
     }
 
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
         self.raised.lock().push((group, epoch));
     }
 
-    fn restore_will(&self, will: RestoredWill) {
-        self.wills.lock().push(will);
+    fn is_linked(&self, _: &Member) -> bool {
+        true
     }
+
+    fn publish_will(&self, _: Message, _: Option<IncomingPublish>) -> BoxFuture<'static, WillPublished> {
+        unreachable!("nobody here has a will")
+    }
+
+    fn set_group_path(&self, _: SharedFilter, _: GroupPath) {}
 
     fn may_get_retained(&self, filter: &TopicFilter) -> bool {
         filter.as_str() != NOTHING_RETAINED

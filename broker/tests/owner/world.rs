@@ -17,7 +17,7 @@ use tidemill_broker::owner::{OwnerSide, OwnerSideExt};
 use tidemill_core::attach::{
     Acked, AttachGrant, AttachRequest, ConnectionEpoch, DeliveriesDone, Delivery, Detach, ExactlyOnceRequest,
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId, ReceiverId,
-    StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest, WillOutcome, WillOver,
+    StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest, WillOutcome,
 };
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::message::Message;
@@ -105,6 +105,8 @@ impl World {
         static WORLDS: AtomicU64 = AtomicU64::new(100);
         let member = host(WORLDS.fetch_add(1, Ordering::Relaxed));
         let owner = OwnerService::new(OwnerParts {
+            has_peers: false,
+            retained: None,
             member: member.clone(),
             partitioning,
             trim_interval: around.trim_interval,
@@ -203,10 +205,6 @@ impl World {
 
     pub(crate) fn report(&self, detach: Detach) {
         self.owner.tell(GROUP, OwnerNotice::Detach(detach));
-    }
-
-    pub(crate) fn owner_will_over(&self, over: WillOver) {
-        self.owner.tell(GROUP, OwnerNotice::WillOver(over));
     }
 
     pub(crate) fn report_detach(&self, client: &Client) {
@@ -329,13 +327,14 @@ impl World {
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
         let id = |number: &u16| PacketId::new(*number).unwrap();
         let request = ExactlyOnceRequest {
+            again: [].into(),
             client_id,
             connection,
             begin: begin.iter().map(|(number, unique_id)| (id(number), *unique_id)).collect(),
             settled: settled.iter().map(id).collect(),
             releases: releases.iter().map(id).collect(),
         };
-        within(self.owner.call(GROUP, request)).await
+        within(self.owner.call(GROUP, request)).await.map(drop)
     }
 
     /// Everything delivered to a connection once there are `count` deliveries.

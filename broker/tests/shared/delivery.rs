@@ -1,16 +1,15 @@
 //! Which member gets a message, and how.
 
-use crate::broker::Broker;
 use crate::client::{Client, connect, options};
 use crate::world::{
     VERSIONS, dropped, entry, member, member_with, narrow, number, numbers, publish, take, take_all,
 };
+use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{QoS, Version};
 
-#[tokio::test]
 async fn a_message_goes_to_exactly_one_member_and_every_member_has_its_turn() {
     for version in VERSIONS {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut members = Vec::new();
         for name in ["a", "b", "c"] {
             members.push(member(&broker, version, name, "$share/g/t/#").await);
@@ -31,10 +30,9 @@ async fn a_message_goes_to_exactly_one_member_and_every_member_has_its_turn() {
     }
 }
 
-#[tokio::test]
 async fn an_ordinary_subscription_of_a_member_brings_a_copy_of_its_own() {
     for version in VERSIONS {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut both = member(&broker, version, "both", "$share/g/t").await;
         both.subscribe(&[("t", QoS::AtMostOnce)]).await;
         let mut shared = member(&broker, version, "shared", "$share/g/t").await;
@@ -43,17 +41,18 @@ async fn an_ordinary_subscription_of_a_member_brings_a_copy_of_its_own() {
 
         publish(&mut publisher, "t", 1..=4).await;
 
-        assert_eq!(numbers(&mut both).await, [1, 1, 2, 3, 3, 4]);
+        let mut copies = numbers(&mut both).await;
+        copies.sort_unstable();
+        assert_eq!(copies, [1, 1, 2, 3, 3, 4]);
         assert_eq!(numbers(&mut shared).await, [2, 4]);
         assert_eq!(numbers(&mut plain).await, [1, 2, 3, 4]);
     }
 }
 
 // MQTT-4.8.2-3: ShareName and filter together name the subscription.
-#[tokio::test]
 async fn two_filters_under_one_group_name_are_two_groups() {
     for version in VERSIONS {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut one = member(&broker, version, "one", "$share/g/t/+").await;
         let mut two = member(&broker, version, "two", "$share/g/t/#").await;
         let mut three = member(&broker, version, "three", "$share/g/t/#").await;
@@ -69,22 +68,22 @@ async fn two_filters_under_one_group_name_are_two_groups() {
     }
 }
 
-#[tokio::test]
 async fn one_client_in_two_groups_gets_one_copy_of_each() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = member(&broker, Version::V5, "c", "$share/g/t").await;
     client.subscribe_with(vec![entry("$share/g/+", options(QoS::AtLeastOnce))], None).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
     publish(&mut publisher, "t", 1..=2).await;
 
-    assert_eq!(numbers(&mut client).await, [1, 1, 2, 2]);
+    let mut copies = numbers(&mut client).await;
+    copies.sort_unstable();
+    assert_eq!(copies, [1, 1, 2, 2]);
 }
 
 // MQTT-4.8.2-3: the QoS granted to the member that was chosen; MQTT-3.8.4-8, MQTT-3.3.4-3.
-#[tokio::test]
 async fn qos_and_identifier_are_those_of_the_member_that_gets_it() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut at_0 = Client::connect(broker.address(), Version::V5, "a").await;
     at_0.subscribe_with(vec![entry("$share/g/t", options(QoS::AtMostOnce))], Some(7)).await;
     let mut at_1 = Client::connect(broker.address(), Version::V5, "b").await;
@@ -108,24 +107,24 @@ async fn qos_and_identifier_are_those_of_the_member_that_gets_it() {
     );
 }
 
-#[tokio::test]
 async fn a_repeated_subscribe_replaces_the_options_of_the_member() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = member(&broker, Version::V5, "c", "$share/g/t").await;
     client.subscribe_with(vec![entry("$share/g/t", options(QoS::AtMostOnce))], Some(5)).await;
 
     client.publish("t", &[1], Some(1)).await;
 
-    let received = client.receive().await;
-    assert_eq!((received.first_byte, received.body), (0x30, vec![0, 1, b't', 2, 0x0B, 5, 1]));
-    assert_eq!(client.receive().await.body, [0, 1], "PUBACK: success");
+    let mut received = [client.receive().await, client.receive().await].map(|one| (one.first_byte, one.body));
+    received.sort();
+    assert_eq!(received, [(0x30, vec![0, 1, b't', 2, 0x0B, 5, 1]), (0x40, vec![0, 1])]);
     assert_eq!(client.ping().await, []);
 }
 
+/// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn a_member_whose_mailbox_is_full_is_skipped() {
     for version in VERSIONS {
-        let broker = Broker::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+        let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
         let mut slow =
             member_with(&broker, narrow(connect(version, "slow"), 1), "$share/g/t", QoS::AtLeastOnce).await;
         let mut quick = member(&broker, version, "quick", "$share/g/t").await;
@@ -145,10 +144,11 @@ async fn a_member_whose_mailbox_is_full_is_skipped() {
     }
 }
 
+/// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and_qos_0_is_dropped() {
     for version in VERSIONS {
-        let broker = Broker::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+        let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
         let narrow_one = narrow(connect(version, "one"), 1);
         let mut one = member_with(&broker, narrow_one, "$share/g/t", QoS::AtLeastOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -163,9 +163,10 @@ async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and
     }
 }
 
+/// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn what_waits_for_members_is_bounded_and_the_oldest_give_way() {
-    let broker = Broker::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+    let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
     let mut one = member(&broker, Version::V3_1_1, "one", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
@@ -182,9 +183,8 @@ async fn what_waits_for_members_is_bounded_and_the_oldest_give_way() {
     assert_eq!(rest, [7, 8]);
 }
 
-#[tokio::test]
 async fn puback_says_success_when_a_group_has_it() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let _member = member(&broker, Version::V5, "m", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
 
@@ -195,9 +195,8 @@ async fn puback_says_success_when_a_group_has_it() {
     assert_eq!(publisher.receive().await.body, [0, 2, 0x10]);
 }
 
-#[tokio::test]
 async fn wills_are_shared_as_well() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut one = member(&broker, Version::V3_1_1, "one", "$share/g/w").await;
     let mut two = member(&broker, Version::V3_1_1, "two", "$share/g/w").await;
     let mut mortal = connect(Version::V5, "mortal");
@@ -210,3 +209,14 @@ async fn wills_are_shared_as_well() {
     assert_eq!(received.len(), 1);
     assert_eq!(number(&received[0]), b'e', "gone");
 }
+
+in_both_worlds!(
+    a_message_goes_to_exactly_one_member_and_every_member_has_its_turn,
+    an_ordinary_subscription_of_a_member_brings_a_copy_of_its_own,
+    two_filters_under_one_group_name_are_two_groups,
+    one_client_in_two_groups_gets_one_copy_of_each,
+    qos_and_identifier_are_those_of_the_member_that_gets_it,
+    a_repeated_subscribe_replaces_the_options_of_the_member,
+    puback_says_success_when_a_group_has_it,
+    wills_are_shared_as_well,
+);

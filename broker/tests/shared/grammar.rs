@@ -1,14 +1,13 @@
 //! Which shared subscriptions are allowed, and how the others are answered.
 
-use crate::broker::{Broker, CLUSTER};
 use crate::client::{Client, options};
-use crate::world::{VERSIONS, entry, member, number, numbers, publish};
+use crate::world::{VERSIONS, entry, member, numbers, publish};
+use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{Packet, PacketId, QoS, Subscribe, SubscriptionOptions, Version};
 
 // MQTT-4.8.2-1, MQTT-4.8.2-2.
-#[tokio::test]
 async fn a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refused_with_0x8f() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for filter in [
         "$share/g",
         "$share/",
@@ -35,9 +34,8 @@ async fn a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refuse
 }
 
 // MQTT-3.8.3-4.
-#[tokio::test]
 async fn no_local_on_a_shared_subscription_is_a_protocol_error() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     for filter in ["$share/g/t", "$queue/t"] {
         let mut client = Client::connect(broker.address(), Version::V5, "c").await;
         let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtMostOnce) };
@@ -55,10 +53,9 @@ async fn no_local_on_a_shared_subscription_is_a_protocol_error() {
     }
 }
 
-#[tokio::test]
 async fn queue_is_an_alias_of_the_group_named_queue() {
     for version in VERSIONS {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut one = member(&broker, version, "one", "$queue/a/+").await;
         let mut two = member(&broker, version, "two", "$share/$queue/a/+").await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -72,9 +69,8 @@ async fn queue_is_an_alias_of_the_group_named_queue() {
     }
 }
 
-#[tokio::test]
 async fn a_member_that_has_unsubscribed_gets_nothing_and_every_entry_has_its_answer() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = member(&broker, Version::V5, "c", "$share/g/t").await;
     assert_eq!(client.subscribe(&[("t", QoS::AtMostOnce)]).await.body.last(), Some(&0));
 
@@ -82,13 +78,13 @@ async fn a_member_that_has_unsubscribed_gets_nothing_and_every_entry_has_its_ans
     client.publish("t", &[1], Some(1)).await;
 
     assert_eq!(unsuback.body, [0, 1, 0, 0x11, 0, 0x11, 0]);
-    assert_eq!(client.receive().await.body, [0, 1, 0x10], "no matching subscribers");
+    // No matching subscribers, unless the queue of the group is still there.
+    assert_eq!(client.receive().await.body.get(2), (!broker.is_cluster()).then_some(&0x10));
     assert_eq!(client.ping().await, []);
 }
 
-#[tokio::test]
 async fn shared_subscriptions_count_toward_the_limit() {
-    let broker = Broker::start_with("limits: {subscriptions: 2}\n").await;
+    let broker = World::start_with("limits: {subscriptions: 2}\n").await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     let asked = ["t", "$share/g/t", "$share/h/t", "$share/g/t"].map(|filter| (filter, QoS::AtMostOnce));
 
@@ -98,25 +94,11 @@ async fn shared_subscriptions_count_toward_the_limit() {
 }
 
 // MQTT-3.2.2-20: Shared Subscription Available.
-#[tokio::test]
-async fn a_broker_that_is_not_alone_says_that_it_has_none_and_refuses_them() {
-    let connack = |broker: &Broker| {
-        let address = broker.address();
-        async move { Client::connect_with(address, crate::client::connect(Version::V5, "c")).await }
-    };
-    let alone = Broker::start().await;
-    let (_, available) = connack(&alone).await;
-    assert!(!available.body.windows(2).any(|property| property == [0x2A, 0]), "{available:?}");
 
-    let broker = Broker::start_with(CLUSTER).await;
-    let (mut v5, unavailable) = connack(&broker).await;
-    assert!(unavailable.body.windows(2).any(|property| property == [0x2A, 0]), "{unavailable:?}");
-    let mut v3 = Client::connect(broker.address(), Version::V3_1_1, "v3").await;
-    let asked = ["$share/g/t", "$queue/t", "t"].map(|filter| (filter, QoS::AtMostOnce));
-    assert_eq!(v5.subscribe(&asked).await.body[3..], [0x9E, 0x9E, 0]);
-    assert_eq!(v3.subscribe(&asked).await.body[2..], [0x80, 0x80, 0]);
-    assert_eq!(v5.unsubscribe(&["$share/g/t"]).await.body[3..], [0x11]);
-    v3.publish("t", &[7], None).await;
-    assert_eq!(number(&v5.receive().await), 7);
-    assert_eq!(v5.ping().await, []);
-}
+in_both_worlds!(
+    a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refused_with_0x8f,
+    no_local_on_a_shared_subscription_is_a_protocol_error,
+    queue_is_an_alias_of_the_group_named_queue,
+    a_member_that_has_unsubscribed_gets_nothing_and_every_entry_has_its_answer,
+    shared_subscriptions_count_toward_the_limit,
+);

@@ -1,17 +1,18 @@
 //! When a member is lost, the messages that it had not completed go to others. Members with clean sessions.
 
-use crate::broker::Broker;
 use crate::client::{Client, connect};
 use crate::world::{
     VERSIONS, dropped, lose, member, member_with, narrow, number, numbers, publish, publish_at_2,
     redistributed, take_all,
 };
+use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Version};
 
+/// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_order_and_once() {
     for version in VERSIONS {
-        let broker = Broker::start_with("limits: {inFlight: 2}\n").await;
+        let broker = World::start_with("limits: {inFlight: 2}\n").await;
         let lost = narrow(connect(version, "lost"), 2);
         let mut lost = member_with(&broker, lost, "$share/g/t", QoS::AtLeastOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -32,10 +33,9 @@ async fn what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_o
     }
 }
 
-#[tokio::test]
 async fn it_makes_no_difference_how_the_member_goes() {
     for ending in ["disconnect", "protocol error", "takeover"] {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut lost = member(&broker, Version::V5, "lost", "$share/g/t").await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
         publish(&mut publisher, "t", 0..2).await;
@@ -55,9 +55,8 @@ async fn it_makes_no_difference_how_the_member_goes() {
     }
 }
 
-#[tokio::test]
 async fn each_group_takes_back_its_own() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut lost = member(&broker, Version::V5, "lost", "$share/g/t").await;
     lost.subscribe(&[("$share/h/t", QoS::AtLeastOnce), ("t", QoS::AtLeastOnce)]).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -74,10 +73,11 @@ async fn each_group_takes_back_its_own() {
     assert_eq!(redistributed(&broker), 6, "the plain subscription's are lost with the clean session");
 }
 
+/// One broker only: in a cluster each group keeps its messages for 30 s.
 #[tokio::test]
 async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
     for version in VERSIONS {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut last = member(&broker, version, "last", "$share/g/t").await;
         let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
         publish(&mut publisher, "t", 0..2).await;
@@ -93,9 +93,10 @@ async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
     }
 }
 
+/// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn what_other_members_have_no_room_for_waits_until_they_have() {
-    let broker = Broker::start_with("limits: {mailboxMessages: 3, inFlight: 1}\n").await;
+    let broker = World::start_with("limits: {mailboxMessages: 3, inFlight: 1}\n").await;
     let mut lost = member(&broker, Version::V3_1_1, "a", "$share/g/t").await;
     let mut heir = member(&broker, Version::V3_1_1, "b", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -111,9 +112,8 @@ async fn what_other_members_have_no_room_for_waits_until_they_have() {
     assert!(numbers(&mut heir).await.is_empty());
 }
 
-#[tokio::test]
 async fn what_a_client_had_from_a_group_that_it_left_is_still_its_own() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut leaver = member(&broker, Version::V5, "leaver", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     publish(&mut publisher, "t", 0..2).await;
@@ -130,10 +130,11 @@ async fn what_a_client_had_from_a_group_that_it_left_is_still_its_own() {
 }
 
 // Section 4.8.2: a QoS 2 message that a member has begun to receive is not sent to another.
+/// One broker only: a cluster grants groups QoS 1 at most.
 #[tokio::test]
 async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_clean_session_else() {
     for version in VERSIONS {
-        let broker = Broker::start_with("limits: {inFlight: 2}\n").await;
+        let broker = World::start_with("limits: {inFlight: 2}\n").await;
         let lost = narrow(connect(version, "lost"), 2);
         let mut lost = member_with(&broker, lost, "$share/g/t", QoS::ExactlyOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -149,3 +150,9 @@ async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_cle
         assert_eq!((redistributed(&broker), dropped(&broker, "shared_member_lost")), (2, 1));
     }
 }
+
+in_both_worlds!(
+    it_makes_no_difference_how_the_member_goes,
+    each_group_takes_back_its_own,
+    what_a_client_had_from_a_group_that_it_left_is_still_its_own,
+);

@@ -1,13 +1,12 @@
 //! Which member is chosen, depending on the configured strategy.
 
-use crate::broker::Broker;
 use crate::client::{Client, connect};
-use crate::standalone::Standalone;
 use crate::world::{lose, member, number, numbers, publish, session, take};
+use crate::worlds::{World, in_both_worlds};
 use std::collections::BTreeSet;
 use tidemill_core::packet::{QoS, Version};
 
-async fn members(broker: &Broker, filter: &str) -> Vec<Client> {
+async fn members(broker: &World, filter: &str) -> Vec<Client> {
     let mut members = Vec::new();
     for name in ["a", "b", "c", "d"] {
         let name = format!("{name}-{filter}");
@@ -24,9 +23,8 @@ async fn received(members: &mut [Client]) -> Vec<Vec<u8>> {
     received
 }
 
-#[tokio::test]
 async fn groups_have_the_strategy_of_the_first_name_that_fits() {
-    let broker = Broker::start_with(
+    let broker = World::start_with(
         "sharedSubscriptions:\n  strategy: sticky\n  groups:\n    - {name: 'topics-*', strategy: hashTopic}\n    \
          - {name: publishers, strategy: hashPublisher}\n    - {name: turns, strategy: roundRobin}\n    \
          - {name: chance, strategy: random}\n",
@@ -61,9 +59,8 @@ async fn groups_have_the_strategy_of_the_first_name_that_fits() {
     assert!(received(&mut chance).await.iter().all(|got| !got.is_empty()));
 }
 
-#[tokio::test]
 async fn least_in_flight_prefers_the_member_that_is_done() {
-    let broker = Broker::start_with("sharedSubscriptions: {strategy: leastInFlight}\n").await;
+    let broker = World::start_with("sharedSubscriptions: {strategy: leastInFlight}\n").await;
     let mut busy = member(&broker, Version::V3_1_1, "busy", "$share/g/t").await;
     let mut free = member(&broker, Version::V3_1_1, "free", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -80,9 +77,8 @@ async fn least_in_flight_prefers_the_member_that_is_done() {
 }
 
 /// Messages in flight to a member count, wherever they come from.
-#[tokio::test]
 async fn least_in_flight_counts_what_came_from_the_queue_of_a_session() {
-    let broker = Standalone::start_with("sharedSubscriptions: {strategy: leastInFlight}\n").await;
+    let broker = World::start_with("sharedSubscriptions: {strategy: leastInFlight}\n").await;
     let (mut busy, _) = Client::connect_with(broker.address(), session(Version::V3_1_1, "busy")).await;
     busy.subscribe(&[("own", QoS::AtLeastOnce), ("$share/g/t", QoS::AtLeastOnce)]).await;
     let mut free = Client::connect(broker.address(), Version::V3_1_1, "free").await;
@@ -93,15 +89,15 @@ async fn least_in_flight_counts_what_came_from_the_queue_of_a_session() {
         assert_eq!(number(&busy.receive().await), expected, "received, not acknowledged");
     }
 
+    busy.ping().await;
     publish(&mut publisher, "t", 3..6).await;
 
     assert_eq!(numbers(&mut free).await, [3, 4, 5]);
     assert!(numbers(&mut busy).await.is_empty());
 }
 
-#[tokio::test]
 async fn sticky_goes_to_the_next_member_when_the_one_that_has_it_goes() {
-    let broker = Broker::start_with("sharedSubscriptions: {strategy: sticky}\n").await;
+    let broker = World::start_with("sharedSubscriptions: {strategy: sticky}\n").await;
     let mut first = member(&broker, Version::V3_1_1, "b", "$share/g/t").await;
     let mut late = member(&broker, Version::V3_1_1, "a", "$share/g/t").await;
     let mut next = member(&broker, Version::V3_1_1, "c", "$share/g/t").await;
@@ -116,3 +112,10 @@ async fn sticky_goes_to_the_next_member_when_the_one_that_has_it_goes() {
     assert_eq!(numbers(&mut next).await, [3, 4, 5]);
     assert!(numbers(&mut late).await.is_empty());
 }
+
+in_both_worlds!(
+    groups_have_the_strategy_of_the_first_name_that_fits,
+    least_in_flight_prefers_the_member_that_is_done,
+    least_in_flight_counts_what_came_from_the_queue_of_a_session,
+    sticky_goes_to_the_next_member_when_the_one_that_has_it_goes,
+);

@@ -1,7 +1,7 @@
 //! Members, publishers, and the broker's metrics.
 
-use crate::broker::Broker;
 use crate::client::{Client, Received, connect, options};
+use crate::worlds::World;
 use std::num::NonZeroU16;
 use tidemill_core::packet::{
     AckKind, Connect, Packet, PublishPacket, QoS, SubscribeEntry, SubscriptionOptions, Version,
@@ -28,11 +28,11 @@ pub(crate) fn narrow(mut connect: Connect, window: u16) -> Connect {
 }
 
 /// A member of a group, with a clean session.
-pub(crate) async fn member(broker: &Broker, version: Version, client_id: &str, filter: &str) -> Client {
+pub(crate) async fn member(broker: &World, version: Version, client_id: &str, filter: &str) -> Client {
     member_with(broker, connect(version, client_id), filter, QoS::AtLeastOnce).await
 }
 
-pub(crate) async fn member_with(broker: &Broker, connect: Connect, filter: &str, qos: QoS) -> Client {
+pub(crate) async fn member_with(broker: &World, connect: Connect, filter: &str, qos: QoS) -> Client {
     let (mut client, _) = Client::connect_with(broker.address(), connect).await;
     let suback = client.subscribe_with(vec![entry(filter, options(qos))], None).await;
     assert_eq!(suback.body.last(), Some(&(qos as u8)));
@@ -87,22 +87,16 @@ pub(crate) async fn take_all(client: &mut Client, count: usize) -> Vec<u8> {
 }
 
 /// Breaks the connection, and returns when the broker has noticed.
-pub(crate) async fn lose(broker: &Broker, client: Client, client_id: &str) {
+pub(crate) async fn lose(broker: &World, client: Client, client_id: &str) {
     drop(client);
-    broker.until(|broker| broker.data_path.registry.find(client_id).is_none()).await;
+    broker.until_gone(client_id).await;
 }
 
-/// The value of the metric `name`, as `/metrics` shows it.
-pub(crate) fn counted(broker: &Broker, name: &str) -> u64 {
-    let text = String::from_utf8(broker.data_path.metrics.render().unwrap()).unwrap();
-    let line = text.lines().find(|line| line.starts_with(name)).expect("it is counted");
-    line.rsplit(' ').next().unwrap().parse().unwrap()
+pub(crate) fn dropped(broker: &World, reason: &str) -> u64 {
+    broker.counted(&format!("tidemill_messages_dropped_total{{reason=\"{reason}\"}}"))
 }
 
-pub(crate) fn dropped(broker: &Broker, reason: &str) -> u64 {
-    counted(broker, &format!("tidemill_messages_dropped_total{{reason=\"{reason}\"}}"))
-}
-
-pub(crate) fn redistributed(broker: &Broker) -> u64 {
-    counted(broker, "tidemill_shared_redistributed_total")
+pub(crate) fn redistributed(broker: &World) -> u64 {
+    broker.counted("tidemill_shared_redistributed_total")
+        + broker.counted("tidemill_owner_redeliveries_total")
 }

@@ -1,19 +1,19 @@
 //! What clients publish at QoS 2.
 
-use crate::broker::{Broker, CLUSTER};
+use crate::broker::Broker;
 use crate::client::{Client, connect, will};
-use crate::{BOTH, DISCONNECT, PUBACK, PUBCOMP, PUBREC, delivered};
+use crate::worlds::{World, in_both_worlds};
+use crate::{BOTH, PUBACK, PUBCOMP, PUBREC, delivered};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, QoS, ReasonCode, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::topic::TopicFilter;
 
-#[tokio::test]
 async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
     // MQTT-4.3.3
     for version in BOTH {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
         assert_eq!(subscriber.subscribe(&[("t", QoS::ExactlyOnce)]).await.body.last(), Some(&2));
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
@@ -28,11 +28,10 @@ async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
     }
 }
 
-#[tokio::test]
 async fn a_repeated_publish_is_answered_again_and_delivered_once() {
     // MQTT-4.3.3-10
     for version in BOTH {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
         subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
@@ -84,11 +83,10 @@ async fn pubrec_leaves_after_the_commit_and_in_order_and_records_carry_the_id_of
     assert_eq!((b, BTreeSet::from([a, b, c]).len()), (None, 3), "only QoS 2 has one");
 }
 
-#[tokio::test]
 async fn pubrel_is_always_answered() {
     // MQTT-4.3.3-11. 3.x has no reason code for an unknown packet id.
     for (version, not_found) in [(Version::V3_1_1, 0), (Version::V5, 0x92)] {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         publisher.complete_exactly_once("t", "x", 7).await;
 
@@ -104,9 +102,8 @@ async fn pubrel_is_always_answered() {
     }
 }
 
-#[tokio::test]
 async fn pubrel_with_reason_and_properties_releases() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     publisher.publish_exactly_once("t", "x", 0x0102).await;
     publisher.receive_ack().await;
@@ -120,10 +117,9 @@ async fn pubrel_with_reason_and_properties_releases() {
     assert_eq!(publisher.receive_ack().await, (PUBCOMP, 0x0102, 0));
 }
 
-#[tokio::test]
 async fn a_5_0_client_has_its_quota_from_publish_to_pubcomp() {
     // MQTT-3.3.4-9, section 4.9
-    let broker = Broker::start_with("limits: {receiveMaximum: 2}\n").await;
+    let broker = World::start_with("limits: {receiveMaximum: 2}\n").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     for id in [1, 2] {
         publisher.publish_exactly_once("t", "x", id).await;
@@ -142,10 +138,9 @@ async fn a_5_0_client_has_its_quota_from_publish_to_pubcomp() {
     assert_eq!(publisher.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn a_3_x_client_that_publishes_on_before_it_releases_is_served() {
     // A publish must not wait for a PUBREL that comes after it in the socket.
-    let broker = Broker::start_with("limits: {receiveMaximum: 2}\n").await;
+    let broker = World::start_with("limits: {receiveMaximum: 2}\n").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
 
     for id in 1..=20 {
@@ -160,10 +155,9 @@ async fn a_3_x_client_that_publishes_on_before_it_releases_is_served() {
     assert_eq!(acks, expected.collect::<Vec<_>>());
 }
 
-#[tokio::test]
 async fn a_pubrec_that_refuses_frees_the_packet_id() {
     // Section 3.5.2.1: 0x80 and above
-    let broker = Broker::start_with("limits: {receiveMaximum: 1}\n").await;
+    let broker = World::start_with("limits: {receiveMaximum: 1}\n").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
 
     for _ in 0..2 {
@@ -176,13 +170,12 @@ async fn a_pubrec_that_refuses_frees_the_packet_id() {
     publisher.complete_exactly_once("t", "x", 7).await;
 }
 
-#[tokio::test]
 async fn a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_in_3_x() {
     // MQTT-2.2.1-3
     for (version, reason, texts) in
         [(Version::V3_1_1, 0, &["first", "second"][..]), (Version::V5, 0x91, &["first"])]
     {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
         subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
@@ -201,9 +194,8 @@ async fn a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_
     }
 }
 
-#[tokio::test]
 async fn a_will_is_published_at_qos_2() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = Client::connect(broker.address(), Version::V5, "subscriber").await;
     subscriber.subscribe(&[("will", QoS::ExactlyOnce)]).await;
     let mut connect = connect(Version::V5, "c");
@@ -217,22 +209,14 @@ async fn a_will_is_published_at_qos_2() {
     assert_eq!(subscriber.receive_message().await, delivered(2, 1, "gone"));
 }
 
-#[tokio::test]
-async fn connack_names_no_maximum_qos_where_qos_2_is_served_and_refuses_it_across_brokers() {
-    // MQTT-3.2.2-9, -11
-    let maximum_qos = |body: &[u8]| body.windows(2).any(|window| window == [0x24, 1]);
-    let broker = Broker::start().await;
-    let (_client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "c")).await;
-    assert!(!maximum_qos(&connack.body[3..]));
-
-    let broker = Broker::start_with(CLUSTER).await;
-    let (mut client, connack) = Client::connect_with(broker.address(), connect(Version::V5, "c")).await;
-    assert!(maximum_qos(&connack.body[3..]));
-    assert_eq!(client.subscribe(&[("t", QoS::ExactlyOnce)]).await.body.last(), Some(&1));
-    client.publish_exactly_once("t", "x", 1).await;
-    let disconnect = client.receive().await;
-    assert_eq!((disconnect.first_byte, disconnect.body[0]), (DISCONNECT, 0x9B));
-    let mut old = Client::connect(broker.address(), Version::V3_1_1, "old").await;
-    old.publish_exactly_once("t", "x", 1).await;
-    assert_eq!(old.receive_or_end().await, None);
-}
+in_both_worlds!(
+    a_message_is_acknowledged_in_four_steps_on_both_sides,
+    a_repeated_publish_is_answered_again_and_delivered_once,
+    pubrel_is_always_answered,
+    pubrel_with_reason_and_properties_releases,
+    a_5_0_client_has_its_quota_from_publish_to_pubcomp,
+    a_3_x_client_that_publishes_on_before_it_releases_is_served,
+    a_pubrec_that_refuses_frees_the_packet_id,
+    a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_in_3_x,
+    a_will_is_published_at_qos_2,
+);

@@ -1,13 +1,13 @@
 //! What clients are sent at QoS 2.
 
-use crate::broker::Broker;
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
+use crate::worlds::{World, in_both_worlds};
 use crate::{BOTH, DISCONNECT, Delivered, PUBREL, delivered, exactly_once};
 use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, ReasonCode, Version};
 
-async fn subscriber(broker: &Broker, version: Version, receive_maximum: u16) -> Client {
+async fn subscriber(broker: &World, version: Version, receive_maximum: u16) -> Client {
     let mut connect = connect(version, "subscriber");
     connect.receive_maximum = NonZeroU16::new(receive_maximum);
     let (mut client, _) = Client::connect_with(broker.address(), connect).await;
@@ -48,10 +48,9 @@ async fn a_delivery_has_the_lower_of_both_qos_from_memory_and_from_the_queue() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn acknowledgements_may_come_in_any_order() {
     for version in BOTH {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut subscriber = subscriber(&broker, version, 100).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         for id in 1..=3 {
@@ -75,10 +74,9 @@ async fn acknowledgements_may_come_in_any_order() {
     }
 }
 
-#[tokio::test]
 async fn the_clients_receive_maximum_counts_until_pubcomp() {
     // MQTT-3.3.4-9
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = subscriber(&broker, Version::V5, 1).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     for (id, text) in [(1, "first"), (2, "second")] {
@@ -94,10 +92,9 @@ async fn the_clients_receive_maximum_counts_until_pubcomp() {
     assert_eq!(subscriber.receive_message().await, delivered(2, 2, "second"));
 }
 
-#[tokio::test]
 async fn pubrec_with_an_error_ends_the_delivery() {
     // MQTT-4.3.3-4: PUBREL only answers a reason below 0x80.
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut subscriber = subscriber(&broker, Version::V5, 1).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     for (id, text) in [(1, "first"), (2, "second")] {
@@ -112,10 +109,9 @@ async fn pubrec_with_an_error_ends_the_delivery() {
     assert_eq!(subscriber.receive_ack().await, (PUBREL, 2, 0), "0x10 is no error");
 }
 
-#[tokio::test]
 async fn pubrec_is_always_answered_with_pubrel_and_an_unknown_pubcomp_is_no_harm() {
     for (version, not_found) in [(Version::V3_1_1, 0), (Version::V5, 0x92)] {
-        let broker = Broker::start().await;
+        let broker = World::start().await;
         let mut subscriber = subscriber(&broker, version, 100).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         publisher.complete_exactly_once("t", "x", 1).await;
@@ -136,7 +132,6 @@ async fn pubrec_is_always_answered_with_pubrel_and_an_unknown_pubcomp_is_no_harm
     }
 }
 
-#[tokio::test]
 async fn an_acknowledgement_of_the_wrong_kind_is_a_protocol_error() {
     for version in BOTH {
         for (qos, kind) in [
@@ -145,7 +140,7 @@ async fn an_acknowledgement_of_the_wrong_kind_is_a_protocol_error() {
             (QoS::AtLeastOnce, AckKind::PubRec),
             (QoS::AtLeastOnce, AckKind::PubComp),
         ] {
-            let broker = Broker::start().await;
+            let broker = World::start().await;
             let mut subscriber = subscriber(&broker, version, 100).await;
             let mut publisher = Client::connect(broker.address(), version, "publisher").await;
             let packet = PublishPacket { qos, ..exactly_once("t", "x", 1) };
@@ -163,3 +158,11 @@ async fn an_acknowledgement_of_the_wrong_kind_is_a_protocol_error() {
         }
     }
 }
+
+in_both_worlds!(
+    acknowledgements_may_come_in_any_order,
+    the_clients_receive_maximum_counts_until_pubcomp,
+    pubrec_with_an_error_ends_the_delivery,
+    pubrec_is_always_answered_with_pubrel_and_an_unknown_pubcomp_is_no_harm,
+    an_acknowledgement_of_the_wrong_kind_is_a_protocol_error,
+);

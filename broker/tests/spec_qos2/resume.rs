@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client::{Client, Received, connect};
 use crate::standalone::Standalone;
+use crate::worlds::{World, in_both_worlds};
 use crate::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again, exactly_once};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -310,9 +311,8 @@ async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_
 }
 
 /// A 5.0 client resumes its session, which is to end with this connection (session expiry 0).
-#[tokio::test]
 async fn a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_brings_each_message_once() {
-    let broker = Standalone::start().await;
+    let broker = World::start().await;
     let connect_with_expiry = |expiry_secs| {
         let mut connect = connect(Version::V5, "c");
         connect.clean_start = false;
@@ -340,9 +340,8 @@ async fn a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_bri
 }
 
 /// MQTT 5.0 section 3.14.2.2.2. It also applies to a session that was persistent before this connection.
-#[tokio::test]
 async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_disconnect() {
-    let broker = Standalone::start().await;
+    let broker = World::start().await;
     let first = attach(broker.address(), persistent(Version::V5, "c"), false).await;
     drop(first);
     let last = Connect { session_expiry_secs: None, ..persistent(Version::V5, "c") };
@@ -355,3 +354,8 @@ async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_dis
     assert_eq!(last.farewell().await, 0x82);
     attach(broker.address(), persistent(Version::V5, "c"), false).await;
 }
+
+in_both_worlds!(
+    a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_brings_each_message_once,
+    a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_disconnect,
+);

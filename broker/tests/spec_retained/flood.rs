@@ -1,11 +1,12 @@
 //! More retained messages than fit into a mailbox.
 
 use super::*;
+use crate::worlds::{World, in_both_worlds};
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
 /// Retains `t/0000`, `t/0001`, … at QoS 1.
-async fn retain_many(broker: &Broker, count: usize, payload: &str) -> Client {
+async fn retain_many(broker: &World, count: usize, payload: &str) -> Client {
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     for first in (0..count).step_by(100) {
         for number in first..count.min(first + 100) {
@@ -18,16 +19,15 @@ async fn retain_many(broker: &Broker, count: usize, payload: &str) -> Client {
     publisher
 }
 
-async fn slow(broker: &Broker, receive_maximum: u16) -> Client {
+async fn slow(broker: &World, receive_maximum: u16) -> Client {
     let mut slow = connect(Version::V5, "slow");
     slow.receive_maximum = NonZeroU16::new(receive_maximum);
     Client::connect_with(broker.address(), slow).await.0
 }
 
 /// MQTT-3.3.4-9: the number of messages in flight never exceeds the client's receive maximum.
-#[tokio::test]
 async fn thousands_come_one_window_after_the_other_each_once() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut publisher = retain_many(&broker, 2_500, "x").await;
     let mut client = slow(&broker, 3).await;
 
@@ -55,9 +55,8 @@ async fn thousands_come_one_window_after_the_other_each_once() {
     assert_eq!(topics, expected);
 }
 
-#[tokio::test]
 async fn a_client_that_reads_late_gets_all_of_them_and_loses_nothing_that_is_published() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let payload = "x".repeat(1_000);
     let count = 6_000;
     let mut publisher = retain_many(&broker, count, &payload).await;
@@ -77,13 +76,12 @@ async fn a_client_that_reads_late_gets_all_of_them_and_loses_nothing_that_is_pub
     assert_eq!(topics.len(), count);
     let live: Vec<_> = found.iter().filter(|seen| !seen.retain).map(|seen| seen.payload.clone()).collect();
     assert_eq!(live, (0..100).map(|number| number.to_string()).collect::<Vec<_>>());
-    assert_eq!(metric(&broker, "messages_dropped_total{reason=\"mailbox_full\"}"), 0);
+    assert_eq!(broker.counted("tidemill_messages_dropped_total{reason=\"mailbox_full\"}"), 0);
     assert_eq!(seen(&mut client).await, []);
 }
 
-#[tokio::test]
 async fn a_message_that_was_replaced_or_cleared_meanwhile_comes_as_it_is_then() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut publisher = retain_many(&broker, 10, "old").await;
     let mut client = slow(&broker, 1).await;
     let first = subscribe(&mut client, "t/+", QoS::AtLeastOnce).await;
@@ -109,11 +107,10 @@ async fn a_message_that_was_replaced_or_cleared_meanwhile_comes_as_it_is_then() 
     assert_eq!(of("t/00009"), [("old".into(), true)]);
 }
 
-#[tokio::test]
 async fn a_subscription_that_is_replaced_before_all_came_goes_on_or_begins_anew_as_it_says() {
     use tidemill_core::packet::RetainHandling;
 
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     retain_many(&broker, 5, "x").await;
     let mut client = slow(&broker, 1).await;
     let rest = |handling| SubscriptionOptions { retain_handling: handling, ..options(QoS::AtMostOnce) };
@@ -129,3 +126,10 @@ async fn a_subscription_that_is_replaced_before_all_came_goes_on_or_begins_anew_
     assert_eq!(again.len(), 0, "the first message is not acknowledged, so nothing of QoS 1 fits");
     assert_eq!(anew.len(), 5);
 }
+
+in_both_worlds!(
+    a_client_that_reads_late_gets_all_of_them_and_loses_nothing_that_is_published,
+    thousands_come_one_window_after_the_other_each_once,
+    a_message_that_was_replaced_or_cleared_meanwhile_comes_as_it_is_then,
+    a_subscription_that_is_replaced_before_all_came_goes_on_or_begins_anew_as_it_says,
+);

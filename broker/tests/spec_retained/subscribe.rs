@@ -1,12 +1,12 @@
 //! Which retained messages a SUBSCRIBE gets.
 
 use super::*;
+use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::RetainHandling;
 
 /// MQTT-3.3.1-9, -10 and -11; MQTT-3.8.4-3 and -4.
-#[tokio::test]
 async fn retain_handling_decides_at_each_subscribe() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     retain(&mut publisher, &[("t", "x")]).await;
     let handled = |handling| SubscriptionOptions { retain_handling: handling, ..options(QoS::AtMostOnce) };
@@ -63,9 +63,8 @@ async fn a_subscription_that_a_persistent_session_had_is_not_new_after_it_came_b
 }
 
 /// MQTT-3.8.4-5: as if each filter had its own SUBSCRIBE. MQTT-3.3.4-3: with the identifier of the subscription.
-#[tokio::test]
 async fn each_filter_of_a_subscribe_brings_its_own_copy_after_the_suback() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     retain(&mut client, &[("a/b", "x"), ("a/c", "y")]).await;
 
@@ -87,9 +86,8 @@ async fn each_filter_of_a_subscribe_brings_its_own_copy_after_the_suback() {
 }
 
 /// MQTT-3.8.3-3: not to the client id that published the message, no matter when.
-#[tokio::test]
 async fn no_local_holds_for_retained_messages() {
-    let broker = Broker::start().await;
+    let broker = World::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     let mut other = Client::connect(broker.address(), Version::V5, "other").await;
     retain(&mut client, &[("t/own", "own")]).await;
@@ -101,34 +99,8 @@ async fn no_local_holds_for_retained_messages() {
     assert_eq!(short(&seen(&mut client).await), [("t/other", "other", 0, true)]);
 }
 
-/// A broker in a cluster does not support retained messages yet.
-#[tokio::test]
-async fn with_coordination_kubernetes_retained_messages_and_wills_are_refused() {
-    let cluster = "coordination: kubernetes\nkafka: {bootstrapServers: 'nowhere:9092'}\n\
-                   peers: {tls: {caFile: a, certificateFile: b, keyFile: c}}\n";
-    let broker = Broker::start_with(cluster).await;
-
-    let (mut publisher, connack) = Client::connect_with(broker.address(), connect(Version::V5, "p")).await;
-    assert!(connack.body.windows(2).any(|property| property == [0x25, 0]), "CONNACK says so: {connack:?}");
-    publisher.send(Packet::Publish(retained("t", "x", Some(1)))).await;
-    assert_eq!(publisher.receive().await.body[0], 0x9A);
-    let mut old = Client::connect(broker.address(), Version::V3_1_1, "old").await;
-    old.send(Packet::Publish(retained("t", "x", None))).await;
-    assert_eq!(old.receive_or_end().await, None);
-    let mut with_will = connect(Version::V5, "c");
-    with_will.will = will("w", 0);
-    with_will.will.as_mut().unwrap().retain = true;
-    let (_, connack) = Client::connect_with(broker.address(), with_will).await;
-    assert_eq!(connack.body[1], 0x9A);
-
-    let mut forwarded = record("t", "x");
-    std::sync::Arc::make_mut(&mut forwarded.message).retain = true;
-    {
-        let mut batch = WriteBatch::begin(broker.data_path.router.metrics());
-        let mut cache = RouteCache::new(Publisher::Other);
-        broker.data_path.router.deliver_forwarded(&forwarded, &mut cache, &mut batch);
-        batch.finish();
-    }
-    let mut later = Client::connect(broker.address(), Version::V5, "later").await;
-    assert_eq!(subscribe(&mut later, "#", QoS::AtMostOnce).await, []);
-}
+in_both_worlds!(
+    retain_handling_decides_at_each_subscribe,
+    each_filter_of_a_subscribe_brings_its_own_copy_after_the_suback,
+    no_local_holds_for_retained_messages,
+);

@@ -69,8 +69,7 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub subscriptions: Option<u32>,
-    /// Maximum memory for retained messages, in bytes. Only with `embedded`: clusters of several brokers do not support
-    /// retained messages yet. Default: 256 MiB.
+    /// Maximum memory for retained messages, in bytes. Every broker has all of them. Default: 256 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub retained_bytes: Option<u64>,

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn retained_messages_are_bounded_where_there_are_some() {
+    fn retained_messages_are_bounded_with_either_log() {
         let limits =
             tidemill_crds::Limits { retained_bytes: Some(1_000), ..tidemill_crds::Limits::default() };
         let (mut alone, mut shared) = (embedded_cluster(), kafka_cluster());
@@ -215,8 +215,7 @@ mod tests {
         shared.spec.limits = Some(limits);
 
         assert_eq!(validate(&alone).unwrap().config.limits.retained_bytes, 1_000);
-        let refusal = validate(&shared).unwrap_err();
-        assert!(refusal.to_string().contains("limits.retainedBytes"), "{refusal}");
+        assert_eq!(validate(&shared).unwrap().config.limits.retained_bytes, 1_000);
     }
 
     #[test]
@@ -250,8 +249,8 @@ mod tests {
             let refusal = validate(&with(embedded_cluster(), choice)).unwrap_err().to_string();
             assert!(refusal.starts_with(key), "{key}: {refusal}");
         }
-        let on_kafka = validate(&with(kafka_cluster(), groups("a", "b"))).unwrap_err().to_string();
-        assert!(on_kafka.starts_with("sharedSubscriptions"), "{on_kafka}");
+        let on_kafka = validate(&with(kafka_cluster(), groups("a", "b"))).unwrap();
+        assert!(on_kafka.config.shared_subscriptions.declares("b"));
     }
 
     #[test]

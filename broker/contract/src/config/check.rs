@@ -2,10 +2,7 @@
 
 mod addresses;
 
-use super::{
-    Config, Coordination, Durability, Limits, SharedSubscriptions, default_partition_groups,
-    default_partitions,
-};
+use super::{Config, Coordination, Durability, default_partition_groups, default_partitions};
 pub(super) use addresses::is_host_and_port;
 use std::borrow::Cow;
 
@@ -102,7 +99,7 @@ impl Config {
             range("threads", u64::from(threads), 1..=1_024, "1 to 1024")?;
         }
         self.check_embedded()?;
-        self.check_shared_subscriptions()?;
+        self.shared_subscriptions.check()?;
         self.check_limits()?;
         self.sessions.check()?;
         self.check_mqtt()?;
@@ -157,15 +154,6 @@ impl Config {
             return Err(conflict("embedded.syncIntervalMs", reason));
         }
         range("embedded.syncIntervalMs", u64::from(interval), 1..=60_000, "1 to 60000")
-    }
-
-    fn check_shared_subscriptions(&self) -> Result<(), ConfigError> {
-        let is_served = self.coordination == Coordination::Local;
-        if !is_served && self.shared_subscriptions != SharedSubscriptions::default() {
-            let reason = "coordination: kubernetes does not serve shared subscriptions yet";
-            return Err(conflict("sharedSubscriptions", reason));
-        }
-        self.shared_subscriptions.check()
     }
 
     fn check_limits(&self) -> Result<(), ConfigError> {
@@ -252,10 +240,6 @@ impl Config {
                     key: "peers",
                     reason: "coordination: kubernetes links the brokers",
                 });
-            }
-            if self.limits.retained_bytes != Limits::default().retained_bytes {
-                let reason = "with coordination: kubernetes nothing is retained yet";
-                return Err(conflict("limits.retainedBytes", reason));
             }
         }
         let membership = &self.membership;

@@ -50,6 +50,12 @@ impl SharedSubscriptions {
         named.map_or(self.strategy, |group| group.strategy)
     }
 
+    /// Whether `groups` names the ShareName. Such a group keeps its messages while it has no members.
+    #[must_use]
+    pub fn declares(&self, share: &str) -> bool {
+        self.groups.iter().any(|group| matches(&group.name, share))
+    }
+
     /// Refuses invalid names, and entries that can never apply because an earlier one matches all their groups.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         for (index, group) in self.groups.iter().enumerate() {
@@ -155,16 +161,5 @@ mod tests {
             let error = parse(yaml).unwrap_err();
             assert!(error.contains(named), "{error}");
         }
-    }
-
-    #[test]
-    fn a_cluster_does_not_take_what_it_does_not_serve() {
-        let shared = "sharedSubscriptions: {strategy: sticky}\n";
-        let cluster = "coordination: kubernetes\nkafka: {bootstrapServers: 'k:9092'}\n\
-                       peers: {tls: {caFile: a, certificateFile: b, keyFile: c}}\n";
-
-        assert_eq!(parse(cluster).unwrap().check(), Ok(()));
-        let refused = parse(&format!("{cluster}{shared}")).unwrap().check();
-        assert!(matches!(refused, Err(ConfigError::Conflict { key, .. }) if key == "sharedSubscriptions"));
     }
 }

@@ -1,9 +1,13 @@
 //! Gives each request to an owner the type of its reply, so that callers need not sort out replies to other requests.
 
+use super::group::GroupMember;
 use super::{
     AttachGrant, AttachRequest, ExactlyOnceRequest, OwnerReply, OwnerRequest, SubscribeRequest,
     SubscriptionReasons, UnsubscribeRequest,
 };
+use crate::packet::PacketId;
+use crate::session::in_flight::IncomingPublish;
+use std::collections::BTreeMap;
 
 /// A kind of [`OwnerRequest`].
 pub trait OwnerCall: Into<OwnerRequest> + 'static {
@@ -38,10 +42,28 @@ impl OwnerCall for UnsubscribeRequest {
 }
 
 impl OwnerCall for ExactlyOnceRequest {
+    type Reply = BTreeMap<PacketId, IncomingPublish>;
+
+    fn read(reply: OwnerReply) -> Option<Self::Reply> {
+        if let OwnerReply::Repeats(repeats) = reply {
+            Some(repeats)
+        } else {
+            (reply == OwnerReply::Stored).then(BTreeMap::new)
+        }
+    }
+}
+
+impl OwnerCall for GroupMember {
     type Reply = ();
 
     fn read(reply: OwnerReply) -> Option<()> {
         (reply == OwnerReply::Stored).then_some(())
+    }
+}
+
+impl From<GroupMember> for OwnerRequest {
+    fn from(member: GroupMember) -> Self {
+        Self::Join(Box::new(member))
     }
 }
 

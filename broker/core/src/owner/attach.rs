@@ -4,12 +4,15 @@
 use super::clients::Attached;
 use super::effect::{AfterCommit, Effect, Ticket};
 use super::partition::Granted;
+use super::wills::WillPublished;
 use super::{Owner, Queues};
-use crate::attach::{AttachRequest, Detach, OwnerError, OwnerReply, SessionLifetime, WillOver};
+use crate::attach::{
+    AttachRequest, ConnectionEpoch, Detach, OwnerError, OwnerReply, ReceiverId, SessionLifetime,
+    SessionNumber,
+};
 use crate::queue::progress::ReceiverStart;
 use crate::time::Now;
 use bytestring::ByteString;
-use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 
 /// How long an attach waits for the state, or for hosts to re-attach after a change of owner.
@@ -141,26 +144,64 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if let Some(silent) = pending.replaced.take()
             && old == OldConnection::Lost
         {
-            self.keep_in_flight(client_id, silent.session, Some(Box::default()));
+            self.forget_in_flight(client_id, silent.session);
         }
         self.open_session(client_id, ticket, now);
     }
 
-    /// Finds or creates the session; grants it when it is stored.
+    /// The host of a session is lost, and with it what the session had in flight.
+    pub(super) fn forget_in_flight(&mut self, client_id: &str, number: SessionNumber) {
+        let partition = self.partition_of(client_id);
+        let session = self.queues.served(partition).and_then(|queues| queues.sessions.get_mut(client_id));
+        if let Some(session) = session.filter(|session| session.id.number == number) {
+            (session.in_flight, session.is_restored) = (None, true);
+        }
+    }
+
+    /// The session of an attached connection. One that a former owner has granted may not be re-attached yet.
+    pub(super) fn session_of(
+        &self,
+        client_id: &str,
+        connection: ConnectionEpoch,
+    ) -> Result<SessionNumber, OwnerError> {
+        match self.clients.attached(client_id).filter(|attached| attached.is(connection)) {
+            Some(attached) => Ok(attached.session),
+            None if connection.owner < self.numbering.epoch && !self.clients.is_known(client_id) => {
+                Err(OwnerError::Unavailable)
+            }
+            None => Err(OwnerError::TakenOver),
+        }
+    }
+
+    /// The attempt of an [`Effect::PublishWill`] has ended.
+    pub fn handle_will_published(&mut self, of: &ReceiverId, outcome: WillPublished, now: Now) {
+        self.wills.handle_published(of, outcome, &mut self.outbox);
+        self.resume_attaches(now);
+    }
+
+    /// Goes on with the attaches whose former wills are over.
+    pub(super) fn resume_attaches(&mut self, now: Now) {
+        for client_id in self.wills.take_awaited() {
+            if let Some(ticket) = self.clients.pending(&client_id).map(|pending| pending.ticket) {
+                self.open_session(&client_id, ticket, now);
+            }
+        }
+    }
+
+    /// Finds or creates the session, once the former will is called off or published; grants it when it is stored.
     fn open_session(&mut self, client_id: &ByteString, ticket: Ticket, now: Now) {
+        self.abandon_publishes(client_id, None);
         let partition = self.partition_of(client_id);
         let Some(pending) = self.clients.pending_of(client_id, ticket) else { return };
         let request = &pending.request;
+        if !self.wills.handle_return(client_id, request.clean_start, now, &mut self.outbox) {
+            return;
+        }
         let mut was_stored = false;
         let granted = match self.queues.served(partition) {
             Some(queues) => {
                 was_stored = queues.sessions.get(client_id).is_some();
-                let granted =
-                    queues.open_session(request, &mut self.numbering, now.unix_ms, &mut self.outbox);
-                // While the state is unavailable, clean sessions are served and their wills are not stored.
-                let (session, connection) = (granted.grant.session, granted.grant.connection);
-                self.wills.store(partition, request, session, connection, &mut self.outbox);
-                granted
+                queues.open_session(request, &mut self.numbering, now.unix_ms, &mut self.outbox)
             }
             None if request.lifetime == SessionLifetime::Clean && request.clean_start => {
                 Granted::new_session(&mut self.numbering, false)
@@ -170,6 +211,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 return self.end_attach(client_id);
             }
         };
+        self.wills.add(request, granted.grant.session, granted.grant.connection, &mut self.outbox);
         // A session that was discarded must not come back, whatever happens to this owner.
         let is_awaited = granted.is_persistent || was_stored;
         pending.granted = Some(granted);
@@ -189,6 +231,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             host: pending.request.host.clone(),
             connection: grant.connection,
             former: grant.connection,
+            first: grant.connection,
             session: grant.session,
             is_persistent,
             window: pending.request.window,
@@ -228,24 +271,50 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let partition = self.partition_of(&client_id);
         let attached = self.clients.attached(&client_id).filter(|attached| attached.is(connection)).cloned();
         let is_attached = attached.is_some();
-        let Some(ended) = attached.or_else(|| self.clients.take_replaced(&client_id, connection)) else {
+        let ended = attached.or_else(|| self.clients.take_replaced(&client_id, connection));
+        let of = ReceiverId {
+            client_id: client_id.clone(),
+            connection: ended.as_ref().map_or(connection, |ended| ended.first),
+        };
+        self.wills.handle_end(&of, will, session_expiry_secs, now, &mut self.outbox);
+        let Some(session) = ended.as_ref().map(|ended| ended.session).or_else(|| self.left_session(&of))
+        else {
             return;
         };
-        // After a change of owner the will has the former epoch until all hosts have re-attached.
-        for connection in BTreeSet::from([ended.former, ended.connection]) {
-            let name = WillOver { client_id: client_id.clone(), session: ended.session, connection };
-            self.wills.handle_end(partition, name, will, now.unix_ms, &mut self.outbox);
-        }
-        self.keep_in_flight(&client_id, ended.session, in_flight);
-        if !is_attached {
+        self.keep_in_flight(&client_id, session, in_flight);
+        self.abandon_publishes(&client_id, None);
+        if ended.is_some() && !is_attached {
             // An attach under way has replaced it, and continues with the session.
             return;
         }
         self.clients.detach(&client_id);
-        if ended.is_persistent
+        if ended.is_none_or(|ended| ended.is_persistent)
             && let Some(queues) = self.queues.served(partition)
         {
             queues.end_connection(&client_id, session_expiry_secs, now.unix_ms, &mut self.outbox);
+        }
+    }
+
+    /// The session whose last connection is `of`, if that has ended without ever being attached at this owner.
+    fn left_session(&mut self, of: &ReceiverId) -> Option<SessionNumber> {
+        let partition = self.partition_of(&of.client_id);
+        let session = self.queues.served(partition)?.sessions.get(&of.client_id)?;
+        let is_left = session.is_restored
+            && session.meta().connection == of.connection
+            && of.connection.owner < self.numbering.epoch
+            && !self.clients.is_known(&of.client_id);
+        is_left.then_some(session.id.number)
+    }
+
+    /// Handles ends that a host repeats until they are stored.
+    pub(super) fn handle_ends(&mut self, ticket: Ticket, ends: Vec<Detach>, now: Now) {
+        ends.into_iter().for_each(|detach| self.handle_detach(detach, now));
+        match self.queues {
+            Queues::Loading => self.outbox.answer(ticket, Err(OwnerError::Unavailable)),
+            Queues::Refused => self.outbox.answer(ticket, Ok(OwnerReply::Stored)),
+            Queues::Loaded(_) => {
+                self.outbox.push(Effect::AwaitCommit(AfterCommit::Answer(ticket, OwnerReply::Stored)))
+            }
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Attached {
     pub(super) connection: ConnectionEpoch,
     /// The name that an earlier owner gave the connection, or `connection`.
     pub(super) former: ConnectionEpoch,
+    /// The name that it was granted with.
+    pub(super) first: ConnectionEpoch,
     pub(super) session: SessionNumber,
     /// Whether the session has a queue.
     pub(super) is_persistent: bool,
@@ -35,7 +37,7 @@ impl Attached {
 
     /// Whether `connection` names it, as given by this owner or an earlier one.
     pub(super) fn is(&self, connection: ConnectionEpoch) -> bool {
-        self.connection == connection || self.former == connection
+        self.connection == connection || self.former == connection || self.first == connection
     }
 }
 

@@ -5,8 +5,10 @@ use super::Owner;
 use super::Queues;
 use super::clients::Clients;
 use super::effect::{AfterCommit, Effect, Outbox};
+use super::groups::Groups;
 use crate::attach::{Acked, Deliver, DeliveriesDone, Delivery, QueueId, Release};
 use crate::packet::PacketId;
+use crate::partition::QueueKind;
 use crate::time::Now;
 use std::hash::BuildHasher;
 
@@ -32,7 +34,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             }
             let handed_out = queues.take_handed_out(&mut self.outbox);
             for deliver in handed_out.ready {
-                send(&self.clients, deliver, &mut self.outbox);
+                send(&self.clients, &self.groups, deliver, &mut self.outbox);
             }
             for deliver in handed_out.unstored {
                 self.outbox.push(Effect::AwaitCommit(AfterCommit::Deliver(Box::new(deliver))));
@@ -47,7 +49,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let session = queues.sessions.get_mut(&deliver.queue.name);
         let Some(session) = session.filter(|session| session.id == deliver.queue) else { return };
         session.note_ids_stored(deliver.deliveries.iter().map(|delivery| delivery.offset));
-        send(&self.clients, deliver, &mut self.outbox);
+        send(&self.clients, &self.groups, deliver, &mut self.outbox);
     }
 
     /// PUBRECs are stored: the host, wherever the client is now, sends PUBREL.
@@ -63,13 +65,16 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// it to the newest one since.
     pub(super) fn handle_acked(&mut self, acked: &Acked, now: Now) {
         let Acked { receiver, queue, partition, done } = acked;
+        if queue.kind == QueueKind::SharedGroup {
+            return self.handle_group_acked(acked, now);
+        }
         let attached = self.clients.attached(&receiver.client_id);
         // The host may still use the epoch that an earlier owner gave the connection.
         let current = attached.filter(|attached| attached.is(receiver.connection));
         let current = current.map(|attached| attached.receiver(&receiver.client_id));
         let Some(queues) = self.queues.served(*partition) else { return };
         let Some(slot) = queues.queues.slot(queue) else { return };
-        let DeliveriesDone { finished, received, completed, retained } = done;
+        let DeliveriesDone { finished, received, completed, retained, other_load: _ } = done;
         queues.queues.handle_done(slot, finished, current.as_ref(), now.unix_ms);
         queues.queues.handle_done(slot, received, current.as_ref(), now.unix_ms);
         queues.end_exchanges(slot, finished, received, completed, &mut self.outbox);
@@ -83,13 +88,18 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
 /// Sends deliveries to the host of their receiver, in frames that every link accepts. If the connection is gone they
 /// are dropped: the queue hands them out again.
-fn send<S: BuildHasher>(clients: &Clients<S>, deliver: Deliver, outbox: &mut Outbox) {
+fn send<S: BuildHasher>(clients: &Clients<S>, groups: &Groups, deliver: Deliver, outbox: &mut Outbox) {
     let Deliver { receiver, queue, partition, deliveries } = deliver;
-    let attached = clients.attached(&receiver.client_id);
-    let Some(attached) = attached.filter(|one| one.connection == receiver.connection) else { return };
+    let host = if queue.kind == QueueKind::SharedGroup {
+        groups.host_of(&queue.name, &receiver)
+    } else {
+        let attached = clients.attached(&receiver.client_id);
+        attached.filter(|one| one.connection == receiver.connection).map(|one| &one.host)
+    };
+    let Some(host) = host else { return };
     let mut send_frame = |deliveries: Vec<Delivery>| {
         if !deliveries.is_empty() {
-            let (host, receiver, queue) = (attached.host.clone(), receiver.clone(), queue.clone());
+            let (host, receiver, queue) = (host.clone(), receiver.clone(), queue.clone());
             let deliver = Deliver { receiver, queue, partition, deliveries };
             outbox.push(Effect::Deliver { host, deliver });
         }

@@ -1,14 +1,16 @@
 //! What the owner wants done. The shell carries effects out in the order in which they come.
 
 use super::attach::WaitingAttach;
-use super::wills::RestoredWill;
-use crate::attach::{ConnectionEpoch, Deliver, OwnerError, OwnerReply, QueueId, Release};
+use super::wills::DueWill;
+use crate::attach::group::GroupPath;
+use crate::attach::{ConnectionEpoch, Deliver, OwnerError, OwnerReply, QueueId, ReceiverId, Release};
 use crate::member::{Member, OwnerEpoch};
 use crate::packet::PacketId;
 use crate::partition::Partition;
 use crate::queue::partition::QueueSlot;
+use crate::session::in_flight::IncomingPublish;
 use crate::state::key::StateKey;
-use crate::topic::TopicFilter;
+use crate::topic::{SharedFilter, TopicFilter};
 use bytes::Bytes;
 use bytestring::ByteString;
 use std::collections::VecDeque;
@@ -52,11 +54,18 @@ pub enum Effect {
     /// Replace all durable routes of a partition, also of a refused one: publishers to its queues must learn that it is
     /// refused. Members that heard from an earlier owner ignore a lower epoch.
     SetRoutes { partition: Partition, epoch: OwnerEpoch, filters: Vec<TopicFilter> },
+    /// Tell the router whether a group has a queue. A broker without peers serves the others from memory.
+    SetGroupPath(SharedFilter, GroupPath),
     /// Find out which of these filters match retained messages that outlive this broker, for
     /// [`Owner::handle_retained`](super::Owner::handle_retained).
     FindRetained { ticket: Ticket, filters: Vec<TopicFilter> },
-    /// Publish a will when it is due, unless its client comes back before.
-    RestoreWill(Box<RestoredWill>),
+    /// Publish a will. If it has an attempt, tell
+    /// [`Owner::handle_will_published`](super::Owner::handle_will_published) the outcome.
+    PublishWill(Box<DueWill>),
+    /// A will is dropped because too many wait for the log; for the log of the broker.
+    WillDropped(ByteString),
+    /// Fence these attempts of a client, and tell [`Owner::handle_searched`](super::Owner::handle_searched) where they are.
+    Search { client_id: ByteString, attempts: Vec<IncomingPublish> },
     /// The queue got another receiver, lost the one it had, or is gone: a reader behind the head is at the wrong
     /// position.
     ResetReader { partition: Partition, slot: QueueSlot },
@@ -78,8 +87,14 @@ pub enum AfterCommit {
     Deliver(Box<Deliver>),
     /// PUBRECs are stored: PUBRELs may leave.
     Release { queue: QueueId, packet_ids: Vec<PacketId> },
-    /// Steps of a QoS 2 publisher are stored.
-    ExactlyOnce(Ticket),
+    /// What a request has changed is stored.
+    Answer(Ticket, OwnerReply),
+    /// It is stored that these attempts are abandoned: no owner believes their host any more.
+    Abandoned { client_id: ByteString, attempts: Vec<IncomingPublish> },
+    /// The attempts of the wills of these connections are stored.
+    Wills(Vec<ReceiverId>),
+    /// The queue that a member joins is stored.
+    Join(Ticket),
 }
 
 /// Effects for which memory is kept. A restart or a mass disconnect makes some for every client.

@@ -13,7 +13,6 @@ use crate::session::in_flight::{InFlight, IncomingPublish, OutgoingInFlight};
 use crate::state::key::StateKey;
 use crate::state::value::SessionOut;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// Changes of the state.
 pub(super) type Writes = Vec<(StateKey, Option<Bytes>)>;
@@ -125,8 +124,7 @@ impl Session {
         &mut self,
         releases: Vec<PacketId>,
         settled: Vec<PacketId>,
-        begin: BTreeMap<PacketId, u128>,
-        now_ms: u64,
+        begin: impl IntoIterator<Item = (PacketId, IncomingPublish)>,
     ) -> Writes {
         let mut writes = Vec::new();
         let mut exactly_once = self.exactly_once.take().unwrap_or_default();
@@ -140,8 +138,7 @@ impl Session {
                 writes.push((self.in_key(packet_id), Some(settled.encode())));
             }
         }
-        for (packet_id, unique_id) in begin {
-            let publish = IncomingPublish::new(unique_id, now_ms);
+        for (packet_id, publish) in begin {
             exactly_once.set_incoming(packet_id, publish);
             writes.push((self.in_key(packet_id), Some(publish.encode())));
         }
@@ -164,8 +161,8 @@ impl Session {
         let unsettled: Vec<_> = exactly_once.unsettled().collect();
         let mut writes = Vec::new();
         for (packet_id, incoming) in unsettled {
-            let found = partitions_of(incoming.unique_id);
-            let noted = exactly_once.note_found(packet_id, found).filter(|noted| noted.found != 0);
+            let found = partitions_of(incoming.attempt_id);
+            let noted = exactly_once.note_found(packet_id, found).filter(|noted| noted.found.partitions != 0);
             if noted.is_none() {
                 exactly_once.release(packet_id);
             }

@@ -307,9 +307,11 @@ impl Model {
             let connection = match &asked.request {
                 OwnerRequest::Subscribe(request) => Some(request.connection),
                 OwnerRequest::Unsubscribe(request) => Some(request.connection),
-                OwnerRequest::Attach(_) | OwnerRequest::ExactlyOnce(_) | OwnerRequest::Reattach { .. } => {
-                    None
-                }
+                OwnerRequest::Attach(_)
+                | OwnerRequest::ExactlyOnce(_)
+                | OwnerRequest::Join(_)
+                | OwnerRequest::Ends(_)
+                | OwnerRequest::Reattach { .. } => None,
             };
             asked.is_gone |= connection == Some(connected.connection);
         }

@@ -13,6 +13,7 @@ use super::numbering::Numbering;
 use super::retained_due::RetainedDues;
 use super::sessions::{Session, Sessions};
 use crate::attach::{AttachGrant, AttachRequest, ConnectionEpoch, QueueId, SessionLifetime, SessionNumber};
+use crate::fence::Fences;
 use crate::packet::PacketId;
 use crate::partition::{Offset, Partition, QueueKind};
 use crate::queue::limits::QueueLimits;
@@ -33,6 +34,8 @@ pub struct OwnedPartition<S> {
     partition: Partition,
     /// The queues. The shell offers them the records that it reads.
     pub queues: PartitionQueues<S>,
+    /// The shell shows them each record before the queues.
+    pub fences: Fences,
     pub(super) sessions: Sessions<S>,
     pub(super) retained_dues: RetainedDues,
     /// What is stored of the partition, as of the last commit begun.
@@ -79,6 +82,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             partition,
             queues: PartitionQueues::new(head, hasher.clone()).with_limits(limits),
             sessions: Sessions::new(hasher),
+            fences: Fences::default(),
             retained_dues: RetainedDues::default(),
             stored,
             loaded_end,
@@ -197,9 +201,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     /// Ends a session: its state goes with the next commit, its routes at once.
     pub(super) fn delete_session(&mut self, client_id: &ByteString, outbox: &mut Outbox) {
         let Some(session) = self.sessions.remove(client_id) else { return };
-        let (partition, slot) = (self.partition, session.slot);
         let mut keys = session.exchange_keys();
-        let queue = session.id;
+        keys.push(StateKey::Meta { queue: session.id.clone() });
+        self.delete_queue(&session.id, keys, outbox);
+    }
+
+    /// Deletes a queue, and `keys` with it.
+    pub(super) fn delete_queue(&mut self, queue: &QueueId, mut keys: Vec<StateKey>, outbox: &mut Outbox) {
+        let (partition, Some(slot)) = (self.partition, self.queues.slot(queue)) else { return };
         let targets = self.queues.subscriptions(slot).map(|all| all.targets()).unwrap_or_default();
         let dues = self.retained_dues.remove_all(slot);
         let parked = self.queues.parked(slot);
@@ -209,7 +218,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         keys.extend(dues.into_iter().map(|filter| StateKey::RetainedDue { session: queue.clone(), filter }));
         keys.extend(parked.into_iter().map(|offset| StateKey::Parked { queue: queue.clone(), offset }));
         keys.push(StateKey::Cursor { queue: queue.clone() });
-        keys.push(StateKey::Meta { queue });
+
         for key in keys {
             outbox.write(partition, key, None);
         }
@@ -257,21 +266,27 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         outbox.write(self.partition, key, Some(value));
     }
 
-    /// The connection of a session continues under this owner, named `connection`. False if the session is gone.
+    /// The connection of a session continues under this owner. False if the session is gone, or has had a newer
+    /// connection than `first`.
     pub(super) fn continue_connection(
         &mut self,
         client_id: &ByteString,
         session: SessionNumber,
-        connection: ConnectionEpoch,
+        first: ConnectionEpoch,
         outbox: &mut Outbox,
     ) -> bool {
-        if self.sessions.get(client_id).is_none_or(|found| found.id.number != session) {
+        let found = self.sessions.get(client_id);
+        let Some(found) =
+            found.filter(|found| found.id.number == session && found.meta().connection <= first)
+        else {
             return false;
+        };
+        // The word to send PUBREL, or that PUBCOMP has come, may be lost.
+        let packet_ids = found.exactly_once.as_ref().map(|all| all.released()).unwrap_or_default();
+        if !packet_ids.is_empty() {
+            outbox.push(Effect::AwaitCommit(AfterCommit::Release { queue: found.id.clone(), packet_ids }));
         }
-        let written = self.sessions.change_meta(client_id, |meta| {
-            meta.disconnected_at_ms = None;
-            meta.connection = connection;
-        });
+        let written = self.sessions.change_meta(client_id, |meta| meta.disconnected_at_ms = None);
         if let Some((key, value)) = written {
             outbox.write(self.partition, key, Some(value));
         }

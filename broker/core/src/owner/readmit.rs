@@ -27,7 +27,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         queues.refuse()
     }
 
-    /// The connections whose sessions belong to a partition, each with its host.
+    /// The connections whose sessions or groups belong to a partition, each with its host.
     #[must_use]
     pub fn connections(&self, partition: Partition) -> Vec<(Member, ReceiverId)> {
         let connected = self.connected(partition).into_iter();
@@ -35,7 +35,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
             let attached = self.clients.attached(&client_id)?;
             Some((attached.host.clone(), attached.receiver(&client_id)))
         });
-        named.collect()
+        let members = self
+            .groups
+            .members()
+            .filter(|(group, _)| group.partition == partition && group.lifetime.is_some());
+        named.chain(members.map(|(_, member)| (member.host.clone(), member.receiver.clone()))).collect()
     }
 
     fn connected(&self, partition: Partition) -> Vec<ByteString> {
@@ -66,12 +70,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if !partitions.get_mut(&partition).is_some_and(super::OwnedPartition::readmit) {
             return false;
         }
-        for client_id in self.connected(partition) {
-            if let Some(attached) = self.clients.attached(&client_id) {
-                let (host, connection) = (attached.host.clone(), attached.connection);
-                self.outbox.push(Effect::TakeOver { host, client_id, connection, attach: None });
-            }
+        for (host, ReceiverId { client_id, connection }) in self.connections(partition) {
+            self.outbox.push(Effect::TakeOver { host, client_id, connection, attach: None });
         }
+        self.restore_publishes();
+        self.start_groups(now);
         self.discard_replaced_sessions();
         self.end_lost_connections(now);
         self.outbox.push(Effect::StoreSoon);

@@ -30,6 +30,8 @@ pub(super) struct Reattachment {
     /// Monotonic milliseconds; `None` once new connections are let in.
     open_until_ms: Option<u64>,
     heard: BTreeSet<MemberId>,
+    /// Every member has re-attached or has gone: a connection that nobody has listed is over.
+    has_heard_all: bool,
     unbound: Vec<Unbound>,
 }
 
@@ -54,7 +56,7 @@ struct Binding {
 impl Reattachment {
     pub(super) fn new(now: Now) -> Self {
         let open_until_ms = Some(now.monotonic_ms.saturating_add(WAIT_MS));
-        Self { open_until_ms, heard: BTreeSet::new(), unbound: Vec::new() }
+        Self { open_until_ms, heard: BTreeSet::new(), has_heard_all: false, unbound: Vec::new() }
     }
 
     /// Whether new connections wait.
@@ -62,11 +64,16 @@ impl Reattachment {
         self.open_until_ms.is_some()
     }
 
+    pub(super) fn has_heard_all(&self) -> bool {
+        self.has_heard_all
+    }
+
     /// Ends the wait when every member of `awaited` has re-attached, or after the time limit. Returns how many have
     /// not.
     fn end_if_due(&mut self, awaited: &[MemberId], now: Now) -> Option<usize> {
-        let until_ms = self.open_until_ms?;
         let missing = awaited.iter().filter(|member| !self.heard.contains(member)).count();
+        self.has_heard_all |= missing == 0;
+        let until_ms = self.open_until_ms?;
         if missing > 0 && now.monotonic_ms < until_ms {
             return None;
         }
@@ -86,6 +93,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     ) {
         self.reattachment.heard.insert(host.id.clone());
         self.detach_missing(host, &attachments, now);
+        self.handle_host_members(host, attachments.members, now);
         let attached = attachments.attached;
         if let Some(highest) = attached.iter().map(|attachment| attachment.connection.owner).max()
             && highest >= self.numbering.epoch
@@ -116,7 +124,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let named: BTreeSet<&ByteString> = attached.chain(&attachments.attaching).collect();
         let missing = self.clients.select(|client_id, attached| {
             // What was granted later may have begun after the host made its list.
-            attached.host == *host && attached.former <= granted && !named.contains(client_id)
+            attached.host == *host && attached.first <= granted && !named.contains(client_id)
         });
         // What was granted to them still holds, because their host has reported nothing in flight.
         missing.into_iter().for_each(|client_id| self.detach_lost(client_id, OldConnection::Closed, now));
@@ -125,6 +133,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// Ends connections whose host is dead.
     pub fn handle_dead_hosts(&mut self, dead: &BTreeSet<Member>, now: Now) {
         if !dead.is_empty() {
+            self.handle_unreachable_hosts(dead, now);
             let gone = self.clients.select(|_, attached| dead.contains(&attached.host));
             gone.into_iter().for_each(|client_id| self.detach_lost(client_id, OldConnection::Lost, now));
         }
@@ -133,15 +142,14 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// Ends a connection whose detach has not arrived.
     fn detach_lost(&mut self, client_id: ByteString, old: OldConnection, now: Now) {
         let Some(attached) = self.clients.attached(&client_id) else { return };
-        let detach = Detach {
-            connection: attached.connection,
-            client_id,
-            session_expiry_secs: None,
-            // Nobody knows what a lost connection had in flight.
-            in_flight: (old == OldConnection::Lost).then(Box::default),
-            will: WillOutcome::Over,
-        };
-        self.handle_detach(detach, now);
+        let (session, detach) = (attached.session, Detach::unbegun(client_id.clone(), attached.connection));
+        match old {
+            OldConnection::Closed => self.handle_detach(detach, now),
+            OldConnection::Lost => {
+                self.handle_detach(Detach { will: WillOutcome::DueUnlessBack, ..detach }, now);
+                self.forget_in_flight(&client_id, session);
+            }
+        }
     }
 
     /// Takes a connection over from the earlier owner, unless a newer one of the client id is known.
@@ -150,30 +158,33 @@ impl<S: BuildHasher + Clone> Owner<S> {
         index: usize,
         attachment: Attachment,
     ) -> (Result<ConnectionEpoch, OwnerError>, Option<Binding>) {
-        let Attachment { request, session, connection, done, in_flight } = attachment;
-        let client_id = request.client_id;
+        let Attachment { request, session, first, connection, done, in_flight } = attachment;
+        let client_id = request.client_id.clone();
         let partition = self.partition_of(&client_id);
         let stored = self.queues.served(partition).and_then(|queues| queues.sessions.get(&client_id));
         let is_persistent = request.lifetime != SessionLifetime::Clean
             // A clean connection that resumed a persistent session.
             || stored.is_some_and(|stored| stored.id.number == session);
+        let is_replaced = stored.is_some_and(|stored| stored.meta().connection > first);
         let binding = Binding { index, client_id: client_id.clone(), session, done, in_flight };
         if let Some(known) = self.clients.attached(&client_id) {
-            if known.host == request.host && known.is(connection) {
+            if known.host == request.host && known.first == first {
                 return (Ok(known.connection), is_persistent.then_some(binding));
             }
-            if known.former > connection {
+            if known.first > first {
                 return (Err(OwnerError::TakenOver), None);
             }
         }
-        if self.clients.pending(&client_id).is_some() {
+        if is_replaced || self.clients.pending(&client_id).is_some() {
             return (Err(OwnerError::TakenOver), None);
         }
+        self.wills.adopt(&request, session, first, &mut self.outbox);
         let granted = self.numbering.next_connection();
         let attached = Attached {
             host: request.host,
             connection: granted,
             former: connection,
+            first,
             session,
             is_persistent,
             window: request.window,
@@ -202,12 +213,12 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let partition = self.partition_of(&client_id);
         let attached = self.clients.attached(&client_id).filter(|attached| attached.session == session);
         let Some(attached) = attached else { return Err(OwnerError::TakenOver) };
-        let (window, id) = (attached.window, attached.receiver(&client_id));
+        let (window, first, id) = (attached.window, attached.first, attached.receiver(&client_id));
         let Some(queues) = self.queues.served(partition) else {
             self.clients.detach(&client_id);
             return Err(OwnerError::Unavailable);
         };
-        if !queues.continue_connection(&client_id, session, id.connection, &mut self.outbox) {
+        if !queues.continue_connection(&client_id, session, first, &mut self.outbox) {
             self.clients.detach(&client_id);
             return Err(OwnerError::TakenOver);
         }
@@ -227,11 +238,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
-    /// Whether new connections wait for hosts to re-attach. If so, [`Self::handle_members`] must be called after each
+    /// Whether some hosts have not re-attached yet. If so, [`Self::handle_members`] must be called after each
     /// re-attach and at regular intervals.
     #[must_use]
     pub fn is_reattaching(&self) -> bool {
-        self.reattachment.is_open()
+        !self.reattachment.has_heard_all
     }
 
     /// Lets new connections in when every member of `awaited` has re-attached, or after the time limit. Returns how
@@ -239,7 +250,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     pub fn handle_members(&mut self, awaited: &[MemberId], now: Now) -> Option<usize> {
         let missing = self.reattachment.end_if_due(awaited, now)?;
         self.end_lost_connections(now);
-        self.restore_wills(now);
+        self.start_groups(now);
         self.retry_waiting();
         Some(missing)
     }
@@ -258,15 +269,5 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 queues.end_connection(&client_id, None, now.unix_ms, &mut self.outbox);
             }
         }
-    }
-
-    /// Has the wills published of connections that are gone for good, once every host has reported its connections.
-    pub(super) fn restore_wills(&mut self, now: Now) {
-        if self.reattachment.is_open() || !matches!(self.queues, Queues::Loaded(_)) {
-            return;
-        }
-        let clients = &self.clients;
-        let attached = |client_id: &ByteString| clients.attached(client_id);
-        self.wills.restore(now.unix_ms, attached, &mut self.outbox);
     }
 }

@@ -1,4 +1,4 @@
-//! What an owner reports to an administrator about persistent sessions, including those of refused partitions.
+//! What an owner reports to an administrator about persistent sessions and groups, including those of refused partitions.
 
 use super::sessions::Session;
 use super::{OwnedPartition, Owner, Queues};
@@ -7,6 +7,8 @@ use crate::member::Member;
 use crate::packet::Version;
 use crate::partition::Partition;
 use crate::queue::partition::waiting::QueueStanding;
+use crate::shared::strategy::Strategy;
+use crate::topic::SharedFilter;
 use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -39,6 +41,23 @@ pub struct SessionStanding {
     pub subscription_count: usize,
     pub queue: QueueStanding,
     /// The owner's time, milliseconds since the Unix epoch.
+    pub now_ms: u64,
+}
+
+/// One shared subscription as its owner knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupStanding {
+    /// `$share/<name>/<filter>`.
+    pub name: ByteString,
+    pub target: SharedFilter,
+    /// `None` without members.
+    pub strategy: Option<Strategy>,
+    /// Client ids and hosts of the connected members.
+    pub members: Vec<(ByteString, Member)>,
+    /// `None` for a group that is served from memory.
+    pub queue: Option<QueueStanding>,
+    /// When a queue without members is deleted, milliseconds since the Unix epoch.
+    pub ends_at_ms: Option<u64>,
     pub now_ms: u64,
 }
 
@@ -89,6 +108,35 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let subscriptions = queues.queues.subscriptions(session.slot).map(|all| all.in_force());
         let standing = self.session_standing(queues, session, now_ms);
         Ok(standing.map(|standing| (standing, subscriptions.unwrap_or_default())))
+    }
+
+    /// The first groups whose names match `query`, in the order of their names.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] while the queues are not served.
+    pub fn list_groups(&self, query: &SessionQuery, now_ms: u64) -> Result<Vec<GroupStanding>, OwnerError> {
+        let Queues::Loaded(partitions) = &self.queues else { return Err(OwnerError::Unavailable) };
+        let is_meant = |name: &str| {
+            name.starts_with(&query.prefix) && query.after.as_deref().is_none_or(|after| name > after)
+        };
+        let meant = self.groups.by_name.iter().filter(|(name, _)| is_meant(name)).take(query.limit);
+        let listed = meant.map(|(name, group)| GroupStanding {
+            name: name.clone(),
+            target: group.target.clone(),
+            strategy: group.members.values().next().map(|member| member.strategy),
+            members: group
+                .members
+                .iter()
+                .map(|(client_id, member)| (client_id.clone(), member.host.clone()))
+                .collect(),
+            queue: partitions
+                .get(&group.partition)
+                .and_then(|owned| owned.queues.standing(owned.queues.slot(&group.queue)?)),
+            ends_at_ms: group.lifetime.filter(|_| group.members.is_empty()).map(|lifetime| lifetime.until_ms),
+            now_ms,
+        });
+        Ok(listed.collect())
     }
 
     fn session_standing(

@@ -5,6 +5,7 @@ use super::sessions::Session;
 use super::wills::LeftWill;
 use crate::attach::{ConnectionEpoch, QueueId};
 use crate::binary::FormatError;
+use crate::fence::Fences;
 use crate::member::OwnerEpoch;
 use crate::message::Message;
 use crate::partition::{Offset, Partition, QueueKind};
@@ -16,7 +17,7 @@ use crate::session::in_flight::IncomingPublish;
 use crate::state::cursor::StoredCursor;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
-use crate::state::value::{Parked, PartitionOwner, SessionOut, read_mark};
+use crate::state::value::{GroupLifetime, Parked, PartitionOwner, SessionOut, read_mark};
 use crate::state::will::{StoredWill, WillDue};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytes::Bytes;
@@ -38,6 +39,14 @@ struct StoredQueue {
     retained_dues: Vec<TopicFilter>,
 }
 
+/// What is stored of one will.
+#[derive(Debug, Default)]
+struct WillEntries {
+    stored: Option<StoredWill>,
+    due: Option<WillDue>,
+    attempt: Option<IncomingPublish>,
+}
+
 /// What is stored of one partition.
 #[derive(Debug, Default)]
 struct StoredPartition {
@@ -45,7 +54,9 @@ struct StoredPartition {
     queues: BTreeMap<QueueId, StoredQueue>,
     /// One past the highest offset of this partition that an outgoing QoS 2 exchange names.
     exchanges_end: Offset,
-    wills: BTreeMap<(QueueId, ConnectionEpoch), (Option<StoredWill>, Option<WillDue>)>,
+    wills: BTreeMap<(QueueId, ConnectionEpoch), WillEntries>,
+    groups: Vec<(QueueId, GroupLifetime)>,
+    fences: Fences,
 }
 
 /// Who deletes records of a log.
@@ -69,6 +80,7 @@ pub struct LoadedGroup<S> {
     /// The partitions, also those that are refused.
     pub partitions: BTreeMap<Partition, OwnedPartition<S>>,
     pub(super) wills: Vec<LeftWill>,
+    pub(super) groups: Vec<(QueueId, GroupLifetime)>,
     /// Partitions whose log does not match their state, and why. They are not served.
     pub refused: Vec<(Partition, String)>,
 }
@@ -142,6 +154,7 @@ impl StoredGroup {
         for (partition, log) in logs {
             let mut stored = self.0.remove(partition).unwrap_or_default();
             group.wills.extend(stored.take_wills());
+            group.groups.append(&mut stored.groups);
             let mut queues = stored.build(*partition, log, epoch, limits, hasher);
             if deletion == Deletion::ByOthers {
                 queues.queues.handle_log_start(log.start);
@@ -159,7 +172,13 @@ impl StoredGroup {
 impl<S: BuildHasher + Clone> LoadedGroup<S> {
     #[must_use]
     pub fn empty(epoch: OwnerEpoch) -> Self {
-        Self { epoch, partitions: BTreeMap::new(), wills: Vec::new(), refused: Vec::new() }
+        Self {
+            epoch,
+            partitions: BTreeMap::new(),
+            wills: Vec::new(),
+            groups: Vec::new(),
+            refused: Vec::new(),
+        }
     }
 
     /// Adds the partitions of `other`, which has the same epoch.
@@ -168,6 +187,7 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
         debug_assert_eq!(self.epoch, other.epoch);
         self.partitions.extend(other.partitions);
         self.wills.extend(other.wills);
+        self.groups.extend(other.groups);
         self.refused.extend(other.refused);
         self
     }
@@ -186,7 +206,7 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
         let sessions = self.partitions.values().flat_map(|queues| queues.sessions.iter_unordered());
         let incoming =
             sessions.flat_map(|session| session.exactly_once.iter().flat_map(|one| one.unsettled()));
-        incoming.map(|(_, incoming)| (incoming.unique_id, incoming.since_ms)).collect()
+        incoming.map(|(_, incoming)| (incoming.attempt_id, incoming.since_ms)).collect()
     }
 
     /// Applies the result of the search for them: unique ids, and the partitions that have a record, as bits. Those
@@ -243,8 +263,8 @@ impl StoredPartition {
     /// The wills. A deadline without a will is left over from a deletion.
     fn take_wills(&mut self) -> Vec<LeftWill> {
         let wills = std::mem::take(&mut self.wills).into_iter();
-        let left = wills.filter_map(|((session, connection), (stored, due))| {
-            Some(LeftWill { session, connection, stored: stored?, due })
+        let left = wills.filter_map(|((session, connection), WillEntries { stored, due, attempt })| {
+            Some(LeftWill { session, connection, stored: stored?, due, attempt })
         });
         left.collect()
     }
@@ -275,15 +295,22 @@ impl StoredPartition {
                 self.queue(session).exactly_once.get_or_insert_default().set_incoming(packet_id, publish);
             }
             StateKey::Will { session, connection } => {
-                self.wills.entry((session, connection)).or_default().0 = Some(StoredWill::decode(value)?);
+                self.wills.entry((session, connection)).or_default().stored =
+                    Some(StoredWill::decode(value)?);
             }
             StateKey::WillDue { session, connection } => {
-                self.wills.entry((session, connection)).or_default().1 = Some(WillDue::decode(value)?);
+                self.wills.entry((session, connection)).or_default().due = Some(WillDue::decode(value)?);
             }
             StateKey::RetainedDue { session, filter } => {
                 read_mark(value)?;
                 self.queue(session).retained_dues.push(filter);
             }
+            StateKey::WillAttempt { session, connection } => {
+                self.wills.entry((session, connection)).or_default().attempt =
+                    Some(IncomingPublish::decode(value)?);
+            }
+            StateKey::Fence { offset } => self.fences.restore(offset, value)?,
+            StateKey::Group { queue } => self.groups.push((queue, GroupLifetime::decode(value)?)),
             StateKey::Owner { .. } => self.owner = Some(PartitionOwner::decode(value)?),
         }
         Ok(())
@@ -306,6 +333,7 @@ impl StoredPartition {
         let owner = PartitionOwner { epoch, ..self.owner.unwrap_or(fresh) };
         let known_end = self.known_end();
         let mut queues = OwnedPartition::new(partition, owner, known_end, limits, hasher.clone());
+        queues.fences = self.fences;
         for (id, queue) in self.queues {
             add_queue(&mut queues, id, queue);
         }

@@ -37,10 +37,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
     fn begin_change(&mut self, ticket: Ticket, request: ChangeRequest) -> Result<(), OwnerError> {
         let client_id = request.client_id();
         let partition = self.partition_of(client_id);
-        let attached = self.clients.attached(client_id).filter(|one| one.is(request.connection()));
-        let session = attached.map(|attached| attached.session);
+        let session = self.session_of(client_id, request.connection());
         let queues = self.queues.served(partition).ok_or(OwnerError::Unavailable)?;
-        let found = queues.sessions.get(client_id).filter(|found| Some(found.id.number) == session);
+        let session = session?;
+        let found = queues.sessions.get(client_id).filter(|found| found.id.number == session);
         let queue = found.ok_or(OwnerError::TakenOver)?.id.clone();
         let mut change = Change {
             queue,
@@ -70,6 +70,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// The log ended at `end` after the SUBSCRIBE had arrived; `None` if that cannot be found out. The subscriptions
     /// receive records from there on.
     pub fn handle_log_end(&mut self, ticket: Ticket, end: Option<Offset>) {
+        if self.groups.joins.contains_key(&ticket) {
+            return self.continue_join(ticket, end);
+        }
         let Some(end) = end else { return self.end_change(ticket, Some(OwnerError::Unavailable)) };
         let Some(change) = self.changes.get(ticket) else { return };
         let Some(SubscribeRequest { subscriptions, .. }) = change.request.take() else { return };
@@ -136,6 +139,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Every member has the routes of a SUBSCRIBE, or some have not confirmed them in time.
     pub fn handle_routed(&mut self, ticket: Ticket, is_routed: bool) {
+        self.handle_join_routed(ticket, is_routed);
         if let Some(change) = self.changes.get(ticket) {
             change.is_routed = Some(is_routed);
             self.confirm_if_done(ticket);

@@ -1,16 +1,32 @@
-//! Wills that outlive their broker. The host of a connection publishes its will. The copy that is stored here is for
-//! the next owner after a crash: its broker publishes the wills of connections that died.
+//! Wills. The owner of a client id publishes them, because it alone knows whether the client is back at another broker. A host
+//! only says how the connection ended.
+//!
+//! In a cluster, a will that leaves a record is published like a QoS 2 message: its attempt is stored first, and the next owner
+//! fences and searches what it finds under way. A CONNECT of the client waits meanwhile, so that "offline" never overtakes
+//! "online". A broker without peers has that order by itself.
 
-use super::clients::Attached;
-use super::effect::{Effect, Outbox};
-use crate::attach::{AttachRequest, ConnectionEpoch, QueueId, SessionNumber, WillOutcome, WillOver};
-use crate::packet::Will;
-use crate::partition::{Partition, Partitioning, QueueKind};
-use crate::state::key::StateKey;
+mod table;
+
+use super::effect::{AfterCommit, Effect, Outbox};
+use crate::attach::{AttachRequest, ConnectionEpoch, QueueId, ReceiverId, SessionNumber, WillOutcome};
+use crate::packet::{QoS, Will};
+use crate::partition::{Partition, Partitioning};
+use crate::session::in_flight::{Found, IncomingPublish};
 use crate::state::will::{StoredWill, WillDue, is_stored};
+use crate::time::Now;
 use bytestring::ByteString;
-use std::collections::HashSet;
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BTreeSet};
+use table::{Stage, Table};
+
+/// The shortest delay of a will whose client was not at fault, so that one that reconnects is not declared dead.
+const GRACE_MS: u64 = 30_000;
+/// How long a CONNECT waits for a will whose attempt cannot be stored. Then the will is called off: clean sessions are served
+/// without the log.
+const MARK_WAIT_MS: u64 = 2_000;
+/// Wills whose attempts wait to be stored; further ones are dropped.
+const UNMARKED_MAX: usize = 100_000;
+/// Wills that are begun in one pass.
+const DUE_MAX: usize = 4_096;
 
 /// A will that an earlier owner of the group has stored.
 #[derive(Debug)]
@@ -20,168 +36,324 @@ pub(super) struct LeftWill {
     pub(super) stored: StoredWill,
     /// When it is due; `None` if no end of its connection was stored.
     pub(super) due: Option<WillDue>,
+    /// It was being published.
+    pub(super) attempt: Option<IncomingPublish>,
 }
 
-impl LeftWill {
-    /// Whether it is the will of the connection that `client` has. After several changes of owner it may be stored under
-    /// an epoch that nobody reports any more.
-    fn is_of(&self, client: &Attached) -> bool {
-        let is_reattached = client.former != client.connection;
-        client.is(self.connection)
-            || is_reattached && self.due.is_none() && client.session == self.session.number
-    }
-}
-
-/// A will that this broker must publish, unless its client comes back before.
+/// A will to publish now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoredWill {
-    /// Identifies it to the owner when it is over.
-    pub name: WillOver,
+pub struct DueWill {
+    /// Its connection.
+    pub of: ReceiverId,
     pub will: Will,
-    /// Seconds that its session outlives its connection.
-    pub session_expiry_secs: u32,
-    /// When it is due, in milliseconds from now; `None` when its connection died with its broker.
-    pub due_in_ms: Option<u64>,
-    /// Any CONNECT of the client cancels it, even one with clean start.
-    pub is_brokers_own: bool,
+    /// `None` if the owner does not wait for the outcome.
+    pub attempt: Option<IncomingPublish>,
 }
 
-/// The stored wills of one group.
+/// The outcome of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WillPublished {
+    /// It is in the log, or can never be.
+    Over,
+    /// Some of its records may be missing.
+    Unknown,
+}
+
+/// The wills of one partition group.
 #[derive(Debug)]
-pub(super) struct Wills<S> {
-    partitioning: Partitioning,
-    /// Whose wills are stored.
-    known: HashSet<(ByteString, ConnectionEpoch), S>,
-    /// Wills that an earlier owner stored, until it is clear which connections are gone.
-    left: Vec<LeftWill>,
+pub(super) struct Wills {
+    table: Table,
+    has_peers: bool,
+    /// Whether attempts are stored first.
+    marks: bool,
+    last_attempt_id: u128,
+    /// Attempts for which no commit is awaited yet. One is awaited at a time.
+    unmarked: BTreeSet<ReceiverId>,
+    awaits_commit: bool,
+    /// Clients whose attach waits for a will, with the monotonic time since when.
+    awaited: BTreeMap<ByteString, u64>,
+    /// Those of them whose will has ended.
+    released: Vec<ByteString>,
 }
 
-fn session_id(client_id: &ByteString, number: SessionNumber) -> QueueId {
-    QueueId { kind: QueueKind::Session, name: client_id.clone(), number }
-}
-
-impl<S: BuildHasher> Wills<S> {
-    pub(super) fn new(partitioning: Partitioning, hasher: S) -> Self {
-        Self { partitioning, known: HashSet::with_hasher(hasher), left: Vec::new() }
+impl Wills {
+    /// `seed` makes the ids of attempts differ from those of all others.
+    pub(super) fn new(partitioning: Partitioning, has_peers: bool, seed: u64) -> Self {
+        Self {
+            table: Table::new(partitioning),
+            has_peers,
+            marks: has_peers,
+            last_attempt_id: u128::from(seed) << 64,
+            unmarked: BTreeSet::new(),
+            awaits_commit: false,
+            awaited: BTreeMap::new(),
+            released: Vec::new(),
+        }
     }
 
     /// A connection is granted: its will is stored with the attach, or soon after.
-    pub(super) fn store(
+    pub(super) fn add(
         &mut self,
-        partition: Partition,
         request: &AttachRequest,
         session: SessionNumber,
         connection: ConnectionEpoch,
         outbox: &mut Outbox,
     ) {
-        let Some(will) = request.will.as_deref().filter(|will| is_stored(will, request.lifetime)) else {
-            return;
-        };
-        let session_expiry_secs = request.lifetime.expiry_secs();
-        let stored = StoredWill { session_expiry_secs, will: will.clone() };
-        let key = StateKey::Will { session: session_id(&request.client_id, session), connection };
-        outbox.write(partition, key, Some(stored.encode()));
-        self.known.insert((request.client_id.clone(), connection));
+        let Some(will) = request.will.as_deref() else { return };
+        let of = ReceiverId { client_id: request.client_id.clone(), connection };
+        let stored = StoredWill { session_expiry_secs: request.lifetime.expiry_secs(), will: will.clone() };
+        self.table.insert(&of, session, stored, self.has_peers || is_stored(will, request.lifetime), outbox);
     }
 
-    /// The connection that `name` names has ended: its host has handled its will, or will do so later.
+    /// A connection goes on with this owner, however late its host says so.
+    pub(super) fn adopt(
+        &mut self,
+        request: &AttachRequest,
+        session: SessionNumber,
+        first: ConnectionEpoch,
+        outbox: &mut Outbox,
+    ) {
+        let of = ReceiverId { client_id: request.client_id.clone(), connection: first };
+        for (older, stage) in self.table.of_client(&of.client_id) {
+            if older < of && stage.attempt().is_none() {
+                self.end(&older, outbox);
+            }
+        }
+        match self.table.stage(&of) {
+            Some(Stage::Unlisted { .. }) => self.table.set(&of, Stage::Connected, outbox),
+            // Its end has overtaken the host's list.
+            Some(_) => {}
+            None => {
+                self.add(request, session, first, outbox);
+                self.table.presume_written(&of);
+            }
+        }
+    }
+
+    /// Takes a will of an earlier owner. `is_back`: the client has a connection, because clean sessions do not wait for the
+    /// state.
+    pub(super) fn restore(&mut self, left: LeftWill, is_back: bool, now: Now, outbox: &mut Outbox) {
+        let (due, attempt, delay_ms) = (left.due, left.attempt, delay_ms(&left.stored, None));
+        let Some(of) = self.table.restore(left) else { return };
+        match (attempt.filter(|_| self.marks), due) {
+            (Some(attempt), _) => self.search(&of, attempt, outbox),
+            (None, Some(due)) if is_back && !due.is_brokers_own && !self.has_peers => {
+                self.begin(&of, now, outbox)
+            }
+            (None, _) if is_back => self.end(&of, outbox),
+            (None, Some(due)) => {
+                // The former owner had another clock.
+                let least_ms = if self.has_peers { GRACE_MS } else { 0 };
+                let at_ms =
+                    now.monotonic_ms.saturating_add(due.at_ms.saturating_sub(now.unix_ms).max(least_ms));
+                self.table.set(&of, Stage::Waiting { at_ms, due }, outbox);
+            }
+            (None, None) => self.table.set(
+                &of,
+                Stage::Unlisted { at_ms: now.monotonic_ms + delay_ms.max(GRACE_MS) },
+                outbox,
+            ),
+        }
+    }
+
+    /// A connection has ended; only the first report counts. `expiry_secs` is that of its DISCONNECT.
     pub(super) fn handle_end(
         &mut self,
-        partition: Partition,
-        name: WillOver,
+        of: &ReceiverId,
         outcome: WillOutcome,
-        now_ms: u64,
+        expiry_secs: Option<u32>,
+        now: Now,
         outbox: &mut Outbox,
     ) {
-        match outcome {
-            WillOutcome::Over => self.forget(partition, name, outbox),
-            WillOutcome::Due { in_ms, is_brokers_own } => {
-                let WillOver { client_id, session, connection } = name;
-                let session = session_id(&client_id, session);
-                if self.known.contains(&(client_id, connection)) {
-                    let due = WillDue { at_ms: now_ms.saturating_add(in_ms), is_brokers_own };
-                    outbox.write(partition, StateKey::WillDue { session, connection }, Some(due.encode()));
-                }
-            }
+        let (Some(Stage::Connected | Stage::Unlisted { .. }), Some(stored)) =
+            (self.table.stage(of), self.table.stored(of))
+        else {
+            return;
+        };
+        let in_ms = match outcome {
+            WillOutcome::Absent | WillOutcome::Over => return self.end(of, outbox),
+            WillOutcome::Due => delay_ms(stored, expiry_secs),
+            WillOutcome::DueUnlessBack => delay_ms(stored, expiry_secs).max(GRACE_MS),
+        };
+        // Clients choose their delays. The grace is short, and for wills that were in memory anyway.
+        let is_grace = outcome == WillOutcome::DueUnlessBack && in_ms == GRACE_MS;
+        if in_ms == 0 || !is_grace && self.table.is_clock_full() {
+            return self.begin(of, now, outbox);
         }
+        let due = WillDue {
+            at_ms: now.unix_ms.saturating_add(in_ms),
+            is_brokers_own: outcome == WillOutcome::DueUnlessBack,
+        };
+        self.table.set(of, Stage::Waiting { at_ms: now.monotonic_ms + in_ms, due }, outbox);
     }
 
-    /// A will was published or cancelled: nobody needs it any more.
-    pub(super) fn forget(&mut self, partition: Partition, name: WillOver, outbox: &mut Outbox) {
-        let WillOver { client_id, session, connection } = name;
-        let session = session_id(&client_id, session);
-        if self.known.remove(&(client_id, connection)) {
-            outbox.write(partition, StateKey::Will { session: session.clone(), connection }, None);
-            outbox.write(partition, StateKey::WillDue { session, connection }, None);
-        }
-    }
-
-    /// Takes over the wills that an earlier owner left.
-    pub(super) fn take_left(&mut self, left: Vec<LeftWill>) {
-        let known = left.iter().map(|will| (will.session.name.clone(), will.connection));
-        self.known.extend(known);
-        self.left = left;
-    }
-
-    /// Has the wills of earlier owners published, except those of connections that continue: they still have their
-    /// host. Must be called when every host has reported its connections.
+    /// The client is back: a waiting will is called off, unless the client ends its session with a clean start. If the broker
+    /// closed the connection, a clean start says nothing, because a client with a clean session always uses it.
     ///
-    /// Clients with clean sessions are granted connections before the state is loaded, so some are back already. That
-    /// cancels their wills as a later CONNECT does, unless the client itself ended the session of the will with a clean
-    /// start.
-    pub(super) fn restore<'a>(
+    /// False if the attach has to wait until [`Self::take_awaited`] names the client.
+    pub(super) fn handle_return(
         &mut self,
-        now_ms: u64,
-        attached: impl Fn(&ByteString) -> Option<&'a Attached>,
+        client_id: &ByteString,
+        clean_start: bool,
+        now: Now,
         outbox: &mut Outbox,
-    ) {
-        for left in std::mem::take(&mut self.left) {
-            if !self.known.contains(&(left.session.name.clone(), left.connection)) {
-                // The connection has ended meanwhile, and its host has dealt with the will.
-                continue;
+    ) -> bool {
+        for (of, stage) in self.table.of_client(client_id) {
+            match stage {
+                Stage::Waiting { due, .. } if clean_start && !due.is_brokers_own => {
+                    self.begin(&of, now, outbox)
+                }
+                Stage::Connected | Stage::Unlisted { .. } | Stage::Waiting { .. } => self.end(&of, outbox),
+                Stage::Marking(_) | Stage::Publishing(_) | Stage::Searching(_) => {}
             }
-            let client = attached(&left.session.name);
-            if let Some(client) = client.filter(|client| left.is_of(client)) {
-                self.rename(left, client.connection, outbox);
-                continue;
+        }
+        let is_over = self.table.of_client(client_id).is_empty();
+        if !is_over {
+            self.awaited.insert(client_id.clone(), now.monotonic_ms);
+        }
+        is_over
+    }
+
+    /// The clients whose attaches may try again.
+    pub(super) fn take_awaited(&mut self) -> Vec<ByteString> {
+        std::mem::take(&mut self.released)
+    }
+
+    /// Monotonic time at which the next will is due.
+    pub(super) fn next_due_ms(&self) -> Option<u64> {
+        self.table.next_due().map(|(at_ms, _)| at_ms)
+    }
+
+    /// Begins the wills that are due. Unless `has_heard_all`, a host that is cut off may have the unlisted connections.
+    pub(super) fn handle_timeout(&mut self, has_heard_all: bool, now: Now, outbox: &mut Outbox) {
+        for _ in 0..DUE_MAX {
+            let Some((_, of)) = self.table.next_due().filter(|(at_ms, _)| *at_ms <= now.monotonic_ms) else {
+                break;
+            };
+            let of = of.clone();
+            if !has_heard_all && matches!(self.table.stage(&of), Some(Stage::Unlisted { .. })) {
+                self.table.set(&of, Stage::Unlisted { at_ms: now.monotonic_ms + GRACE_MS }, outbox);
+            } else {
+                self.begin(&of, now, outbox);
             }
-            let LeftWill { session, connection, stored, due } = left;
-            let is_brokers_own = due.is_none_or(|due| due.is_brokers_own);
-            let is_cancelled =
-                client.is_some_and(|client| is_brokers_own || client.session == session.number);
-            let partition = self.partition_of(&session);
-            let name = WillOver { client_id: session.name, session: session.number, connection };
-            if is_cancelled {
-                self.forget(partition, name, outbox);
-                continue;
+        }
+        let overdue =
+            self.awaited.iter().filter(|(_, since_ms)| **since_ms + MARK_WAIT_MS <= now.monotonic_ms);
+        let overdue: Vec<_> = overdue.flat_map(|(client_id, _)| self.table.of_client(client_id)).collect();
+        for (of, stage) in overdue {
+            if matches!(stage, Stage::Marking(attempt) if attempt.attempt_id == attempt.unique_id) {
+                self.end(&of, outbox);
             }
-            let due_in_ms = due.map(|due| due.at_ms.saturating_sub(now_ms));
-            outbox.push(Effect::RestoreWill(Box::new(RestoredWill {
-                name,
-                will: stored.will,
-                session_expiry_secs: stored.session_expiry_secs,
-                due_in_ms: if client.is_some() { Some(0) } else { due_in_ms },
-                is_brokers_own,
+        }
+    }
+
+    fn begin(&mut self, of: &ReceiverId, now: Now, outbox: &mut Outbox) {
+        let leaves_record = self
+            .table
+            .stored(of)
+            .is_some_and(|stored| stored.will.retain || stored.will.qos > QoS::AtMostOnce);
+        if !self.marks || !leaves_record {
+            self.publish(of, None, outbox);
+            self.end(of, outbox);
+        } else if self.unmarked.len() < UNMARKED_MAX {
+            self.last_attempt_id += 1;
+            self.mark(of, IncomingPublish::new(self.last_attempt_id, now.unix_ms), outbox);
+        } else {
+            outbox.push(Effect::WillDropped(of.client_id.clone()));
+            self.end(of, outbox);
+        }
+    }
+
+    fn mark(&mut self, of: &ReceiverId, attempt: IncomingPublish, outbox: &mut Outbox) {
+        self.table.set(of, Stage::Marking(attempt), outbox);
+        self.unmarked.insert(of.clone());
+        self.await_commit(outbox);
+    }
+
+    fn await_commit(&mut self, outbox: &mut Outbox) {
+        if !self.awaits_commit && !self.unmarked.is_empty() {
+            self.awaits_commit = true;
+            let marked = std::mem::take(&mut self.unmarked).into_iter().collect();
+            outbox.push(Effect::AwaitCommit(AfterCommit::Wills(marked)));
+        }
+    }
+
+    /// The attempts of these wills are stored.
+    pub(super) fn handle_marked(&mut self, marked: &[ReceiverId], outbox: &mut Outbox) {
+        for of in marked {
+            if let Some(Stage::Marking(attempt)) = self.table.stage(of) {
+                self.unmarked.remove(of);
+                self.table.set(of, Stage::Publishing(attempt), outbox);
+                self.publish(of, Some(attempt), outbox);
+            }
+        }
+        self.awaits_commit = false;
+        self.await_commit(outbox);
+    }
+
+    /// Nothing can be stored: wills are published all the same.
+    pub(super) fn handle_damaged(&mut self, outbox: &mut Outbox) {
+        self.marks = false;
+        self.handle_marked(&self.table.all(), outbox);
+    }
+
+    fn publish(&self, of: &ReceiverId, attempt: Option<IncomingPublish>, outbox: &mut Outbox) {
+        if let Some(stored) = self.table.stored(of) {
+            outbox.push(Effect::PublishWill(Box::new(DueWill {
+                of: of.clone(),
+                will: stored.will.clone(),
+                attempt,
             })));
         }
     }
 
-    /// Stores the will of a connection that continues under its epoch of today: its host reports the end under that one,
-    /// and the next owner learns no older one than that.
-    fn rename(&mut self, left: LeftWill, connection: ConnectionEpoch, outbox: &mut Outbox) {
-        let LeftWill { session, connection: former, stored, due: _ } = left;
-        if former == connection {
-            return;
+    pub(super) fn handle_published(&mut self, of: &ReceiverId, outcome: WillPublished, outbox: &mut Outbox) {
+        let Some(Stage::Publishing(attempt)) = self.table.stage(of) else { return };
+        match outcome {
+            WillPublished::Unknown if self.marks => self.search(of, attempt, outbox),
+            WillPublished::Over | WillPublished::Unknown => self.end(of, outbox),
         }
-        let partition = self.partition_of(&session);
-        let client_id = session.name.clone();
-        let name = WillOver { client_id: client_id.clone(), session: session.number, connection: former };
-        self.forget(partition, name, outbox);
-        outbox.write(partition, StateKey::Will { session, connection }, Some(stored.encode()));
-        self.known.insert((client_id, connection));
     }
 
-    fn partition_of(&self, session: &QueueId) -> Partition {
-        self.partitioning.partition_of(QueueKind::Session, &session.name)
+    fn search(&mut self, of: &ReceiverId, attempt: IncomingPublish, outbox: &mut Outbox) {
+        self.table.set(of, Stage::Searching(attempt), outbox);
+        outbox.push(Effect::Search { client_id: of.client_id.clone(), attempts: vec![attempt] });
     }
+
+    /// Publishes to the places that an attempt has not reached, unless the client `is_back`.
+    pub(super) fn handle_searched(
+        &mut self,
+        client_id: &ByteString,
+        found: &BTreeMap<u128, Found>,
+        is_back: bool,
+        now: Now,
+        outbox: &mut Outbox,
+    ) {
+        for (of, stage) in self.table.of_client(client_id) {
+            let Stage::Searching(attempt) = stage else { continue };
+            let Some(found) = found.get(&attempt.attempt_id) else { continue };
+            if is_back {
+                self.end(&of, outbox);
+            } else {
+                self.last_attempt_id += 1;
+                self.mark(&of, attempt.searched(*found).again(self.last_attempt_id, now.unix_ms), outbox);
+            }
+        }
+    }
+
+    fn end(&mut self, of: &ReceiverId, outbox: &mut Outbox) {
+        self.table.remove(of, outbox);
+        self.unmarked.remove(of);
+        self.released.extend(self.awaited.remove_entry(&of.client_id).map(|(client_id, _)| client_id));
+    }
+
+    /// Writes what has changed in a partition.
+    pub(super) fn store(&mut self, partition: Partition, outbox: &mut Outbox) {
+        self.table.store(partition, outbox);
+    }
+}
+
+/// A will is due after its delay or at the end of the session, whichever is first.
+fn delay_ms(stored: &StoredWill, expiry_secs: Option<u32>) -> u64 {
+    u64::from(stored.will.delay_secs.min(expiry_secs.unwrap_or(stored.session_expiry_secs))) * 1_000
 }

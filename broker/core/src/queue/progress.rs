@@ -164,6 +164,10 @@ impl Progress {
         &self.receivers
     }
 
+    pub(super) fn receivers_mut(&mut self) -> &mut Receivers {
+        &mut self.receivers
+    }
+
     /// Adds a receiver; it takes the place of an earlier connection of the same client. What that one had and the new
     /// one does not name, and without other receivers everything that is open, is handed out again, in order and before
     /// anything new.
@@ -185,7 +189,7 @@ impl Progress {
             self.finish(*offset, None);
         }
         let receiver = self.receivers.add(start.id.clone(), start.window);
-        let unknown = Sent { bytes: 0, at_ms: now_ms };
+        let unknown = Sent { bytes: 0, at_ms: now_ms, key: None };
         for offset in start.in_flight {
             if self.redeliver.remove(offset) {
                 let sent = *had.get(offset).unwrap_or(&unknown);
@@ -251,7 +255,7 @@ impl Progress {
             return Verdict::Pass;
         }
         if self.redeliver.is_empty()
-            && let Some(receiver) = self.receivers.next_with_room()
+            && let Some(receiver) = self.receivers.choose(sent.key)
         {
             self.cursor.hand_out(offset);
             self.receivers.hand_out(receiver, offset, sent);
@@ -283,7 +287,7 @@ impl Progress {
         if !redelivery && !self.redeliver.is_empty() {
             return Verdict::Wait;
         }
-        let Some(receiver) = self.receivers.next_with_room() else { return Verdict::Wait };
+        let Some(receiver) = self.receivers.choose(sent.key) else { return Verdict::Wait };
         if redelivery {
             self.redeliver.remove(&offset);
         } else {

@@ -1,12 +1,19 @@
 //! The receivers of one queue, and the messages that each has and is not done with.
 
 use super::IN_FLIGHT_BYTES;
+use super::sharing::Sharing;
 use crate::attach::ReceiverId;
+use crate::message::Message;
 use crate::partition::Offset;
+use crate::shared::strategy::Strategy;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 /// Names a receiver within its queue while it is there. Another one may get the same slot later.
 pub type ReceiverSlot = usize;
+
+/// Hash of the topic or the publisher of a message.
+pub type Key = NonZeroU64;
 
 /// A message that was handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,27 +22,29 @@ pub struct Sent {
     pub bytes: usize,
     /// When it was handed out, milliseconds since the Unix epoch.
     pub at_ms: u64,
+    /// What a hash strategy orders it by, if this owner has handed it out.
+    pub key: Option<Key>,
 }
 
 /// Invariants: `in_flight` is within the window, except for what the client had when its connection went on with a new
 /// owner. `in_flight_bytes` is the sum of `in_flight`, and below [`IN_FLIGHT_BYTES`] without its last message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Receiver {
-    id: ReceiverId,
-    window: u16,
-    in_flight: BTreeMap<Offset, Sent>,
+pub(super) struct Receiver {
+    pub(super) id: ReceiverId,
+    pub(super) window: u16,
+    pub(super) in_flight: BTreeMap<Offset, Sent>,
     in_flight_bytes: usize,
 }
 
 impl Receiver {
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.in_flight_bytes < IN_FLIGHT_BYTES && self.in_flight.len() < usize::from(self.window)
     }
 
-    fn finish(&mut self, offset: Offset) -> bool {
+    fn finish(&mut self, offset: Offset) -> Option<Sent> {
         let sent = self.in_flight.remove(&offset);
         self.in_flight_bytes -= sent.map_or(0, |sent| sent.bytes);
-        sent.is_some()
+        sent
     }
 }
 
@@ -48,7 +57,8 @@ pub struct Receivers {
     /// By slot. The last place is never free, so a queue without receivers has no memory for them. A boxed slice is
     /// smaller than a `Vec`, and most queues are of disconnected sessions.
     places: Box<[Option<Receiver>]>,
-    last_served: ReceiverSlot,
+    /// Present once there is a strategy, or more than one receiver.
+    sharing: Option<Box<Sharing>>,
 }
 
 impl Receivers {
@@ -88,24 +98,61 @@ impl Receivers {
         self.places.iter().position(|place| place.as_ref().is_some_and(|one| one.id == *id))
     }
 
-    /// The receiver that gets the next message: the first with room after the one that was served last.
-    #[must_use]
-    pub fn next_with_room(&self) -> Option<ReceiverSlot> {
-        let has_room = |slot: &ReceiverSlot| self.get(*slot).is_some_and(Receiver::has_room);
-        (self.last_served + 1..self.places.len()).chain(0..=self.last_served).find(has_room)
+    pub(super) fn share(&mut self, strategy: Strategy) {
+        self.sharing_mut().members.strategy = strategy;
     }
 
-    /// Whether any receiver has room, in messages and in bytes.
+    fn sharing_mut(&mut self) -> &mut Sharing {
+        self.sharing.get_or_insert_with(|| {
+            let mut sharing = Box::<Sharing>::default();
+            // There was one at most.
+            self.places.iter().flatten().for_each(|only| sharing.handle_added(0, only));
+            sharing
+        })
+    }
+
+    pub(super) fn note_other_load(&mut self, id: &ReceiverId, messages: u16) {
+        if let (Some(slot), Some(sharing)) = (self.slot(id), &mut self.sharing) {
+            sharing.other_loads.insert(slot, messages.into());
+        }
+    }
+
+    /// The key of a message, if the strategy has keys.
+    pub(super) fn key_of(&self, message: &Message) -> Option<Key> {
+        self.sharing.as_ref()?.key_of(message)
+    }
+
+    /// The receiver that gets the next message, which has `key`; `None` if it has to wait.
+    pub(super) fn choose(&mut self, key: Option<Key>) -> Option<ReceiverSlot> {
+        match &mut self.sharing {
+            Some(sharing) => sharing.choose(&self.places, key),
+            None => self.get(0).is_some_and(Receiver::has_room).then_some(0),
+        }
+    }
+
+    /// Whether `message` can be handed out next.
+    pub(super) fn takes(&mut self, message: &Message) -> bool {
+        self.choose(self.key_of(message)).is_some()
+    }
+
+    /// Whether any receiver has room, in messages and in bytes, and the next message does not wait for a certain one.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.iter().any(Receiver::has_room)
+        !self.sharing.as_ref().is_some_and(|sharing| sharing.is_blocked())
+            && self.iter().any(Receiver::has_room)
     }
 
     /// Adds a receiver that has nothing yet. Its client must not be among them.
     pub(super) fn add(&mut self, id: ReceiverId, window: u16) -> ReceiverSlot {
         debug_assert_eq!(self.slot_of(&id.client_id), None, "a client receives on one connection");
+
         let receiver = Receiver { id, window, in_flight: BTreeMap::new(), in_flight_bytes: 0 };
-        if let Some(free) = self.places.iter().position(Option::is_none) {
+        let free = self.places.iter().position(Option::is_none);
+        if self.sharing.is_some() || !self.is_empty() {
+            let slot = free.unwrap_or(self.places.len());
+            self.sharing_mut().handle_added(slot, &receiver);
+        }
+        if let Some(free) = free {
             self.places[free] = Some(receiver);
             return free;
         }
@@ -122,6 +169,9 @@ impl Receivers {
         let removed = places.get_mut(slot).and_then(Option::take);
         while places.pop_if(|last| last.is_none()).is_some() {}
         self.places = places.into_boxed_slice();
+        if let (Some(sharing), Some(removed)) = (&mut self.sharing, &removed) {
+            sharing.handle_removed(slot, &removed.id.client_id);
+        }
         removed.map(|receiver| receiver.in_flight).unwrap_or_default()
     }
 
@@ -132,7 +182,11 @@ impl Receivers {
             "the caller has asked for one with room"
         );
         debug_assert!(!self.has(offset), "an offset is handed out to one receiver at a time");
-        self.last_served = slot;
+        if let Some(sharing) = &mut self.sharing
+            && let Some(Some(receiver)) = self.places.get(slot)
+        {
+            sharing.handle_served(&receiver.id.client_id);
+        }
         self.note_in_flight(slot, offset, sent);
     }
 
@@ -141,6 +195,9 @@ impl Receivers {
         let Some(receiver) = self.get_mut(slot) else { return };
         receiver.in_flight_bytes += sent.bytes;
         receiver.in_flight.insert(offset, sent);
+        if let (Some(sharing), Some(key)) = (&mut self.sharing, sent.key) {
+            sharing.hold(key, slot);
+        }
     }
 
     /// Whether a receiver has `offset`.
@@ -153,7 +210,13 @@ impl Receivers {
     /// another receiver has it.
     pub(super) fn finish(&mut self, offset: Offset, slot: Option<ReceiverSlot>) -> bool {
         let receiver = slot.and_then(|slot| self.get_mut(slot));
-        receiver.is_some_and(|receiver| receiver.finish(offset)) || !self.has(offset)
+        let (Some(slot), Some(sent)) = (slot, receiver.and_then(|receiver| receiver.finish(offset))) else {
+            return !self.has(offset);
+        };
+        if let Some(sharing) = &mut self.sharing {
+            sharing.handle_finished(sent.key, slot);
+        }
+        true
     }
 
     /// What all receivers have and are not done with.

@@ -16,6 +16,8 @@ pub enum Source {
     /// From memory, for a shared subscription. If the connection ends too early, another member gets it: at QoS 1 before the
     /// acknowledgement, at QoS 2 before it is sent.
     Shared(ShareId),
+    /// From the queue of a shared subscription, at QoS 1: the acknowledgement goes to the owner of that group.
+    Group(ShareId, Offset),
 }
 
 /// A delivery at QoS 1 or 2 with everything that its PUBLISH needs.

@@ -5,6 +5,7 @@
 //! before PUBREL leaves. Incoming: the packet id is stored with the unique id of the publish before the first append,
 //! and deleted before PUBCOMP leaves.
 
+use super::in_flight::PublishStage;
 use super::in_flight::{InFlight, IncomingPublish, SentFromQueue};
 use crate::packet::{PacketId, QoS};
 use crate::partition::Offset;
@@ -163,21 +164,37 @@ impl ExactlyOnce {
     /// After a crash: the logs of these partitions have a record of a publish without a known outcome. Returns what to
     /// store.
     pub fn note_found(&mut self, packet_id: PacketId, found: u64) -> Option<IncomingPublish> {
-        let incoming = self.incoming.get_mut(&packet_id).filter(|incoming| !incoming.is_settled)?;
-        incoming.found |= found;
+        let incoming = self.incoming.get_mut(&packet_id).filter(|incoming| !incoming.is_settled())?;
+        incoming.found.partitions |= found;
         Some(*incoming)
     }
 
     /// All appends of a publish are committed. Returns what to store, if that is new.
     pub fn settle(&mut self, packet_id: PacketId) -> Option<IncomingPublish> {
-        let incoming = self.incoming.get_mut(&packet_id).filter(|incoming| !incoming.is_settled)?;
-        incoming.is_settled = true;
+        let incoming =
+            self.incoming.get_mut(&packet_id).filter(|incoming| incoming.stage == PublishStage::UnderWay)?;
+        incoming.stage = PublishStage::Settled;
         Some(*incoming)
+    }
+
+    #[must_use]
+    pub fn incoming(&self, packet_id: PacketId) -> Option<IncomingPublish> {
+        self.incoming.get(&packet_id).copied()
+    }
+
+    /// Packet ids that wait for PUBCOMP, in the order of their PUBRECs.
+    #[must_use]
+    pub fn released(&self) -> Vec<PacketId> {
+        let order = |(packet_id, one): (&PacketId, &Outgoing)| match one.step {
+            Step::Released(order) => Some((order, *packet_id)),
+            Step::Given | Step::Stored => None,
+        };
+        self.outgoing.iter().filter_map(order).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// Publishes that may or may not be in the log.
     pub fn unsettled(&self) -> impl Iterator<Item = (PacketId, IncomingPublish)> + '_ {
-        self.incoming.iter().filter(|(_, incoming)| !incoming.is_settled).map(|(id, one)| (*id, *one))
+        self.incoming.iter().filter(|(_, incoming)| !incoming.is_settled()).map(|(id, one)| (*id, *one))
     }
 
     /// All packet ids in use, outgoing and incoming: what is to be deleted with the session.
@@ -200,23 +217,16 @@ impl ExactlyOnce {
         let is_released =
             |id: &PacketId| matches!(self.outgoing.get(id), Some(Outgoing { step: Step::Released(_), .. }));
         outgoing.released.retain(|id| id.get() < OWNER_IDS_FROM || is_released(id));
-        let mut further: Vec<(u64, PacketId)> = Vec::new();
-        for (packet_id, one) in &self.outgoing {
-            match one.step {
-                Step::Released(order) if !outgoing.released.contains(packet_id) => {
-                    further.push((order, *packet_id));
-                }
-                Step::Given | Step::Stored | Step::Released(_) => {}
-            }
-        }
-        further.sort_unstable();
-        outgoing.released.extend(further.into_iter().map(|(_, packet_id)| packet_id));
+        let mut further = self.released();
+        further.retain(|packet_id| !outgoing.released.contains(packet_id));
+        outgoing.released.extend(further);
         for (packet_id, incoming) in &self.incoming {
-            if incoming.is_settled && received.binary_search(packet_id).is_err() {
+            if incoming.is_settled() {
                 received.push(*packet_id);
             }
         }
         received.sort_unstable();
+        received.dedup();
         InFlight { received, incoming: self.incoming.clone(), outgoing, retained }
     }
 
@@ -239,7 +249,10 @@ mod tests {
     }
 
     fn incoming(unique_id: u128, is_settled: bool) -> IncomingPublish {
-        IncomingPublish { is_settled, ..IncomingPublish::new(unique_id, 0) }
+        IncomingPublish {
+            stage: if is_settled { PublishStage::Settled } else { PublishStage::UnderWay },
+            ..IncomingPublish::new(unique_id, 0)
+        }
     }
 
     #[test]

@@ -2,8 +2,10 @@
 //! and gets it back when the client returns, so that both sides continue with the packet ids that the client knows.
 
 use super::delivery::OutgoingDelivery;
+use crate::member::Incarnation;
 use crate::packet::{PacketId, QoS};
 use crate::partition::Offset;
+use crate::record::halves;
 use crate::retained::Position;
 use crate::topic::TopicFilter;
 use std::collections::BTreeMap;
@@ -44,22 +46,84 @@ pub enum RetainedFrom {
 /// between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IncomingPublish {
-    /// The same in each of its records and in every repeat.
+    /// The same in every repeat. Brokers recognise by it what they have delivered from memory.
     pub unique_id: u128,
-    /// When it was stored, milliseconds since the Unix epoch: its records are not older.
+    /// What the records of the last attempt carry. In a cluster each repeat has a new one; its upper half is the
+    /// incarnation of the host.
+    pub attempt_id: u128,
+    /// When the attempt was stored, milliseconds since the Unix epoch: its records are not older.
     pub since_ms: u64,
+    pub stage: PublishStage,
+    /// Where former attempts have arrived. A repeat goes to the other places.
+    pub found: Found,
+}
+
+/// What is known of the last attempt of a publish. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum PublishStage {
+    /// Its host may be appending it.
+    UnderWay = 0,
     /// All its records are in the log.
-    pub is_settled: bool,
-    /// Partitions whose log has its record, as bits; only of one that was under way at a crash. A repeat goes to the
-    /// others.
-    pub found: u64,
+    Settled = 1,
+    /// Its connection has ended without an outcome: it is to be fenced and searched for.
+    Abandoned = 2,
+    /// It is fenced, and [`IncomingPublish::found`] is final.
+    Searched = 3,
+}
+
+impl PublishStage {
+    #[must_use]
+    pub fn from_number(number: u8) -> Option<Self> {
+        [Self::UnderWay, Self::Settled, Self::Abandoned, Self::Searched].get(usize::from(number)).copied()
+    }
+}
+
+/// The places that have a record of a publish.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Found {
+    /// Partitions of the log, as bits.
+    pub partitions: u64,
+    /// The log of retained messages has it.
+    pub is_retained: bool,
 }
 
 impl IncomingPublish {
     /// A publish that is about to be appended.
     #[must_use]
     pub fn new(unique_id: u128, since_ms: u64) -> Self {
-        Self { unique_id, since_ms, is_settled: false, found: 0 }
+        Self {
+            unique_id,
+            attempt_id: unique_id,
+            since_ms,
+            stage: PublishStage::UnderWay,
+            found: Found::default(),
+        }
+    }
+
+    /// The next attempt of the same publish.
+    #[must_use]
+    pub fn again(self, attempt_id: u128, since_ms: u64) -> Self {
+        Self { attempt_id, since_ms, stage: PublishStage::UnderWay, ..self }
+    }
+
+    /// With the result of the search for the last attempt.
+    #[must_use]
+    pub fn searched(self, more: Found) -> Self {
+        let partitions = self.found.partitions | more.partitions;
+        let found = Found { partitions, is_retained: self.found.is_retained || more.is_retained };
+        Self { stage: PublishStage::Searched, found, ..self }
+    }
+
+    /// The broker that made the last attempt.
+    #[must_use]
+    pub fn host(&self) -> Incarnation {
+        Incarnation(halves(self.attempt_id).0)
+    }
+
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.stage == PublishStage::Settled
     }
 }
 

@@ -1,6 +1,5 @@
 //! Checks the PUBLISH packets of a client and resolves their topic aliases.
 
-use super::features::Features;
 use crate::message::Message;
 use crate::packet::{PublishPacket, PublishProperties, QoS, ReasonCode, Version};
 use crate::topic::TopicName;
@@ -10,7 +9,7 @@ use bytestring::ByteString;
 #[derive(Debug)]
 pub struct Inbound {
     version: Version,
-    features: Features,
+
     payload_format: PayloadFormat,
     topic_alias_maximum: u16,
     /// The topic of alias `n + 1` is at index `n`. Grows with the highest alias used, up to `topic_alias_maximum`.
@@ -31,9 +30,9 @@ pub enum PublishRefusal {
 impl Inbound {
     /// State for a client of `version` that may use topic aliases up to `topic_alias_maximum`.
     #[must_use]
-    pub fn new(version: Version, features: Features, topic_alias_maximum: u16) -> Self {
+    pub fn new(version: Version, topic_alias_maximum: u16) -> Self {
         let payload_format = PayloadFormat::Trusted;
-        Self { version, features, payload_format, topic_alias_maximum, aliases: Vec::new() }
+        Self { version, payload_format, topic_alias_maximum, aliases: Vec::new() }
     }
 
     /// Sets whether payloads are checked.
@@ -53,12 +52,6 @@ impl Inbound {
         publisher: &ByteString,
         now_ms: u64,
     ) -> Result<Message, PublishRefusal> {
-        if publish.qos == QoS::ExactlyOnce && !self.features.exactly_once {
-            return Err(PublishRefusal::Close(ReasonCode::QOS_NOT_SUPPORTED));
-        }
-        if publish.retain && !self.features.retained {
-            return Err(PublishRefusal::Close(ReasonCode::RETAIN_NOT_SUPPORTED));
-        }
         let topic = self.resolve_topic(&publish)?;
         if topic.is_of_broker() {
             return Err(self.refuse(publish.qos, ReasonCode::TOPIC_NAME_INVALID));
@@ -169,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_topic_alias_stands_for_the_topic_it_was_last_sent_with() {
-        let mut inbound = Inbound::new(Version::V5, Features::CLUSTER, 2);
+        let mut inbound = Inbound::new(Version::V5, 2);
 
         assert_eq!(topic_of(&mut inbound, publish("a", Some(2))), Ok("a".into()));
         assert_eq!(topic_of(&mut inbound, publish("", Some(2))), Ok("a".into()));
@@ -181,25 +174,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_is_refused_with_its_own_code() {
-        let mut inbound = Inbound::new(Version::V5, Features::CLUSTER, 0);
-        let qos2 = PublishPacket { qos: QoS::ExactlyOnce, ..publish("a", None) };
-        let retained = PublishPacket { retain: true, ..publish("a", None) };
+    fn topics_of_the_broker_are_refused() {
+        let mut inbound = Inbound::new(Version::V5, 0);
         let qos1 = |topic| PublishPacket { qos: QoS::AtLeastOnce, ..publish(topic, None) };
 
         let close = |reason| Err(PublishRefusal::Close(reason));
-        assert_eq!(topic_of(&mut inbound, qos2), close(ReasonCode::QOS_NOT_SUPPORTED));
-        assert_eq!(topic_of(&mut inbound, retained), close(ReasonCode::RETAIN_NOT_SUPPORTED));
         let name_invalid = ReasonCode::TOPIC_NAME_INVALID;
         assert_eq!(topic_of(&mut inbound, qos1("$SYS/x")), Err(PublishRefusal::Answer(name_invalid)));
         assert_eq!(topic_of(&mut inbound, publish("$SYS/x", None)), close(name_invalid));
         assert_eq!(topic_of(&mut inbound, qos1("$SYSTEM")), Ok("$SYSTEM".into()));
-        let mut old = Inbound::new(Version::V3_1_1, Features::CLUSTER, 0);
+        let mut old = Inbound::new(Version::V3_1_1, 0);
         assert_eq!(topic_of(&mut old, qos1("$SYS/x")), close(name_invalid));
-        let mut standalone = Inbound::new(Version::V5, Features::STANDALONE, 0);
         let qos2 = |topic| PublishPacket { qos: QoS::ExactlyOnce, ..publish(topic, None) };
-        assert_eq!(topic_of(&mut standalone, qos2("a")), Ok("a".into()));
-        assert_eq!(topic_of(&mut standalone, qos2("$SYS/x")), Err(PublishRefusal::Answer(name_invalid)));
+        assert_eq!(topic_of(&mut inbound, qos2("a")), Ok("a".into()));
+        assert_eq!(topic_of(&mut inbound, qos2("$SYS/x")), Err(PublishRefusal::Answer(name_invalid)));
     }
 
     #[test]
@@ -213,9 +201,8 @@ mod tests {
             })),
             ..publish("a", None)
         };
-        let mut trusting = Inbound::new(Version::V5, Features::CLUSTER, 0);
-        let mut checking =
-            Inbound::new(Version::V5, Features::CLUSTER, 0).with_payload_format(PayloadFormat::Checked);
+        let mut trusting = Inbound::new(Version::V5, 0);
+        let mut checking = Inbound::new(Version::V5, 0).with_payload_format(PayloadFormat::Checked);
 
         assert_eq!(topic_of(&mut trusting, says_utf8(QoS::AtMostOnce, b"\xff")), Ok("a".into()));
         assert_eq!(topic_of(&mut checking, says_utf8(QoS::AtMostOnce, "ä".as_bytes())), Ok("a".into()));

@@ -2,6 +2,7 @@
 
 use super::in_flight::SentFromQueue;
 use crate::partition::Offset;
+use crate::shared::ShareId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Acknowledged offsets that are remembered, to report them to a new owner. Older ones may be delivered again after a change of
@@ -19,6 +20,8 @@ pub(super) struct Offsets {
     done: BTreeSet<Offset>,
     /// `done` in the order of acknowledgement, to forget the oldest.
     done_order: VecDeque<Offset>,
+    /// Deliveries from queues of groups that were acknowledged and are not reported yet.
+    pub(super) of_groups: Vec<(ShareId, Offset)>,
 }
 
 impl Offsets {

@@ -3,6 +3,7 @@
 
 mod handover;
 mod lost;
+mod reports;
 
 pub use lost::Lost;
 
@@ -49,7 +50,7 @@ enum Exchange {
     /// QoS 2: waits for PUBREC.
     ExactlyOnce(Held),
     /// QoS 2, from the queue: PUBREC was received, and PUBREL is sent when the owner has stored that.
-    Received,
+    Received(Offset),
     /// PUBREL was sent: waits for PUBCOMP. The number is its place in the order of PUBRELs.
     Released(u64),
 }
@@ -67,6 +68,7 @@ enum Held {
         message: Arc<Message>,
     },
     Queue(Offset),
+    Group(ShareId, Offset),
 }
 
 impl Outbound {
@@ -151,7 +153,7 @@ impl Outbound {
     fn keeps(&self, source: Source) -> bool {
         match source {
             Source::Live => self.is_persistent,
-            Source::Queue(_) => false,
+            Source::Queue(_) | Source::Group(..) => false,
             Source::Shared(_) => true,
         }
     }
@@ -166,6 +168,7 @@ impl Outbound {
     ) -> PacketId {
         let held = match (source, kept) {
             (Source::Queue(offset), _) => Held::Queue(offset),
+            (Source::Group(share, offset), _) => Held::Group(share, offset),
             (Source::Live | Source::Shared(_), None) => Held::Live,
             // Once a persistent session was sent a message at QoS 2, no other member may get it.
             (Source::Shared(share), Some(delivery)) if qos != QoS::ExactlyOnce || !self.is_persistent => {
@@ -195,7 +198,7 @@ impl Outbound {
             Some(Exchange::AtLeastOnce(_)) => Ok(self.end(packet_id)),
             // It was not sent on this connection yet, so this cannot be its acknowledgement.
             Some(Exchange::Reserved) | None => Err(AckError::Unknown(packet_id)),
-            Some(Exchange::ExactlyOnce(_) | Exchange::Received | Exchange::Released(_)) => {
+            Some(Exchange::ExactlyOnce(_) | Exchange::Received(_) | Exchange::Released(_)) => {
                 Err(AckError::OutOfStep(packet_id))
             }
         }
@@ -210,7 +213,7 @@ impl Outbound {
         match self.in_use.get(&packet_id) {
             Some(Exchange::ExactlyOnce(_)) if is_refused => Ok(Received::Refused(self.end(packet_id))),
             Some(Exchange::ExactlyOnce(_)) => Ok(self.receive(packet_id)),
-            Some(Exchange::Received) => Ok(Received::Waiting),
+            Some(Exchange::Received(_)) => Ok(Received::Waiting),
             Some(Exchange::Released(_)) => Ok(Received::Release),
             Some(Exchange::Reserved) | None => Err(AckError::Unknown(packet_id)),
             Some(Exchange::AtLeastOnce(_)) => Err(AckError::OutOfStep(packet_id)),
@@ -229,7 +232,7 @@ impl Outbound {
                 Ok(())
             }
             Some(Exchange::Reserved) | None => Err(AckError::Unknown(packet_id)),
-            Some(Exchange::AtLeastOnce(_) | Exchange::ExactlyOnce(_) | Exchange::Received) => {
+            Some(Exchange::AtLeastOnce(_) | Exchange::ExactlyOnce(_) | Exchange::Received(_)) => {
                 Err(AckError::OutOfStep(packet_id))
             }
         }
@@ -238,7 +241,7 @@ impl Outbound {
     /// The owner has stored that PUBREC was received. True if PUBREL must be sent now.
     pub fn release_stored(&mut self, packet_id: PacketId) -> bool {
         let is_due = match self.in_use.get(&packet_id) {
-            Some(Exchange::Received | Exchange::Reserved) => true,
+            Some(Exchange::Received(_) | Exchange::Reserved) => true,
             Some(Exchange::AtLeastOnce(_) | Exchange::ExactlyOnce(_) | Exchange::Released(_)) | None => false,
         };
         if is_due {
@@ -279,12 +282,15 @@ impl Outbound {
         let Some(offset) = exchange.and_then(|exchange| self.finish(&exchange)) else {
             return Received::Release;
         };
-        self.in_use.insert(packet_id, Exchange::Received);
+        self.in_use.insert(packet_id, Exchange::Received(offset));
         Received::Store(offset)
     }
 
     /// The client has the message. Returns the offset if it came from the queue.
     fn finish(&mut self, exchange: &Exchange) -> Option<Offset> {
+        if let Exchange::AtLeastOnce(Held::Group(share, offset)) = exchange {
+            self.offsets.get_or_insert_default().of_groups.push((*share, *offset));
+        }
         let (Exchange::AtLeastOnce(Held::Queue(offset)) | Exchange::ExactlyOnce(Held::Queue(offset))) =
             exchange
         else {
@@ -305,7 +311,7 @@ impl Outbound {
                 Exchange::Reserved
                 | Exchange::AtLeastOnce(_)
                 | Exchange::ExactlyOnce(_)
-                | Exchange::Received => None,
+                | Exchange::Received(_) => None,
             })
             .collect();
         released.sort_unstable();
@@ -340,18 +346,6 @@ impl Outbound {
         // All packet ids may be reserved although the window has room.
         let has_id = sent_as.is_some() || self.in_use.len() < usize::from(self.ids_max());
         self.in_use_count() < usize::from(self.window.get()) && has_id
-    }
-
-    /// Offsets that were delivered to this connection and are not acknowledged, in order.
-    #[must_use]
-    pub fn in_flight_offsets(&self) -> Vec<Offset> {
-        self.offsets.iter().flat_map(|offsets| offsets.in_flight()).collect()
-    }
-
-    /// Offsets that the client has acknowledged, in order; the last [`DONE_OFFSETS_MAX`](super::offsets::DONE_OFFSETS_MAX).
-    #[must_use]
-    pub fn done_offsets(&self) -> Vec<Offset> {
-        self.offsets.iter().flat_map(|offsets| offsets.done()).collect()
     }
 
     fn free_id(&mut self) -> PacketId {

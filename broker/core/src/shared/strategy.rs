@@ -1,5 +1,7 @@
 //! How the member is chosen.
 
+use crate::message::Message;
+
 /// How the members of a group share its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Strategy {
@@ -16,4 +18,31 @@ pub enum Strategy {
     HashPublisher,
     /// All of one topic to the same member.
     HashTopic,
+}
+
+impl Strategy {
+    /// By their numbers between brokers.
+    pub const ALL: [Self; 6] = [
+        Self::Random,
+        Self::RoundRobin,
+        Self::Sticky,
+        Self::LeastInFlight,
+        Self::HashPublisher,
+        Self::HashTopic,
+    ];
+
+    /// Whether messages with the same key go to the same member.
+    #[must_use]
+    pub fn has_keys(self) -> bool {
+        matches!(self, Self::HashPublisher | Self::HashTopic)
+    }
+
+    #[must_use]
+    pub fn key_of(self, message: &Message) -> Option<&str> {
+        match self {
+            Self::HashPublisher => Some(&message.publisher),
+            Self::HashTopic => Some(message.topic.as_str()),
+            Self::Random | Self::RoundRobin | Self::Sticky | Self::LeastInFlight => None,
+        }
+    }
 }

@@ -58,6 +58,19 @@ pub enum StateKey {
         session: QueueId,
         filter: TopicFilter,
     },
+    /// The will is being published.
+    WillAttempt {
+        session: QueueId,
+        connection: ConnectionEpoch,
+    },
+    /// The fence at this offset of the log.
+    Fence {
+        offset: Offset,
+    },
+    /// How long the queue of a shared subscription lives.
+    Group {
+        queue: QueueId,
+    },
 }
 
 const SUBSCRIPTION: u8 = 1;
@@ -70,6 +83,9 @@ const OWNER: u8 = 7;
 const WILL: u8 = 8;
 const WILL_DUE: u8 = 9;
 const RETAINED_DUE: u8 = 10;
+const WILL_ATTEMPT: u8 = 11;
+const FENCE: u8 = 12;
+const GROUP: u8 = 13;
 
 impl StateKey {
     /// Encodes the key. Equal keys have equal bytes.
@@ -121,6 +137,19 @@ impl StateKey {
                 writer.u8(WILL_DUE);
                 write_queue(&mut writer, session);
                 write_connection(&mut writer, *connection);
+            }
+            Self::WillAttempt { session, connection } => {
+                writer.u8(WILL_ATTEMPT);
+                write_queue(&mut writer, session);
+                write_connection(&mut writer, *connection);
+            }
+            Self::Fence { offset } => {
+                writer.u8(FENCE);
+                writer.u64(*offset);
+            }
+            Self::Group { queue } => {
+                writer.u8(GROUP);
+                write_queue(&mut writer, queue);
             }
             Self::RetainedDue { session, filter } => {
                 writer.u8(RETAINED_DUE);
@@ -183,6 +212,12 @@ impl StateKey {
                     .map_err(|_| FormatError::Text { field: "filter" })?;
                 Self::RetainedDue { session, filter }
             }
+            WILL_ATTEMPT => {
+                let session = read_queue(&mut reader)?;
+                Self::WillAttempt { session, connection: read_connection(&mut reader)? }
+            }
+            FENCE => Self::Fence { offset: reader.u64("fence offset")? },
+            GROUP => Self::Group { queue: read_queue(&mut reader)? },
             _ => return Err(FormatError::Unknown { field: "state key kind", value: kind.into() }),
         };
         reader.finish()?;
@@ -267,11 +302,27 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_attempts_fences_and_groups_have_these_bytes() {
+        let queue = QueueId { kind: QueueKind::Session, name: "c".into(), number: SessionNumber(1) };
+        let connection = ConnectionEpoch { owner: OwnerEpoch(2), counter: 3 };
+        let keys = [
+            (StateKey::WillAttempt { session: queue.clone(), connection }, "010b01016301000000000000000203"),
+            (StateKey::Fence { offset: 5 }, "010c0500000000000000"),
+            (StateKey::Group { queue }, "010d0101630100000000000000"),
+        ];
+
+        for (key, bytes) in keys {
+            assert_eq!(hex(&key.encode()), bytes);
+            assert_eq!(StateKey::decode(key.encode()), Ok(key));
+        }
+    }
+
+    #[test]
     fn an_unknown_version_or_kind_is_refused() {
         let unknown = |field, value| Err(FormatError::Unknown { field, value });
 
         assert_eq!(StateKey::decode(Bytes::from_static(&[2, 7, 1])), unknown("state key version", 2));
-        assert_eq!(StateKey::decode(Bytes::from_static(&[1, 11, 1])), unknown("state key kind", 11));
+        assert_eq!(StateKey::decode(Bytes::from_static(&[1, 99, 1])), unknown("state key kind", 99));
         assert_eq!(
             StateKey::decode(Bytes::from_static(&[1, 7, 1, 0])),
             Err(FormatError::Trailing { bytes: 1 })

@@ -29,7 +29,7 @@ pub struct SessionMeta {
     pub version: Version,
     /// Milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// The last connection.
+    /// The last connection, by the name that it was granted with.
     pub connection: ConnectionEpoch,
     /// Only old values have it. Wills have keys of their own: see [`StoredWill`](super::will::StoredWill).
     pub will: Option<Box<Will>>,

@@ -7,7 +7,7 @@ use crate::binary::{FormatError, Reader, Writer};
 use crate::member::OwnerEpoch;
 use crate::partition::{Offset, Partition};
 use crate::session::exactly_once::NO_RECORD;
-use crate::session::in_flight::IncomingPublish;
+use crate::session::in_flight::{IncomingPublish, PublishStage};
 use bytes::Bytes;
 
 /// The value of a key that needs none: only a version.
@@ -74,7 +74,9 @@ pub struct PartitionOwner {
 
 const FLAG_RELEASED: u8 = 1;
 const FLAG_SETTLED: u8 = 1;
+const FLAG_RETAINED: u8 = 1;
 const INCOMING_VERSION: u8 = 2;
+const ATTEMPT_VERSION: u8 = 3;
 
 impl Parked {
     #[must_use]
@@ -133,14 +135,23 @@ impl SessionOut {
 }
 
 /// Value: version, flags (bit 0: settled), unique id, since, partitions found. Version 1 has neither flags nor partitions.
+/// Version 3 adds the id of the attempt, the stage, and flags (bit 0: found among the retained messages). It is written only
+/// for what version 2 cannot say.
 impl IncomingPublish {
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut writer = Writer::versioned(INCOMING_VERSION, 25);
-        writer.u8(flag(self.is_settled, FLAG_SETTLED));
+        let is_first = self.attempt_id == self.unique_id
+            && matches!(self.stage, PublishStage::UnderWay | PublishStage::Settled);
+        let mut writer = Writer::versioned(if is_first { INCOMING_VERSION } else { ATTEMPT_VERSION }, 25);
+        writer.u8(flag(self.is_settled(), FLAG_SETTLED));
         writer.u128(self.unique_id);
         writer.number(self.since_ms);
-        writer.number(self.found);
+        writer.number(self.found.partitions);
+        if !is_first {
+            writer.u128(self.attempt_id);
+            writer.u8(self.stage as u8);
+            writer.u8(flag(self.found.is_retained, FLAG_RETAINED));
+        }
         writer.finish()
     }
 
@@ -154,17 +165,25 @@ impl IncomingPublish {
         let version = reader.u8("incoming id version")?;
         let flags = match version {
             STATE_VERSION => 0,
-            INCOMING_VERSION => read_flags(&mut reader, "incoming id flags", FLAG_SETTLED)?,
+            INCOMING_VERSION | ATTEMPT_VERSION => read_flags(&mut reader, "incoming id flags", FLAG_SETTLED)?,
             version => {
                 return Err(FormatError::Unknown { field: "incoming id version", value: version.into() });
             }
         };
-        let value = Self {
-            unique_id: reader.u128("unique id")?,
-            since_ms: reader.number("intent since")?,
-            is_settled: flags & FLAG_SETTLED != 0,
-            found: if version == STATE_VERSION { 0 } else { reader.number("partitions found")? },
-        };
+        let mut value = Self::new(reader.u128("unique id")?, reader.number("intent since")?);
+        if flags & FLAG_SETTLED != 0 {
+            value.stage = PublishStage::Settled;
+        }
+        if version >= INCOMING_VERSION {
+            value.found.partitions = reader.number("partitions found")?;
+        }
+        if version == ATTEMPT_VERSION {
+            value.attempt_id = reader.u128("attempt id")?;
+            let stage = reader.u8("publish stage")?;
+            value.stage = PublishStage::from_number(stage)
+                .ok_or(FormatError::Unknown { field: "publish stage", value: stage.into() })?;
+            value.found.is_retained = read_flags(&mut reader, "attempt flags", FLAG_RETAINED)? != 0;
+        }
         reader.finish()?;
         Ok(value)
     }
@@ -212,12 +231,50 @@ impl PartitionOwner {
     }
 }
 
+/// How long the queue of a shared subscription lives. Value: version, until, seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct GroupLifetime {
+    /// What members that have left asked for, milliseconds since the Unix epoch. It only grows.
+    pub until_ms: u64,
+    /// The most that a connected member asks for, from its leave on; 0 without members.
+    pub keeps_secs: u32,
+}
+
+impl GroupLifetime {
+    /// A member leaves that asks for `keeps_secs`.
+    pub fn extend(&mut self, keeps_secs: u32, now_ms: u64) {
+        self.until_ms = self.until_ms.max(now_ms.saturating_add(u64::from(keeps_secs) * 1_000));
+    }
+
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut writer = Writer::versioned(STATE_VERSION, 16);
+        writer.number(self.until_ms);
+        writer.number(self.keeps_secs.into());
+        writer.finish()
+    }
+
+    /// Decodes a value of any released version.
+    ///
+    /// # Errors
+    ///
+    /// [`FormatError`]: the state is damaged or from a newer version; its partition must not be served.
+    pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
+        let mut reader = read_version_1(bytes, "group version")?;
+        let lifetime =
+            Self { until_ms: reader.number("group until")?, keeps_secs: reader.number_u32("group keeps")? };
+        reader.finish()?;
+        Ok(lifetime)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::hex;
     use super::*;
     use crate::attach::SessionNumber;
     use crate::partition::QueueKind;
+    use crate::session::in_flight::Found;
     use proptest::prelude::*;
 
     #[test]
@@ -225,7 +282,11 @@ mod tests {
         let parked = Parked { since_ms: 300, record: Bytes::from_static(b"r") };
         let queue = QueueId { kind: QueueKind::SharedGroup, name: "g".into(), number: SessionNumber(1) };
         let out = SessionOut { queue, partition: Partition(3), offset: 300, released: true };
-        let publisher = IncomingPublish { unique_id: 7, since_ms: 300, is_settled: true, found: 5 };
+        let publisher = IncomingPublish {
+            stage: PublishStage::Settled,
+            found: Found { partitions: 5, is_retained: false },
+            ..IncomingPublish::new(7, 300)
+        };
         let owner = PartitionOwner {
             epoch: OwnerEpoch(2),
             trim_floor: 300,
@@ -254,7 +315,22 @@ mod tests {
 
         let read = IncomingPublish::decode(Bytes::from(stored));
 
-        assert_eq!(read, Ok(IncomingPublish { unique_id: 7, since_ms: 300, is_settled: false, found: 0 }));
+        assert_eq!(read, Ok(IncomingPublish::new(7, 300)));
+    }
+
+    #[test]
+    fn a_later_attempt_and_the_lifetime_of_a_group_have_these_bytes() {
+        let attempt =
+            IncomingPublish::new(7, 0).again(8, 300).searched(Found { partitions: 5, is_retained: true });
+        let lifetime = GroupLifetime { until_ms: 300, keeps_secs: 30 };
+
+        assert_eq!(
+            hex(&attempt.encode()),
+            "030007000000000000000000000000000000ac0205080000000000000000000000000000000301"
+        );
+        assert_eq!(hex(&lifetime.encode()), "01ac021e");
+        assert_eq!(IncomingPublish::decode(attempt.encode()), Ok(attempt));
+        assert_eq!(GroupLifetime::decode(lifetime.encode()), Ok(lifetime));
     }
 
     proptest! {

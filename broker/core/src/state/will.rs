@@ -1,5 +1,5 @@
-//! Stored wills. They are stored so that they are published even if the broker of the connection dies. Wills of clean sessions
-//! are stored only if they are retained or above QoS 0.
+//! Stored wills. They are stored so that they are published even if the broker of the connection dies. A broker without peers
+//! stores wills of clean sessions only if they are retained or above QoS 0.
 //!
 //! Value of a will: version, seconds that the session outlives its connection, the will. A will is its flags (bits 0-1
 //! QoS, 2 retain, 3 properties), topic, payload, delay and properties. Value of a deadline: version, flags (bit 0:
@@ -35,7 +35,7 @@ pub struct WillDue {
     pub is_brokers_own: bool,
 }
 
-/// Whether the will of a session is stored. Host and owner both call this, and must agree.
+/// Whether a broker without peers stores the will. The others could reach nobody after its restart.
 #[must_use]
 pub fn is_stored(will: &Will, lifetime: SessionLifetime) -> bool {
     lifetime != SessionLifetime::Clean || will.retain || will.qos > QoS::AtMostOnce

@@ -80,6 +80,7 @@ impl Directory {
     /// Closes a connection for an owner, and answers when it is closed.
     pub(crate) fn handle_take_over(&self, link: &Arc<Link>, order: TakeOver) -> Result<(), WireError> {
         let connection: ConnectionEpoch = required(order.connection, "connection")?.into();
+        self.inner.repeat_end_of(&order.client_id);
         let local = self.inner.local.get();
         let closing = local.map(|local| local.broker.take_over(&order.client_id, connection));
         let link = Arc::clone(link);
@@ -119,6 +120,9 @@ fn check_host(peer: &Member, request: &OwnerRequest) -> Result<(), WireError> {
     } else if let OwnerRequest::Reattach { host, attachments } = request {
         check(host)?;
         attachments.attached.iter().try_for_each(|attachment| check(&attachment.request.host))?;
+        attachments.members.listed.iter().try_for_each(|member| check(&member.host))?;
+    } else if let OwnerRequest::Join(member) = request {
+        check(&member.host)?;
     }
     // All other requests name a connection, which the owner checks.
     Ok(())

@@ -1,7 +1,10 @@
 //! Reports to every new owner of a group which connections this broker has in it.
 
+use super::ends::Ends;
 use super::{Directory, Inner};
 use crate::cluster::GroupOwner;
+use bytestring::ByteString;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::{HostAttachments, OwnerReply, OwnerRequest};
@@ -30,6 +33,7 @@ impl Directory {
         let mut tasks = JoinSet::new();
         for group in self.inner.partitioning.groups() {
             tasks.spawn(Arc::clone(&self.inner).keep_group_attached(group));
+            tasks.spawn(Arc::clone(&self.inner).repeat_ends(group));
         }
         tokio::select! {
             () = stop.cancelled() => {}
@@ -57,13 +61,14 @@ impl Inner {
         let mut links = self.links.changes();
         let mut told = None;
         let mut pause = PAUSE_MIN;
+        let mut attaching = Vec::new();
         loop {
             view.borrow_and_update();
             links.borrow_and_update();
             let target = self.told_now(group);
             if target.is_some() && target != told {
-                if self.reattach(group).await {
-                    told = target;
+                if let Some(unlisted) = self.reattach(group).await {
+                    (told, attaching) = (target, unlisted);
                     pause = PAUSE_MIN;
                 } else {
                     sleep(pause).await;
@@ -74,31 +79,51 @@ impl Inner {
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { std::future::pending::<()>().await },
                 _ = links.changed() => {}
+                () = sleep(PAUSE_MAX), if !attaching.is_empty() => {
+                    told.take_if(|told| self.has_strays(group, told, &mut attaching));
+                }
             }
         }
     }
 
-    /// Reports the attachments once; returns whether the owner took them.
-    async fn reattach(&self, group: PartitionGroup) -> bool {
-        let (Some(local), Some(target)) = (self.local.get(), self.target(group)) else { return false };
+    /// Whether a former owner has granted one of the attaches that were under way at the last report. Those that are over
+    /// are taken out.
+    fn has_strays(&self, group: PartitionGroup, told: &Told, attaching: &mut Vec<ByteString>) -> bool {
+        let Some(local) = self.local.get() else { return false };
+        let still: BTreeSet<_> = local.broker.attaching(group).into_iter().collect();
+        attaching.retain(|client_id| still.contains(client_id));
+        local.broker.attachments(group).iter().any(|attached| attached.connection.owner < told.owner.epoch)
+    }
+
+    /// Reports the attachments once. If the owner took them, returns the clients that were attaching.
+    async fn reattach(&self, group: PartitionGroup) -> Option<Vec<ByteString>> {
+        let (local, target) = (self.local.get()?, self.target(group)?);
         // The order matters: a client that was granted a connection before is attaching, attached, or gone.
         let granted = self.granted.lock().get(&group).copied();
         let attaching = local.broker.attaching(group);
         let attached = local.broker.attachments(group);
         let told = attached.clone();
-        let attachments = HostAttachments { attached, attaching, granted };
+        let ended = self.ends.get(&group).map(Ends::client_ids).unwrap_or_default();
+        let members = local.broker.members(group);
+        let attachments = HostAttachments {
+            attached,
+            attaching: [attaching.clone(), ended].concat(),
+            granted,
+            members: members.clone(),
+        };
         let request = OwnerRequest::Reattach { host: self.view().own.clone(), attachments };
         let results = match self.ask_once(target, group, &request).await {
             Ok(OwnerReply::Reattached(results)) if results.len() == told.len() => results,
             answer => {
                 tracing::debug!(group = group.0, ?answer, "owner did not accept the re-attach; retrying");
-                return false;
+                return None;
             }
         };
         results.iter().flatten().for_each(|connection| self.note_granted(group, *connection));
         for (attachment, result) in told.iter().zip(results) {
             local.broker.reattached(group, attachment, result);
         }
-        true
+        local.broker.rejoined(group, &members);
+        Some(attaching)
     }
 }

@@ -77,7 +77,7 @@ impl Outgoing {
     pub(super) fn send(&mut self, record: Bytes, done: ForwardDone) -> Option<ForwardDone> {
         self.last_sent += 1;
         let Some(link) = &self.link else { return Some(done) };
-        let forward = Forward { sequence: self.last_sent, record };
+        let forward = Forward { sequence: self.last_sent, record, groups: Vec::new() };
         if let Err(PushError::TooLarge { .. }) = link.send(Body::Forward(forward), Crowding::Waits) {
             return Some(done);
         }

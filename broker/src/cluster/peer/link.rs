@@ -411,7 +411,8 @@ mod tests {
     #[test]
     fn a_frame_that_the_peer_does_not_take_fails_alone_and_uses_no_number() {
         let link = link();
-        let forward = |bytes| Body::Forward(Forward { sequence: 0, record: vec![0; bytes].into() });
+        let forward =
+            |bytes| Body::Forward(Forward { groups: Vec::new(), sequence: 0, record: vec![0; bytes].into() });
 
         assert!(matches!(link.send(forward(1_000), Crowding::Waits), Err(PushError::TooLarge { .. })));
         assert_eq!(link.data_sent(), 0);

@@ -2,6 +2,7 @@
 
 pub mod convert;
 
+use super::group::GroupMember;
 use super::in_flight::InFlight;
 use super::link::MemberName;
 use super::subscribe::Subscription;
@@ -87,23 +88,16 @@ pub struct Detach {
     pub session_expiry_secs: Option<u32>,
     #[prost(message, optional, tag = "4")]
     pub in_flight: Option<InFlight>,
-    /// Milliseconds until the host publishes the will; absent if there is none to publish any more.
-    #[prost(uint64, optional, tag = "5")]
-    pub will_due_in_ms: Option<u64>,
-    /// The broker closed the connection for a reason of its own, so any CONNECT of the client cancels the will.
-    #[prost(bool, tag = "6")]
-    pub will_is_brokers_own: bool,
+    /// What becomes of the will: 0 over, 1 there is none, 2 due, 3 due unless the client comes back.
+    #[prost(uint32, tag = "7")]
+    pub will: u32,
 }
 
-/// A will that waited for its delay was published or cancelled.
+/// Ends that a host repeats.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct WillOver {
-    #[prost(string, tag = "1")]
-    pub client_id: String,
-    #[prost(fixed64, tag = "2")]
-    pub session: u64,
-    #[prost(message, optional, tag = "3")]
-    pub connection: Option<Connection>,
+pub struct Ends {
+    #[prost(message, repeated, tag = "1")]
+    pub ends: Vec<Detach>,
 }
 
 /// One connection that a host has.
@@ -123,6 +117,9 @@ pub struct Attachment {
     /// Offsets that the client has in flight.
     #[prost(uint64, repeated, tag = "5")]
     pub in_flight: Vec<u64>,
+    /// As it was granted.
+    #[prost(message, optional, tag = "6")]
+    pub first: Option<Connection>,
 }
 
 /// All attachments that a host has in a group.
@@ -139,6 +136,11 @@ pub struct Reattach {
     /// not listed continue.
     #[prost(message, optional, tag = "4")]
     pub granted: Option<Connection>,
+    #[prost(message, repeated, tag = "5")]
+    pub members: Vec<GroupMember>,
+    /// Members up to this version that are not listed have left.
+    #[prost(uint64, tag = "6")]
+    pub members_version: u64,
 }
 
 /// The owner's answers to a [`Reattach`].

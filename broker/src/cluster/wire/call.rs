@@ -1,9 +1,10 @@
 //! The calls between hosts and owners: a request and its answer, and reports without an answer. Each frame has the
 //! number of the call and its content. A new call needs a number here and a line in both directions.
 
-use super::attach::{Client, Detach, Grant, Reattach, Reattached, WillOver};
+use super::attach::{Client, Detach, Ends, Grant, Reattach, Reattached};
 use super::deliver::Acked;
-use super::exactly_once::ExactlyOnce;
+use super::exactly_once::{ExactlyOnce, Repeats};
+use super::group::{GroupLeave, GroupMember};
 use super::subscribe::{Subscribe, Unsubscribe};
 use super::{WireError, narrow};
 use bytes::Bytes;
@@ -18,6 +19,8 @@ const SUBSCRIBE: u32 = 2;
 const UNSUBSCRIBE: u32 = 3;
 const EXACTLY_ONCE: u32 = 4;
 const REATTACH: u32 = 5;
+const JOIN: u32 = 6;
+const ENDS: u32 = 7;
 
 // Numbers of answers.
 const REFUSED: u32 = 1;
@@ -25,11 +28,13 @@ const ATTACHED: u32 = 2;
 const SUBSCRIPTIONS: u32 = 3;
 const STORED: u32 = 4;
 const REATTACHED: u32 = 5;
+const REPEATS: u32 = 6;
 
 // Numbers of reports.
 const ACKED: u32 = 1;
 const DETACH: u32 = 2;
-const WILL_OVER: u32 = 3;
+const MEMBER: u32 = 4;
+const LEAVE: u32 = 5;
 
 /// Host to owner: a request.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -90,6 +95,10 @@ impl Ask {
             OwnerRequest::Subscribe(request) => (SUBSCRIBE, Subscribe::from(request).encode_to_vec()),
             OwnerRequest::Unsubscribe(request) => (UNSUBSCRIBE, Unsubscribe::from(request).encode_to_vec()),
             OwnerRequest::ExactlyOnce(request) => (EXACTLY_ONCE, ExactlyOnce::from(request).encode_to_vec()),
+            OwnerRequest::Join(member) => (JOIN, GroupMember::from(&**member).encode_to_vec()),
+            OwnerRequest::Ends(ends) => {
+                (ENDS, Ends { ends: ends.iter().map(Into::into).collect() }.encode_to_vec())
+            }
             OwnerRequest::Reattach { host, attachments } => {
                 (REATTACH, Reattach::new(host, attachments).encode_to_vec())
             }
@@ -110,6 +119,10 @@ impl Ask {
             SUBSCRIBE => OwnerRequest::Subscribe(Subscribe::decode(content)?.try_into()?),
             UNSUBSCRIBE => OwnerRequest::Unsubscribe(Unsubscribe::decode(content)?.try_into()?),
             EXACTLY_ONCE => OwnerRequest::ExactlyOnce(ExactlyOnce::decode(content)?.try_into()?),
+            JOIN => OwnerRequest::Join(Box::new(GroupMember::decode(content)?.try_into()?)),
+            ENDS => OwnerRequest::Ends(
+                Ends::decode(content)?.ends.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            ),
             REATTACH => Reattach::decode(content)?.read()?,
             value => return Err(WireError::Value { field: "request", value: value.into() }),
         };
@@ -127,6 +140,7 @@ impl Answer {
                 (SUBSCRIPTIONS, reasons.iter().map(|reason| reason.0).collect())
             }
             Ok(OwnerReply::Stored) => (STORED, Vec::new()),
+            Ok(OwnerReply::Repeats(repeats)) => (REPEATS, Repeats::new(repeats).encode_to_vec()),
             Ok(OwnerReply::Reattached(outcomes)) => (REATTACHED, Reattached::from(outcomes).encode_to_vec()),
             Err(refusal) => (REFUSED, vec![refusal.number()]),
         };
@@ -144,6 +158,7 @@ impl Answer {
             ATTACHED => OwnerReply::Attached(Box::new(Grant::decode(content)?.try_into()?)),
             SUBSCRIPTIONS => OwnerReply::Subscriptions(content.iter().copied().map(ReasonCode).collect()),
             STORED => OwnerReply::Stored,
+            REPEATS => OwnerReply::Repeats(Repeats::decode(content)?.read()?),
             REATTACHED => OwnerReply::Reattached(Reattached::decode(content)?.try_into()?),
             REFUSED => return Refusal::from_number(content.first().copied().unwrap_or(0)).map(Err),
             value => return Err(WireError::Value { field: "answer", value: value.into() }),
@@ -158,7 +173,8 @@ impl Tell {
         let (kind, content) = match notice {
             OwnerNotice::Acked(acked) => (ACKED, Acked::from(acked).encode_to_vec()),
             OwnerNotice::Detach(detach) => (DETACH, Detach::from(detach).encode_to_vec()),
-            OwnerNotice::WillOver(over) => (WILL_OVER, WillOver::from(over).encode_to_vec()),
+            OwnerNotice::Member(member) => (MEMBER, GroupMember::from(&**member).encode_to_vec()),
+            OwnerNotice::Leave(leave) => (LEAVE, GroupLeave::from(leave).encode_to_vec()),
         };
         Self { group: group.0.into(), kind, content: content.into() }
     }
@@ -173,7 +189,8 @@ impl Tell {
         let notice = match self.kind {
             ACKED => OwnerNotice::Acked(Acked::decode(content)?.try_into()?),
             DETACH => OwnerNotice::Detach(Detach::decode(content)?.try_into()?),
-            WILL_OVER => OwnerNotice::WillOver(WillOver::decode(content)?.try_into()?),
+            MEMBER => OwnerNotice::Member(Box::new(GroupMember::decode(content)?.try_into()?)),
+            LEAVE => OwnerNotice::Leave(GroupLeave::decode(content)?.try_into()?),
             value => return Err(WireError::Value { field: "report", value: value.into() }),
         };
         Ok((PartitionGroup(narrow(self.group, "group")?), notice))

@@ -91,6 +91,9 @@ pub struct Acked {
     /// Topic filters whose subscriptions have received all retained messages.
     #[prost(string, repeated, tag = "7")]
     pub retained: Vec<String>,
+    /// What a member of a group has in flight from elsewhere.
+    #[prost(uint32, optional, tag = "8")]
+    pub other_load: Option<u32>,
 }
 
 /// A message for the peer's live receivers; it is never forwarded again.
@@ -99,8 +102,12 @@ pub struct Forward {
     /// Counts the forwards at QoS > 0 from this incarnation to that one, from 1; 0 for QoS 0, where gaps do not matter.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
+    /// The sequence of its origin is the version of a retained message + 1, else 0.
     #[prost(bytes = "bytes", tag = "2")]
     pub record: Bytes,
+    /// Shared subscriptions of which a member at the peer gets it, as `$share/<name>/<filter>`.
+    #[prost(string, repeated, tag = "3")]
+    pub groups: Vec<String>,
 }
 
 /// All numbered forwards up to this one are in the mailboxes.
@@ -202,6 +209,7 @@ impl From<&core::Acked> for Acked {
             queue: Some((&acked.queue).into()),
             partition: acked.partition.0.into(),
             receiver: Some((&acked.receiver).into()),
+            other_load: acked.done.other_load.map(Into::into),
             finished: acked.done.finished.clone(),
             received: acked.done.received.clone(),
             completed: acked.done.completed.iter().map(|id| id.get().into()).collect(),
@@ -219,6 +227,7 @@ impl TryFrom<Acked> for core::Acked {
             partition: Partition(narrow(acked.partition, "partition")?),
             receiver: required(acked.receiver, "receiver")?.try_into()?,
             done: core::DeliveriesDone {
+                other_load: acked.other_load.map(|load| narrow(load, "other_load")).transpose()?,
                 finished: acked.finished,
                 received: acked.received,
                 completed: acked.completed.into_iter().map(packet_id).collect::<Result<_, _>>()?,

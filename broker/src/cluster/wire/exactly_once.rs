@@ -5,10 +5,12 @@ use super::attach::Connection;
 use super::deliver::Receiver;
 use super::routes::{Digest, digest_of};
 use super::values::packet_id;
-use super::{WireError, required};
+use super::{WireError, narrow, required};
+use std::collections::BTreeMap;
 use tidemill_core::attach as core;
 use tidemill_core::packet::PacketId;
 use tidemill_core::session::in_flight;
+use tidemill_core::session::in_flight::{Found, PublishStage};
 
 /// A QoS 2 publish that is not released.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -24,9 +26,32 @@ pub struct IncomingPublish {
     /// When it was stored, milliseconds since the Unix epoch.
     #[prost(uint64, tag = "4")]
     pub since_ms: u64,
-    /// All its records are in the log.
-    #[prost(bool, tag = "5")]
-    pub is_settled: bool,
+    /// As [`PublishStage`] numbers it.
+    #[prost(uint32, tag = "5")]
+    pub stage: u32,
+    /// Absent for the first attempt.
+    #[prost(message, optional, tag = "6")]
+    pub attempt_id: Option<Digest>,
+    /// It was found among the retained messages.
+    #[prost(bool, tag = "7")]
+    pub is_retained: bool,
+}
+
+/// What is stored of repeated publishes.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Repeats {
+    #[prost(message, repeated, tag = "1")]
+    pub publishes: Vec<IncomingPublish>,
+}
+
+impl Repeats {
+    pub(super) fn new(repeats: &BTreeMap<PacketId, in_flight::IncomingPublish>) -> Self {
+        Self { publishes: repeats.iter().map(|(id, publish)| IncomingPublish::new(*id, publish)).collect() }
+    }
+
+    pub(super) fn read(self) -> Result<BTreeMap<PacketId, in_flight::IncomingPublish>, WireError> {
+        self.publishes.into_iter().map(IncomingPublish::read).collect()
+    }
 }
 
 /// Steps in the QoS 2 publishes of a persistent session.
@@ -45,6 +70,9 @@ pub struct ExactlyOnce {
     /// Packet ids whose PUBREL has arrived.
     #[prost(uint32, repeated, tag = "5")]
     pub releases: Vec<u32>,
+    /// As `begin`, for new attempts of repeated publishes.
+    #[prost(message, repeated, tag = "6")]
+    pub again: Vec<IncomingPublish>,
 }
 
 /// Owner to host: PUBRECs are stored.
@@ -63,6 +91,7 @@ impl From<&core::ExactlyOnceRequest> for ExactlyOnce {
             client_id: request.client_id.to_string(),
             connection: Some(request.connection.into()),
             begin: request.begin.iter().map(|(id, unique_id)| begin(*id, *unique_id)).collect(),
+            again: request.again.iter().map(|(id, attempt_id)| begin(*id, *attempt_id)).collect(),
             settled: numbers(&request.settled),
             releases: numbers(&request.releases),
         }
@@ -81,13 +110,15 @@ impl IncomingPublish {
     /// A publish as its owner has stored it.
     #[must_use]
     pub fn new(packet_id: PacketId, publish: &in_flight::IncomingPublish) -> Self {
-        let in_flight::IncomingPublish { unique_id, since_ms, is_settled, found } = *publish;
+        let in_flight::IncomingPublish { unique_id, attempt_id, since_ms, stage, found } = *publish;
         Self {
             packet_id: packet_id.get().into(),
             unique_id: Some(unique_id.into()),
-            found,
+            found: found.partitions,
             since_ms,
-            is_settled,
+            stage: stage as u32,
+            attempt_id: (attempt_id != unique_id).then(|| attempt_id.into()),
+            is_retained: found.is_retained,
         }
     }
 
@@ -97,9 +128,15 @@ impl IncomingPublish {
     ///
     /// [`WireError`] when it is malformed.
     pub fn read(self) -> Result<(PacketId, in_flight::IncomingPublish), WireError> {
-        let Self { found, since_ms, is_settled, .. } = self;
+        let stage = PublishStage::from_number(narrow(self.stage, "stage")?);
         let unique_id = digest_of(self.unique_id)?;
-        let publish = in_flight::IncomingPublish { unique_id, since_ms, is_settled, found };
+        let publish = in_flight::IncomingPublish {
+            unique_id,
+            attempt_id: digest_of(self.attempt_id).unwrap_or(unique_id),
+            since_ms: self.since_ms,
+            stage: stage.ok_or(WireError::Value { field: "stage", value: self.stage.into() })?,
+            found: Found { partitions: self.found, is_retained: self.is_retained },
+        };
         Ok((packet_id(self.packet_id)?, publish))
     }
 }
@@ -108,14 +145,14 @@ impl TryFrom<ExactlyOnce> for core::ExactlyOnceRequest {
     type Error = WireError;
 
     fn try_from(request: ExactlyOnce) -> Result<Self, WireError> {
-        let begin = request.begin.into_iter().map(|publish| {
-            let (packet_id, publish) = publish.read()?;
-            Ok((packet_id, publish.unique_id))
-        });
+        let ids = |publish: IncomingPublish| {
+            publish.read().map(|(packet_id, publish)| (packet_id, publish.unique_id))
+        };
         Ok(Self {
             client_id: request.client_id.into(),
             connection: required(request.connection, "connection")?.into(),
-            begin: begin.collect::<Result<_, WireError>>()?,
+            begin: request.begin.into_iter().map(ids).collect::<Result<_, _>>()?,
+            again: request.again.into_iter().map(ids).collect::<Result<_, _>>()?,
             settled: request.settled.into_iter().map(packet_id).collect::<Result<_, _>>()?,
             releases: request.releases.into_iter().map(packet_id).collect::<Result<_, _>>()?,
         })

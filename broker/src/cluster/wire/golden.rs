@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use frames::*;
 use tidemill_core::attach as core;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
-use tidemill_core::packet::ReasonCode;
+use tidemill_core::packet::{PacketId, ReasonCode};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::routes::LiveRoute;
 use tidemill_core::session::in_flight::InFlight;
@@ -87,6 +87,7 @@ fn requests() -> Vec<(OwnerRequest, &'static str)> {
         attached: vec![attachment()],
         attaching: vec!["d".into()],
         granted: Some(CONNECTION),
+        members: core::group::HostMembers { listed: vec![group_member()], version: 9 },
     };
     let subscriptions = vec![subscription()];
     let targets = vec![subscription().target];
@@ -98,6 +99,8 @@ fn requests() -> Vec<(OwnerRequest, &'static str)> {
         (core::UnsubscribeRequest { client_id, connection, targets }.into(), UNSUBSCRIBE),
         (exactly_once().into(), EXACTLY_ONCE),
         (OwnerRequest::Reattach { host: member(), attachments }, REATTACH),
+        (group_member().into(), JOIN),
+        (OwnerRequest::Ends(vec![core::Detach::unbegun("c".into(), CONNECTION)]), ENDS),
     ]
 }
 
@@ -108,6 +111,7 @@ fn answers() -> Vec<(Result<OwnerReply, Refusal>, &'static str)> {
         (Ok(OwnerReply::Attached(Box::new(resumed))), ATTACHED_IN_FLIGHT),
         (Ok(OwnerReply::Subscriptions(vec![ReasonCode(1), ReasonCode(0x80)])), SUBSCRIPTIONS),
         (Ok(OwnerReply::Stored), STORED),
+        (Ok(OwnerReply::Repeats([(PacketId::MIN, repeat())].into())), REPEATS),
         (Ok(OwnerReply::Reattached(vec![Ok(CONNECTION), Err(OwnerError::TakenOver)])), REATTACHED),
         (Err(Refusal::NotOwner), REFUSED),
     ]
@@ -115,7 +119,7 @@ fn answers() -> Vec<(Result<OwnerReply, Refusal>, &'static str)> {
 
 fn notices() -> Vec<(OwnerNotice, &'static str)> {
     let over = core::Detach { session_expiry_secs: Some(0), ..core::Detach::unbegun("c".into(), CONNECTION) };
-    let will = core::WillOutcome::Due { in_ms: 300, is_brokers_own: true };
+    let will = core::WillOutcome::DueUnlessBack;
     let detach = |in_flight| core::Detach { in_flight, ..over.clone() };
     vec![
         (OwnerNotice::Acked(acked()), ACKED),
@@ -125,7 +129,8 @@ fn notices() -> Vec<(OwnerNotice, &'static str)> {
         (OwnerNotice::Detach(detach(in_flight())), DETACH_IN_FLIGHT),
         (OwnerNotice::Detach(detach(retained_due())), DETACH_RETAINED),
         (OwnerNotice::Detach(core::Detach { will, ..over }), DETACH_WILL_DUE),
-        (OwnerNotice::WillOver(will_over()), WILL_OVER),
+        (OwnerNotice::Member(Box::new(group_member())), MEMBER),
+        (OwnerNotice::Leave(group_leave()), LEAVE),
     ]
 }
 
@@ -160,14 +165,14 @@ fn message_frames() -> Vec<(Body, &'static str)> {
         (Body::Deliver(with_origins(&deliver())), DELIVER),
         (Body::Deliver(with_origins(&deliver_exactly_once())), DELIVER_EXACTLY_ONCE),
         (Body::Release((&release()).into()), RELEASE),
-        (Body::Forward(Forward { sequence: 1, record }), FORWARD),
+        (Body::Forward(Forward { groups: Vec::new(), sequence: 1, record }), FORWARD),
         (Body::ForwardAck(ForwardAck { up_to: 1 }), FORWARD_ACK),
         (Body::Resume(Resume { last_forward_sent: 8 }), RESUME),
     ]
 }
 
 #[test]
-fn the_bytes_of_every_frame_of_version_2_stay_as_they_are() {
+fn the_bytes_of_every_frame_of_version_3_stay_as_they_are() {
     let frames = [link_frames(), route_frames(), client_frames(), message_frames()].concat();
     let mut differing = String::new();
     for (body, golden) in frames {

@@ -11,13 +11,9 @@ use tidemill_core::retained::Position;
 use tidemill_core::session::delivery::{OutgoingDelivery, Source};
 use tidemill_core::session::in_flight as core;
 
-/// About the bytes that this takes in one frame, whose headroom it shares with subscriptions. What exceeds the bound is
-/// left out: packet ids of queued messages, which are then sent as new ones, and how far subscriptions are with
-/// retained messages.
-const BYTES_MAX: usize = 32 * 1024;
-
-/// A packet id in a list takes at most this.
-const ID_BYTES: usize = 3;
+/// Bytes of messages after which further deliveries from memory are left out, as if their host had died. All else is small,
+/// and exactly once depends on it.
+const LIVE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InFlight {
@@ -88,33 +84,27 @@ pub struct LiveDelivery {
 
 impl From<&core::InFlight> for InFlight {
     fn from(in_flight: &core::InFlight) -> Self {
-        let mut left = BYTES_MAX;
-        let mut fits = |bytes: usize| {
-            let is_room = bytes <= left;
-            left = left.saturating_sub(bytes);
-            is_room
-        };
         let outgoing = &in_flight.outgoing;
-        let ids = |ids: &[PacketId], fits: &mut dyn FnMut(usize) -> bool| -> Vec<u32> {
-            ids.iter().take_while(|_| fits(ID_BYTES)).map(|id| id.get().into()).collect()
-        };
-        let live = outgoing.live.iter().map(LiveDelivery::from);
-        let live = live.take_while(|delivery| fits(encoded_bytes(delivery))).collect();
-        let received = ids(&in_flight.received, &mut fits);
-        let released = ids(&outgoing.released, &mut fits);
-        let incoming = in_flight.incoming.iter().map(|(id, publish)| IncomingPublish::new(*id, publish));
-        let incoming = incoming.take_while(|publish| fits(encoded_bytes(publish))).collect();
-        let queue = outgoing.queue.iter().map(SentFromQueue::from);
-        let queue = queue.take_while(|sent| fits(encoded_bytes(sent))).collect();
-        let retained = in_flight.retained.iter().map(RetainedDue::from);
-        let retained = retained.take_while(|due| fits(encoded_bytes(due))).collect();
-        Self { received, next_id: outgoing.next_id.get().into(), released, queue, live, incoming, retained }
+        let ids = |ids: &[PacketId]| ids.iter().map(|id| id.get().into()).collect();
+        let mut bytes = 0;
+        let live = outgoing.live.iter().take_while(|delivery| {
+            bytes += delivery.message.bytes();
+            bytes <= LIVE_BYTES_MAX
+        });
+        Self {
+            received: ids(&in_flight.received),
+            next_id: outgoing.next_id.get().into(),
+            released: ids(&outgoing.released),
+            queue: outgoing.queue.iter().map(Into::into).collect(),
+            live: live.map(Into::into).collect(),
+            incoming: in_flight
+                .incoming
+                .iter()
+                .map(|(id, publish)| IncomingPublish::new(*id, publish))
+                .collect(),
+            retained: in_flight.retained.iter().map(Into::into).collect(),
+        }
     }
-}
-
-fn encoded_bytes(message: &impl prost::Message) -> usize {
-    // Includes the key and the length of the field.
-    message.encoded_len() + 1 + ID_BYTES
 }
 
 impl TryFrom<InFlight> for core::InFlight {
@@ -207,11 +197,11 @@ impl TryFrom<LiveDelivery> for OutgoingDelivery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prost::Message as _;
+
     use tidemill_core::packet::QoS;
 
     #[test]
-    fn however_much_is_in_flight_it_fits_a_frame() {
+    fn however_much_is_in_flight_no_packet_id_is_left_out() {
         let id = |number| PacketId::new(number).unwrap();
         let all: Vec<_> = (1..=u16::MAX).map(id).collect();
         let sent =
@@ -223,11 +213,7 @@ mod tests {
 
             let wire = InFlight::from(&in_flight);
 
-            assert!(wire.encoded_len() <= BYTES_MAX + 64, "{}", wire.encoded_len());
-            let read = core::InFlight::try_from(wire).unwrap();
-            let length = read.outgoing.queue.len();
-            assert_eq!(read.outgoing.queue, in_flight.outgoing.queue[..length], "the oldest ones");
-            assert!(length > 1_000 || read.received.len() > 10_000);
+            assert!(core::InFlight::try_from(wire) == Ok(in_flight));
         }
     }
 }

@@ -47,6 +47,7 @@ impl TryFrom<LiveRoute> for core::LiveRoute {
         let class = match route.class {
             1 => LiveClass::AnyQos,
             2 => LiveClass::QosZeroOnly,
+            3 => LiveClass::Shared,
             value => return Err(WireError::Value { field: "class", value: value.into() }),
         };
         if !route.share.is_empty() {

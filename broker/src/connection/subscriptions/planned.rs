@@ -1,6 +1,6 @@
 //! What one SUBSCRIBE or UNSUBSCRIBE asks for, entry by entry, and the reason codes of its answer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{PacketId, ReasonCode};
 use tidemill_core::topic::SubscriptionTarget;
@@ -21,6 +21,15 @@ impl<T> Planned<T> {
 }
 
 impl Planned<StoredSubscription> {
+    /// With these entries refused, too.
+    pub(super) fn without(&self, failures: &BTreeMap<SubscriptionTarget, ReasonCode>) -> Self {
+        let check = |entry: StoredSubscription| failures.get(&entry.target).copied().map_or(Ok(entry), Err);
+        Self {
+            packet_id: self.packet_id,
+            entries: self.entries.iter().map(|entry| entry.clone().and_then(check)).collect(),
+        }
+    }
+
     /// The entries that continue, each filter once: of several entries with one filter the last one counts (MQTT 5.0
     /// section 3.8.4).
     pub(super) fn newest(&self) -> Vec<StoredSubscription> {

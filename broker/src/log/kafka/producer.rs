@@ -19,6 +19,7 @@ use super::metrics::KafkaMetrics;
 use crate::log::congestion::Congestion;
 use crate::log::health::Trouble;
 use crate::log::{AppendDone, AppendError, BuildRecord, Sequence};
+use bytes::Bytes;
 use findings::Findings;
 use parking_lot::Mutex;
 use pipeline::Pipeline;
@@ -31,6 +32,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 use tidemill_core::partition::Partition;
+use tidemill_core::topic::TopicName;
 use tidemill_kafka::{
     GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics, missing_right,
 };
@@ -47,6 +49,8 @@ pub(super) struct Appender {
 struct Shared {
     settings: Arc<KafkaSettings>,
     topic: String,
+    /// The topic is that of the retained messages.
+    has_keys: bool,
     /// One for each partition. Locked while a record is built and sent, which keeps the partition's order. Locked before the
     /// signals.
     lanes: Vec<Mutex<Lane>>,
@@ -101,6 +105,7 @@ impl Appender {
         let lane =
             |_| Mutex::new(Lane { queue: Queue::default(), producer: 1, producer_from: 0, client: None });
         let shared = Arc::new(Shared {
+            has_keys: topic == settings.topics.retained(),
             topic,
             lanes: settings.partitioning.partitions().map(lane).collect(),
             signals: Signals::new(),
@@ -191,7 +196,7 @@ impl Shared {
         let record = build(Sequence { producer: lane.producer, sequence });
         let bytes = record.len();
         let bytes_max = self.record_bytes_max.load(Ordering::Relaxed);
-        if bytes > bytes_max {
+        if bytes + self.key_of(&record).map_or(0, |(key, _)| key.as_str().len()) > bytes_max {
             return self.signals.answer(done, refused(bytes, format!("larger than {bytes_max} bytes")));
         }
         self.congestion.add(bytes);
@@ -199,12 +204,26 @@ impl Shared {
         self.hand_over(partition, &mut lane);
     }
 
+    fn key_of(&self, record: &Bytes) -> Option<(TopicName, bool)> {
+        self.has_keys.then(|| super::retained::key_of(record))?
+    }
+
     /// Gives the client what it may have.
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), .. } = lane else { return };
         let id = i32::from(partition.0);
         let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, record| {
-            client.producer.send(&self.topic, id, sequence as usize, record)
+            match self.key_of(record) {
+                None => client.producer.send(&self.topic, id, sequence as usize, record),
+                Some((key, deletes)) => client.producer.send_keyed(
+                    &self.topic,
+                    id,
+                    sequence as usize,
+                    key.as_str(),
+                    record,
+                    deletes,
+                ),
+            }
         });
         self.pipeline.note_partition(partition, queue.is_with_client());
         if let Err(error) = handed {

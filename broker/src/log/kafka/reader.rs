@@ -351,7 +351,11 @@ fn poll(taken: &mut Taken, from: Offset, wanted: &[Offset]) -> Polled {
 
 fn stored(offset: Offset, message: &BorrowedMessage<'_>) -> StoredRecord {
     let append_time_ms = message.timestamp().to_millis().and_then(|time| u64::try_from(time).ok());
-    let bytes = Bytes::copy_from_slice(message.payload().unwrap_or_default());
+    let bytes = message
+        .payload()
+        .map(Bytes::copy_from_slice)
+        .or_else(|| super::retained::of_deletion(message))
+        .unwrap_or_default();
     StoredRecord { offset, bytes, append_time_ms: append_time_ms.unwrap_or_default() }
 }
 

@@ -11,6 +11,7 @@ use tidemill_kafka::{Admin, DescribeError};
 pub(super) struct TopicIds {
     log: OnceLock<TopicId>,
     state: OnceLock<TopicId>,
+    retained: OnceLock<TopicId>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,11 @@ pub(super) enum IdError {
         "{topic} was deleted and made again; after a restart, partitions are refused until somebody accepts the loss"
     )]
     Replaced { topic: String },
+    /// The versions of retained messages begin anew.
+    #[error(
+        "{topic} was deleted and made again; after a restart, the retained messages that it had are gone"
+    )]
+    RetainedReplaced { topic: String },
     #[error("{topic} does not exist")]
     Missing { topic: String },
     #[error(transparent)]
@@ -27,9 +33,9 @@ pub(super) enum IdError {
 }
 
 impl TopicIds {
-    /// Asks Kafka whether both topics are still the same. Returns the id of the log.
+    /// Asks Kafka whether the topics are still the same. Returns the id of the log.
     pub(super) async fn confirm(&self, admin: &Admin, topics: &Topics) -> Result<Option<TopicId>, IdError> {
-        let names = [topics.log(), topics.state()];
+        let names = [topics.log(), topics.state(), topics.retained()];
         let ids = admin.topic_ids(&names).await?;
         for (topic, first) in names.into_iter().zip([&self.log, &self.state]) {
             match ids.get(&topic) {
@@ -39,6 +45,12 @@ impl TopicIds {
                 }
                 Some(_) => {}
             }
+        }
+        // Sessions go on while this one is missing.
+        if let Some(Some(id)) = ids.get(&topics.retained())
+            && self.retained.get_or_init(|| id.clone()) != id
+        {
+            return Err(IdError::RetainedReplaced { topic: topics.retained() });
         }
         Ok(self.log.get().cloned())
     }

@@ -12,7 +12,7 @@ use tokio::time::{MissedTickBehavior, interval};
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Reports topics that are missing, or that a start would refuse, for as long as they are. Ends with the reason when the
-/// log or the state has another topic.
+/// log, the state or the retained messages have another topic.
 pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, troubles: &Troubles) -> String {
     let wanted = desired_topics(&settings.topics, settings.topic_numbers());
     let names: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
@@ -20,7 +20,9 @@ pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, tro
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        if let Err(error @ IdError::Replaced { .. }) = clients.confirm_topics().await {
+        if let Err(error @ (IdError::Replaced { .. } | IdError::RetainedReplaced { .. })) =
+            clients.confirm_topics().await
+        {
             return error.to_string();
         }
         // Others tell that Kafka does not answer.

@@ -61,15 +61,16 @@ impl Group {
         let now = Instant::now();
         // A broker whose validity cannot end has no peers. Otherwise its validity may end at any moment, or another
         // host may.
-        let is_alone = self.parts.validity.is_for_good();
+        let is_alone = self.parts.validity.is_for_good() && !self.parts.has_peers;
         if !is_alone || self.owner.has_waiting() {
             return now;
         }
+        let idle = now + self.owner.next_will_in_ms(self.now()).map_or(IDLE, Duration::from_millis).min(IDLE);
         if self.runs.is_empty() {
-            return now + IDLE;
+            return idle;
         }
         let now_ms = self.parts.surroundings.now_ms();
-        let mut next = self.ledger.due_at().unwrap_or(now + IDLE);
+        let mut next = self.ledger.due_at().unwrap_or(idle).min(idle);
         for mut served in served(&mut self.owner, &mut self.runs) {
             next = next.min(served.next_look(now, now_ms, self.parts.trim_interval));
         }

@@ -172,6 +172,7 @@ impl CatchUpPass<'_> {
             messages: VecDeque::new(),
             until: wanted,
             is_by_index: false,
+            is_cut: false,
             reader: None,
             abort: Some(abort),
             served: 0,
@@ -291,13 +292,16 @@ impl CatchUpPass<'_> {
     ) {
         self.parts.metrics.records_read_behind.inc_by(records.len() as u64);
         let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
-        reading.until = until;
+        // Whether a record counts is known when it has been at the head.
+        let head = served.owned.queues.head();
+        reading.until = until.min(head);
+        reading.is_cut = until > head;
         reading.is_by_index = is_by_index;
         let mut messages = std::mem::take(&mut reading.messages);
-        for StoredRecord { offset, bytes, .. } in records {
+        for StoredRecord { offset, bytes, .. } in records.into_iter().filter(|stored| stored.offset < head) {
             let beginning = Beginning::of(&bytes);
             match Record::decode(bytes) {
-                Ok(record) if record.is_filler() => {}
+                Ok(record) if record.is_filler() || served.owned.fences.stops(offset, &record) => {}
                 Ok(record) => messages.push_back((offset, record.message)),
                 Err(error) if served.run.may_pass(offset, &error, self.parts) => {
                     served.run.name_unreadable(offset, &error, Some(beginning), self.parts);
@@ -361,7 +365,7 @@ impl CatchUpPass<'_> {
         let Some(wanted) = served.owned.queues.wanted_from(slot) else { return };
         let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
         let is_far = wanted < reading.position || wanted - reading.position > JUMP_MIN;
-        if is_far || wanted >= served.run.recent.from() {
+        if is_far || reading.is_cut || wanted >= served.run.recent.from() {
             // The next visit starts at the right place.
             return served.run.catch_ups.forget(slot);
         }

@@ -7,7 +7,9 @@ use bytestring::ByteString;
 use std::time::Duration;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, OwnerReply};
 use tidemill_core::member::Member;
+use tidemill_core::message::Message;
 use tidemill_core::owner::effect::{Effect, Ticket};
+use tidemill_core::owner::wills::DueWill;
 use tidemill_core::partition::Partition;
 use tidemill_core::topic::TopicFilter;
 use tokio::time::timeout;
@@ -71,7 +73,15 @@ impl Group {
                 filters.retain(|filter| self.parts.surroundings.may_get_retained(filter));
                 self.owner.handle_retained(ticket, &filters);
             }
-            Effect::RestoreWill(will) => self.parts.surroundings.restore_will(*will),
+            Effect::SetGroupPath(target, path) => self.parts.surroundings.set_group_path(target, path),
+            Effect::PublishWill(will) => self.publish_will(*will),
+            Effect::WillDropped(client_id) => warn!(%client_id, "will dropped: too many wait for the log"),
+            Effect::Search { client_id, attempts } => {
+                let found = self.fence_search.ask(attempts);
+                self.jobs.push(async {
+                    found.await.map_or(Job::Nothing, |found| Job::Searched { client_id, found })
+                });
+            }
             Effect::ResetReader { partition, slot } => {
                 if let Some(run) = self.runs.get_mut(&partition) {
                     run.catch_ups.forget_queue(slot);
@@ -115,6 +125,20 @@ impl Group {
             let is_closed = timeout(TAKE_OVER_WAIT, closed).await.is_ok();
             Job::TakenOver { client_id, ticket, host, is_closed }
         });
+    }
+
+    fn publish_will(&mut self, due: DueWill) {
+        // After a pause of this process the client may be back at another owner.
+        if !self.parts.validity.is_valid() {
+            self.end = Some(End::Invalid);
+            return;
+        }
+        let DueWill { of, will, attempt } = due;
+        let message = Message::of_will(will, of.client_id.clone(), self.parts.surroundings.now_ms());
+        let published = self.parts.surroundings.publish_will(message, attempt);
+        if attempt.is_some() {
+            self.jobs.push(async { Job::WillPublished { of, outcome: published.await } });
+        }
     }
 
     fn find_log_end(&mut self, ticket: Ticket, partition: Partition) {

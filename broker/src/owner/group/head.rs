@@ -164,7 +164,7 @@ impl Served<'_> {
         };
         parts.metrics.records_read.inc();
         let place = self.check_origin(offset, &record.origin, parts);
-        if record.is_filler() {
+        if !self.owned.fences.follow(offset, &record, now_ms) || record.is_filler() {
             self.owned.queues.handle_end(offset + 1);
             return Ok(0);
         }

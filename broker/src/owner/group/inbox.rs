@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
-use tidemill_core::owner::standing::{SessionDetail, SessionQuery, SessionStanding};
+use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
 use tidemill_core::partition::Partition;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::error;
@@ -22,6 +22,7 @@ pub(in crate::owner) type ReplySender<T = OwnerReply> = oneshot::Sender<Result<T
 pub(in crate::owner) enum Request {
     OfHost(OwnerRequest, ReplySender),
     ListSessions(SessionQuery, ReplySender<Vec<SessionStanding>>),
+    ListGroups(SessionQuery, ReplySender<Vec<GroupStanding>>),
     /// Asks for the session of a client id; `None` when it has none.
     ShowSession(String, ReplySender<Option<SessionDetail>>),
     ListRefused(ReplySender<Vec<RefusedPartition>>),

@@ -8,14 +8,16 @@ use super::park::ReadToPark;
 use super::queue_reader::{QueueRead, QueueReader};
 use crate::log::state::{Commit, CommitOutcome, StateWriter};
 use crate::log::{Bounds, LogReader, ReadError, ReadEvent};
+use crate::owner::fence_search::Findings;
 use bytestring::ByteString;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use futures::stream::FuturesUnordered;
 use std::future::Future;
 use std::time::Duration;
-use tidemill_core::attach::QueueId;
+use tidemill_core::attach::{QueueId, ReceiverId};
 use tidemill_core::member::Member;
 use tidemill_core::owner::effect::Ticket;
+use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::partition::{Offset, Partition};
 use tokio::time::sleep;
 
@@ -65,12 +67,16 @@ pub(super) enum Job {
     ConnectionsClosed { partition: Partition },
     /// The log of a refused partition is ready to be served again.
     LossAccepted { partition: Partition, bounds: Bounds },
+    /// Attempts of a client are fenced, and were found in these places.
+    Searched { client_id: ByteString, found: Findings },
+    /// The attempt of a will has ended.
+    WillPublished { of: ReceiverId, outcome: WillPublished },
     /// Nobody waits for the result any more.
     Nothing,
 }
 
 /// The running jobs. Their number is bounded by what starts them: one load, one commit, one read for each partition,
-/// the readers behind the head, one for each client that attaches or subscribes, [`DEAD_LETTERS_MAX`](
+/// the readers behind the head, one for each client that attaches, subscribes or has left, [`DEAD_LETTERS_MAX`](
 /// tidemill_core::queue::progress::dead_letters::DEAD_LETTERS_MAX) for each queue, one for each partition that parks
 /// messages, and one for each refused partition.
 #[derive(Default)]

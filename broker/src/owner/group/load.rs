@@ -171,7 +171,9 @@ async fn open(
             value: Some(owned.stored().encode()),
         })
         .collect();
-    writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
+    if !parts.has_peers {
+        writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
+    }
     // Until the outcome is known. Stopping the group drops this future.
     loop {
         match writer.commit(writes.clone().into()).await {

@@ -31,7 +31,7 @@ pub(super) async fn was_in_use(
     let new_from_ms = parts.surroundings.now_ms().saturating_sub(FIRST_OWNER_MS);
     Ok(records.into_iter().any(|record| {
         Record::origin_of(record.bytes).is_ok_and(|origin| {
-            record.append_time_ms < new_from_ms || parts.surroundings.is_dead(&origin.member)
+            record.append_time_ms < new_from_ms || parts.surroundings.is_dead(origin.member.incarnation)
         })
     }))
 }

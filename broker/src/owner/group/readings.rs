@@ -30,6 +30,8 @@ pub(super) struct Reading {
     /// Offsets below this that are not in `messages` are not in the log or, if the index was used, not for this queue.
     pub(super) until: Offset,
     pub(super) is_by_index: bool,
+    /// The reader has gone beyond the head, and what it read there was dropped.
+    pub(super) is_cut: bool,
     /// `None` while a read is under way.
     pub(super) reader: Option<Box<QueueReader>>,
     /// Ends the read that is under way.

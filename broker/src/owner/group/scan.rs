@@ -61,6 +61,7 @@ impl Group {
             served.run.scanned = Instant::now();
             served.owned.queues.give_up_old(now_ms);
             served.owned.queues.forget_lost();
+            served.owned.fences.forget_old(served.owned.stored().trim_floor, now_ms);
             let partition = served.run.partition;
             self.parts.metrics.set_largest(partition, served.owned.queues.largest(TOP));
             overdue.push((partition, served.take_overdue(now_ms, rules.park_after)));

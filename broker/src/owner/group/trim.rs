@@ -4,6 +4,8 @@ use super::Group;
 use super::job::Job;
 use super::partition_run::{Served, served};
 use crate::log::ReadError;
+use crate::owner::parts::OwnerParts;
+use std::collections::VecDeque;
 use std::time::Duration;
 use tidemill_core::claims::{Claim, Claims, Holder};
 use tidemill_core::partition::{Offset, Partition};
@@ -14,24 +16,32 @@ use tracing::{debug, warn};
 /// Records after which the trim floor of a partition is computed again.
 const RECORDS: Offset = 10_000;
 
-/// Keeps records that are younger than an interval: QoS 2 publishes whose outcome is not stored yet are among them.
+/// How long a cluster keeps its records at least: a dead broker is noticed and its publishes are searched for within that.
+const CLUSTER_LAG: Duration = Duration::from_secs(600);
+
+/// Keeps the newest records: QoS 2 publishes whose outcome is not stored yet are among them.
 pub(super) struct TrimLag {
-    /// The head at least one interval ago.
+    /// The head at least the lag ago.
     settled: Offset,
-    /// A later head, and when it was seen.
-    next: (Instant, Offset),
+    /// Later heads, an interval apart, and when they were seen.
+    later: VecDeque<(Instant, Offset)>,
 }
 
 impl TrimLag {
     pub(super) fn new(floor: Offset, head: Offset) -> Self {
-        Self { settled: floor, next: (Instant::now(), head) }
+        Self { settled: floor, later: [(Instant::now(), head)].into() }
     }
 
-    fn pass(&mut self, head: Offset, interval: Duration) {
-        let (at, next) = self.next;
-        if at.elapsed() >= interval {
-            self.settled = next;
-            self.next = (Instant::now(), head);
+    fn pass(&mut self, head: Offset, parts: &OwnerParts) {
+        let lag = if parts.has_peers { CLUSTER_LAG } else { parts.trim_interval };
+        while let Some(&(at, seen)) = self.later.front()
+            && at.elapsed() >= lag
+        {
+            self.settled = seen;
+            self.later.pop_front();
+        }
+        if self.later.back().is_none_or(|(at, _)| at.elapsed() >= parts.trim_interval) {
+            self.later.push_back((Instant::now(), head));
         }
     }
 }
@@ -56,12 +66,12 @@ impl Served<'_> {
     /// Whether the trim floor has risen. It is computed only after [`RECORDS`] records or after an interval, because
     /// that visits every queue. The interval counts even if nothing new is read, because acknowledgements alone can
     /// raise the floor.
-    fn is_trim_worth_it(&mut self, interval: Duration) -> bool {
+    fn is_trim_worth_it(&mut self, parts: &OwnerParts) -> bool {
         let (at, seen) = self.run.trim_seen;
         let head = self.owned.queues.head();
-        if head - seen >= RECORDS || at.elapsed() >= interval {
+        if head - seen >= RECORDS || at.elapsed() >= parts.trim_interval {
             self.run.trim_seen = (Instant::now(), head);
-            self.run.trim_lag.pass(head, interval);
+            self.run.trim_lag.pass(head, parts);
             let claims = self.claims();
             self.run.is_trim_due = claims.floor() > self.owned.stored().trim_floor;
             let held_by = claims.lowest().map(|claim| display(&claim.holder));
@@ -82,7 +92,7 @@ impl Group {
     /// Makes a commit due when a partition can be trimmed.
     pub(super) fn plan_trims(&mut self) {
         for mut served in served(&mut self.owner, &mut self.runs) {
-            if served.is_trim_worth_it(self.parts.trim_interval) {
+            if served.is_trim_worth_it(&self.parts) {
                 self.ledger.store_soon();
             }
         }

@@ -1,7 +1,8 @@
 //! Loads the stored retained messages when the broker starts.
 
+use super::copy::SharedLog;
 use super::{Retained, Router};
-use crate::log::retained::{LoadError, RetainedEntry, RetainedLog};
+use crate::log::retained::{LoadError, RetainedEntry, RetainedLog, RetainedStorage};
 use crate::mailbox::unix_ms;
 use bytestring::ByteString;
 use std::sync::Arc;
@@ -21,9 +22,10 @@ struct Found {
 }
 
 impl Router {
-    /// Makes the router retain messages, in at most `bytes_max` bytes of memory, and loads those in `log` in the order of their
+    /// Makes the router retain messages, in at most `bytes_max` bytes of memory, and loads those of its own storage in the order of their
     /// topics. Messages that do not fit or are damaged are not served, but stay in the log until a newer message of the topic
-    /// replaces them. Call it at most once, before anything is published.
+    /// replaces them. Call it at most once, before anything is published. A shared log is read by
+    /// [`Router::follow_retained`].
     ///
     /// # Errors
     ///
@@ -31,8 +33,13 @@ impl Router {
     pub async fn serve_retained(
         &self,
         bytes_max: u64,
-        log: Option<Arc<dyn RetainedLog>>,
+        storage: Option<RetainedStorage>,
     ) -> Result<(), LoadError> {
+        let (log, shared) = match storage {
+            Some(RetainedStorage::Own(log)) => (Some(log), None),
+            Some(RetainedStorage::Shared(log)) => (None, Some(SharedLog::new(log))),
+            None => (None, None),
+        };
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let mut store = RetainedStore::new();
         if let Some(log) = &log {
@@ -41,7 +48,7 @@ impl Router {
             self.metrics.set_retained_left(found.damaged, found.no_room);
             found.log(&store);
         }
-        let is_first = self.retained.set(Retained::new(bytes_max, store, log)).is_ok();
+        let is_first = self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log) }).is_ok();
         debug_assert!(is_first, "a router begins to retain once");
         Ok(())
     }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 const LOCKS_MAX: usize = 128;
 
 /// A page of retained messages.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RetainedPage {
     /// In the order of their topics, level by level.
     pub messages: Vec<Arc<Message>>,
@@ -24,12 +24,6 @@ pub struct RetainedPage {
 }
 
 impl Router {
-    /// Whether this broker retains messages.
-    #[must_use]
-    pub fn is_retaining(&self) -> bool {
-        self.retained.get().is_some()
-    }
-
     /// Whether a new subscription to `filter` may get retained messages that survive a restart. Also true if finding out would
     /// take long.
     #[must_use]
@@ -39,7 +33,8 @@ impl Router {
         };
         let search = Search { filter, from: None, visits_max: VISITS_MAX, now_ms: unix_ms() };
         // The search stops early if it finds a message or reaches its limit.
-        retained.store.read().search(search, |_| ControlFlow::Break(())).is_some()
+        !self.has_loaded_retained()
+            || retained.store.read().search(search, |_| ControlFlow::Break(())).is_some()
     }
 
     /// The next retained messages that match `filter`, at most `messages_max`. A page may have fewer or none although there are
@@ -85,6 +80,18 @@ impl Router {
     ///
     /// [`AppendError`]: the broker is stopping; the message may come back with the next start.
     pub async fn clear_retained(&self, topic: &TopicName) -> Result<bool, AppendError> {
+        if let Some((_, shared)) = self.shared_retained() {
+            if self.find_retained(topic).is_none() {
+                return Ok(false);
+            }
+            let clearing = Arc::new(Message::clearing(topic.clone(), unix_ms()));
+            let (done, cleared) = oneshot::channel();
+            shared.append(
+                |place| self.record(&clearing, None, place),
+                Box::new(move |outcome| drop(done.send(outcome))),
+            );
+            return cleared.await.unwrap_or(Err(AppendError::Closed)).map(|_| true);
+        }
         match self.retained.get().and_then(|retained| retained.begin_clear(topic, &self.metrics)) {
             Some(cleared) => cleared.await.unwrap_or(Err(AppendError::Closed)).map(|()| true),
             None => Ok(false),

@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::shared::backlog::Backlog;
+use tidemill_core::shared::brokers::Brokers;
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::shared::{Members, PublishKeys, ShareId};
 use tidemill_core::topic::SharedFilter;
@@ -21,6 +23,9 @@ use tidemill_core::topic::SharedFilter;
 pub(in crate::router) struct ShareGroup {
     id: ShareId,
     target: SharedFilter,
+    /// `target` as a text, for peers.
+    name: String,
+    pub(super) has_queue: AtomicBool,
     metrics: Metrics,
     /// Number of groups of the broker with a backlog.
     backlogs: Arc<AtomicUsize>,
@@ -29,6 +34,8 @@ pub(in crate::router) struct ShareGroup {
 
 struct State {
     connected: Members<ConnectedMember>,
+    /// Empty outside of a cluster.
+    brokers: Brokers,
     /// Disconnected persistent sessions, with the QoS of their subscription.
     away: BTreeMap<ByteString, QoS>,
     /// Messages that no member had room for. They are older than any new publish, so they are delivered first.
@@ -68,12 +75,21 @@ impl ShareGroup {
     ) -> Self {
         let state = State {
             connected: Members::new(strategy),
+            brokers: Brokers::new(strategy),
             away: BTreeMap::new(),
             backlog: Backlog::new(limits.messages, limits.bytes),
             random: RandomState::new().hash_one(id) | 1,
         };
         let (metrics, backlogs) = (metrics.clone(), Arc::clone(backlogs));
-        Self { id, target, metrics, backlogs, state: Mutex::new(state) }
+        Self {
+            id,
+            name: target.to_string(),
+            has_queue: AtomicBool::new(false),
+            target,
+            metrics,
+            backlogs,
+            state: Mutex::new(state),
+        }
     }
 
     pub(in crate::router) fn id(&self) -> ShareId {
@@ -82,6 +98,31 @@ impl ShareGroup {
 
     pub(super) fn target(&self) -> &SharedFilter {
         &self.target
+    }
+
+    pub(in crate::router) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn connected_count(&self) -> usize {
+        self.state.lock().connected.len()
+    }
+
+    /// Sets the number of members at `broker`, from that number so far and the number of those that are connected here.
+    pub(super) fn count_members_of(&self, broker: &MemberId, count: impl FnOnce(usize, usize) -> usize) {
+        let mut state = self.state.lock();
+        let members = count(state.brokers.count_of(broker), state.connected.len());
+        state.brokers.set(broker, members);
+    }
+
+    pub(super) fn choose_broker(
+        &self,
+        message: &Message,
+        is_reachable: impl Fn(&MemberId) -> bool,
+    ) -> Option<MemberId> {
+        let mut state = self.state.lock();
+        let random = next_random(&mut state.random);
+        state.brokers.choose(message, random, is_reachable).cloned()
     }
 
     /// Adds a member, or replaces its subscription. True if it was not connected.
@@ -115,7 +156,7 @@ impl ShareGroup {
     /// Drops the backlog if the group has no members. Returns whether that is so.
     pub(super) fn clear_if_empty(&self) -> bool {
         self.change(|state| {
-            if !state.connected.is_empty() || !state.away.is_empty() {
+            if !state.connected.is_empty() || !state.away.is_empty() || !state.brokers.is_empty() {
                 return false;
             }
             self.metrics.count_drops(DropReason::NoSharedMember, state.backlog.len());

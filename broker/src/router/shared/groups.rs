@@ -30,6 +30,8 @@ pub(in crate::router) struct Index {
     by_id: HashMap<ShareId, Arc<ShareGroup>>,
     away: HashMap<ByteString, Away>,
     next_id: u32,
+    /// The groups that have a queue, with or without members.
+    pub(super) with_queue: BTreeSet<SharedFilter>,
 }
 
 /// A disconnected persistent session.

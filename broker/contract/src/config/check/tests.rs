@@ -219,17 +219,6 @@ fn leases_need_kafka_and_peers() {
 }
 
 #[test]
-fn a_bound_of_what_is_not_retained_is_refused() {
-    let cluster = "coordination: kubernetes\nkafka: {bootstrapServers: 'kafka:9092'}\n\
-                   peers: {tls: {caFile: a, certificateFile: b, keyFile: c}}\nauth: {anonymous: true}\n";
-    let bounded = format!("{cluster}limits: {{retainedBytes: 1000}}\n");
-
-    assert_eq!(parse(cluster).unwrap().check(), Ok(()));
-    let error = parse(&bounded).unwrap().check().unwrap_err();
-    assert!(error.to_string().starts_with("limits.retainedBytes: "), "{error}");
-}
-
-#[test]
 fn lease_timings_that_could_overlap_are_refused() {
     let config =
         parse("membership: {renewIntervalSecs: 2, stopAfterSecs: 4, leaseDurationSecs: 9}\n").unwrap();

@@ -43,7 +43,10 @@ impl Model {
                 Effect::StoreSoon
                 | Effect::Withdraw { .. }
                 | Effect::SetRoutes { .. }
-                | Effect::RestoreWill(_)
+                | Effect::PublishWill(_)
+                | Effect::WillDropped(_)
+                | Effect::Search { .. }
+                | Effect::SetGroupPath(..)
                 | Effect::ResetReader { .. }
                 | Effect::RaiseEpoch(_)
                 | Effect::SessionExpired(_) => {}
@@ -246,12 +249,13 @@ impl Model {
         let attached = self.connected.values_mut().map(|connected| Attachment {
             request: connected.request.clone(),
             session: connected.session,
+            first: connected.connection,
             connection: connected.connection,
             done: Vec::new(),
             in_flight: connected.has.iter().map(|delivery| delivery.offset).collect(),
         });
         let attached = attached.collect();
-        let attachments = HostAttachments { attached, attaching: Vec::new(), granted: None };
+        let attachments = HostAttachments { attached, ..HostAttachments::default() };
         self.ask(OwnerRequest::Reattach { host: host(), attachments });
         self.end_fleeting();
         assert_eq!(self.owner.handle_members(&[host().id], self.now), Some(0));
@@ -337,7 +341,7 @@ impl Model {
 }
 
 pub(in crate::owner) fn new_owner(epoch: u32) -> Owner<BuildHasherDefault<DefaultHasher>> {
-    let limits = OwnerLimits { subscriptions: 100, key_bytes: 1_000 };
+    let limits = OwnerLimits { has_peers: false, subscriptions: 100, key_bytes: 1_000 };
     let partitioning = Partitioning::new(2, 1).unwrap();
     Owner::new(partitioning, OwnerEpoch(epoch), limits, &BuildHasherDefault::default(), Now::default())
 }

@@ -35,6 +35,9 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         for (queue, offset) in self.queues.take_unparked() {
             write(&StateKey::Parked { queue, offset }, None);
         }
+        for (offset, value) in self.fences.take_changed() {
+            write(&StateKey::Fence { offset }, value);
+        }
         let cursors = match counts {
             Counts::Left => self.queues.take_dirty(CURSORS_MAX),
             Counts::Stored => {

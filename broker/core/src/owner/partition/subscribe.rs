@@ -75,7 +75,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
                 (next, before)
             }
             SubscriptionTarget::Shared(shared) => {
-                // Its messages take the live path: no start in the log, no route.
+                // Its messages come from the group: no start in the log, no route.
                 let next = Subscription { options, identifier, start: 0, end: None, successor: None };
                 (next, self.queues.subscribe_shared(slot, shared.clone(), next))
             }

@@ -3,6 +3,7 @@
 use super::{DeadLetter, HandOut, PartitionQueues, QueueSlot, index};
 use crate::message::Message;
 use crate::partition::Offset;
+use crate::partition::QueueKind;
 use crate::queue::backlog::Passing;
 use crate::queue::limits::DropReason;
 use crate::queue::progress::{Fate, Mode, Verdict};
@@ -77,6 +78,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(slot) = matching.first().map(|(slot, _)| *slot) else { return };
         let filters = matching.iter().map(|(_, filter)| filter);
         let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return };
+        if queue.id.kind == QueueKind::SharedGroup && message.qos > self.group_qos_max {
+            return;
+        }
         if queue.progress.mode() == Mode::Behind {
             let is_wanted = queue.progress.is_new(offset)
                 && queue.subscriptions.wants(filters, &queue.id.name, offset, message)
@@ -90,7 +94,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if message.is_expired(now_ms) {
             return self.drop_message(slot, DropReason::Expired, 1);
         }
-        let sent = Sent { bytes: message.queue_bytes(), at_ms: now_ms };
+        let sent = Sent {
+            bytes: message.queue_bytes(),
+            at_ms: now_ms,
+            key: queue.progress.receivers().key_of(message),
+        };
         match queue.progress.take_at_head(offset, sent) {
             Verdict::HandOut { receiver, redelivery } => {
                 self.dirty.insert(slot);
@@ -147,6 +155,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let (limits, is_letter) = (self.limits, self.is_dead_letter(message));
         let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
         let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
+        let interest =
+            interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || message.qos <= self.group_qos_max);
         let bytes = message.queue_bytes();
         match (queue.progress.fate(offset, message, interest.is_some(), &limits, now_ms), interest) {
             (Fate::Due, Some(interest)) => {
@@ -192,7 +202,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             return true;
         }
         if let Some(max) = deliveries_max {
-            if !queue.progress.receivers().has_room() {
+            if !queue.progress.receivers_mut().takes(message) {
                 return false;
             }
             if queue.progress.count_delivery(offset) >= max {
@@ -217,7 +227,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     ) -> bool {
         let ReadBehind { offset, message, .. } = read;
         let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
-        let sent = Sent { bytes: message.queue_bytes(), at_ms: now_ms };
+        let sent = Sent {
+            bytes: message.queue_bytes(),
+            at_ms: now_ms,
+            key: queue.progress.receivers().key_of(message),
+        };
         match queue.progress.take_behind(offset, sent) {
             Verdict::HandOut { receiver, redelivery } => {
                 queue.redelivered += u64::from(redelivery);

@@ -83,6 +83,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         while let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut)
             && let Some(offset) = queue.progress.next_parked()
             && let Some(message) = self.parked.get(&(slot, offset)).cloned()
+            && queue.progress.receivers_mut().takes(&message)
         {
             let read = ReadBehind { from: offset, offset, message: &message };
             if let Some(max) = self.limits.deliveries_max

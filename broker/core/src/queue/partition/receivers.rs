@@ -2,11 +2,32 @@
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::ReceiverId;
+use crate::packet::QoS;
 use crate::partition::Offset;
 use crate::queue::progress::ReceiverStart;
+use crate::shared::strategy::Strategy;
 use std::hash::BuildHasher;
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
+    /// Sets how the receivers of a queue share its messages. Without that they take turns.
+    pub fn share(&mut self, slot: QueueSlot, strategy: Strategy) {
+        if let Some(queue) = self.queue_mut(slot) {
+            queue.progress.receivers_mut().share(strategy);
+        }
+    }
+
+    /// A receiver has so many messages in flight from elsewhere.
+    pub fn note_other_load(&mut self, slot: QueueSlot, id: &ReceiverId, messages: u16) {
+        if let Some(queue) = self.queue_mut(slot) {
+            queue.progress.receivers_mut().note_other_load(id, messages);
+        }
+    }
+
+    /// Groups get what is published above `qos` in another way than from their queues.
+    pub fn limit_groups_to(&mut self, qos: QoS) {
+        self.group_qos_max = qos;
+    }
+
     /// Adds a receiver to a queue, in the place of an earlier connection of the same client; see
     /// [`Progress::attach`](crate::queue::progress::Progress::attach).
     pub fn add_receiver(&mut self, slot: QueueSlot, start: ReceiverStart<'_>, now_ms: u64) {

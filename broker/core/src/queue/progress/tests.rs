@@ -7,7 +7,7 @@ const NEW: Verdict = Verdict::HandOut { receiver: 0, redelivery: false };
 const AGAIN: Verdict = Verdict::HandOut { receiver: 0, redelivery: true };
 
 fn sent(bytes: usize) -> Sent {
-    Sent { bytes, at_ms: 0 }
+    Sent { key: None, bytes, at_ms: 0 }
 }
 
 fn id(client_id: &'static str) -> ReceiverId {
@@ -164,7 +164,7 @@ fn receivers_take_turns_and_one_without_room_is_left_out() {
         Verdict::Wait | Verdict::Pass => panic!("there is room"),
     });
 
-    assert_eq!(served.concat(), "bcacac");
+    assert_eq!(served.concat(), "abcaca");
 }
 
 #[test]

@@ -1,4 +1,5 @@
 use super::*;
+use crate::session::in_flight::Found;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -115,7 +116,10 @@ fn only_what_is_known_to_be_published_counts_as_received_after_the_connection() 
 
 #[test]
 fn a_publish_whose_outcome_got_lost_is_published_again_under_its_unique_id_and_once() {
-    let publish = |unique_id| IncomingPublish { found: 1, ..IncomingPublish::new(unique_id, 0) };
+    let publish = |unique_id| IncomingPublish {
+        found: Found { partitions: 1, is_retained: false },
+        ..IncomingPublish::new(unique_id, 0)
+    };
     let incoming = BTreeMap::from([(id(5), publish(55)), (id(6), publish(66))]);
     let mut window = AckWindow::resume(Version::V5, 10, &[id(6)], &incoming);
     assert_eq!(window.take_received(), [id(6)], "without its PUBLISH nothing is known of the other one");

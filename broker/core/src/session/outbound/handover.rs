@@ -46,7 +46,7 @@ impl Outbound {
                 Exchange::AtLeastOnce(held) => (QoS::AtLeastOnce, held),
                 Exchange::ExactlyOnce(held) => (QoS::ExactlyOnce, held),
                 // The owner has it.
-                Exchange::Received => continue,
+                Exchange::Received(_) => continue,
                 Exchange::Reserved | Exchange::Released(_) => continue,
             };
             match held {
@@ -58,7 +58,7 @@ impl Outbound {
                     kept.push((order, delivery));
                 }
                 // `take_lost` has taken what goes to other members.
-                Held::Live | Held::Shared { .. } => {}
+                Held::Live | Held::Shared { .. } | Held::Group(..) => {}
             }
         }
         kept.sort_unstable_by_key(|(order, _)| *order);
@@ -71,7 +71,7 @@ impl Outbound {
                 }
                 (Source::Queue(_), Some(_) | None) => {}
                 (Source::Live, _) => live.push(delivery),
-                (Source::Shared(_), _) => {}
+                (Source::Shared(_) | Source::Group(..), _) => {}
             }
         }
         queue.extend(self.offsets.take().into_iter().flat_map(|offsets| offsets.into_expected()));

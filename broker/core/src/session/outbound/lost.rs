@@ -28,10 +28,10 @@ impl Outbound {
                 false
             }
             Exchange::Reserved
-            | Exchange::Received
+            | Exchange::Received(_)
             | Exchange::Released(_)
-            | Exchange::AtLeastOnce(Held::Live | Held::Kept(_) | Held::Queue(_))
-            | Exchange::ExactlyOnce(Held::Live | Held::Kept(_) | Held::Queue(_)) => true,
+            | Exchange::AtLeastOnce(Held::Live | Held::Kept(_) | Held::Queue(_) | Held::Group(..))
+            | Exchange::ExactlyOnce(Held::Live | Held::Kept(_) | Held::Queue(_) | Held::Group(..)) => true,
         });
         sent.sort_unstable_by_key(|(order, _)| *order);
         let mut deliveries: Vec<_> = sent.into_iter().map(|(_, delivery)| delivery).collect();
@@ -42,7 +42,7 @@ impl Outbound {
                 deliveries.push(LostDelivery { share, message: delivery.message.clone() });
                 false
             }
-            Source::Live | Source::Queue(_) => true,
+            Source::Live | Source::Queue(_) | Source::Group(..) => true,
         });
         Lost { deliveries, dropped }
     }

@@ -1,12 +1,13 @@
 //! Converts these values from and to core types.
 
-use super::{Attachment, Client, Detach, Grant, Reattach, ReattachOutcome, Reattached, WillOver};
+use super::{Attachment, Client, Detach, Grant, Reattach, ReattachOutcome, Reattached};
 use crate::cluster::wire::call::Refusal;
 use crate::cluster::wire::in_flight::InFlight;
 use crate::cluster::wire::subscribe::Subscription;
 use crate::cluster::wire::{WireError, narrow, required};
 use bytestring::ByteString;
 use tidemill_core::attach as core;
+use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     ConnectionEpoch, HostAttachments, OwnerError, OwnerRequest, SessionLifetime, SessionNumber, WillOutcome,
 };
@@ -71,11 +72,12 @@ impl From<&core::Detach> for Detach {
             connection: Some(detach.connection.into()),
             session_expiry_secs: detach.session_expiry_secs,
             in_flight: detach.in_flight.as_deref().map(InFlight::from),
-            will_due_in_ms: match detach.will {
-                WillOutcome::Over => None,
-                WillOutcome::Due { in_ms, .. } => Some(in_ms),
+            will: match detach.will {
+                WillOutcome::Over => 0,
+                WillOutcome::Absent => 1,
+                WillOutcome::Due => 2,
+                WillOutcome::DueUnlessBack => 3,
             },
-            will_is_brokers_own: matches!(detach.will, WillOutcome::Due { is_brokers_own: true, .. }),
         }
     }
 }
@@ -89,32 +91,13 @@ impl TryFrom<Detach> for core::Detach {
             connection: required(detach.connection, "connection")?.into(),
             session_expiry_secs: detach.session_expiry_secs,
             in_flight: in_flight(detach.in_flight)?,
-            will: detach.will_due_in_ms.map_or(WillOutcome::Over, |in_ms| WillOutcome::Due {
-                in_ms,
-                is_brokers_own: detach.will_is_brokers_own,
-            }),
-        })
-    }
-}
-
-impl From<&core::WillOver> for WillOver {
-    fn from(over: &core::WillOver) -> Self {
-        Self {
-            client_id: over.client_id.to_string(),
-            session: over.session.0,
-            connection: Some(over.connection.into()),
-        }
-    }
-}
-
-impl TryFrom<WillOver> for core::WillOver {
-    type Error = WireError;
-
-    fn try_from(over: WillOver) -> Result<Self, WireError> {
-        Ok(Self {
-            client_id: over.client_id.into(),
-            session: SessionNumber(over.session),
-            connection: required(over.connection, "connection")?.into(),
+            will: match detach.will {
+                0 => WillOutcome::Over,
+                1 => WillOutcome::Absent,
+                2 => WillOutcome::Due,
+                3 => WillOutcome::DueUnlessBack,
+                value => return Err(WireError::Value { field: "will", value: value.into() }),
+            },
         })
     }
 }
@@ -128,6 +111,7 @@ impl From<&core::Attachment> for Attachment {
         Self {
             client: Some((&attachment.request).into()),
             session: attachment.session.0,
+            first: Some(attachment.first.into()),
             connection: Some(attachment.connection.into()),
             done: attachment.done.clone(),
             in_flight: attachment.in_flight.clone(),
@@ -142,6 +126,7 @@ impl TryFrom<Attachment> for core::Attachment {
         Ok(Self {
             request: required(attachment.client, "client")?.try_into()?,
             session: SessionNumber(attachment.session),
+            first: required(attachment.first, "first")?.into(),
             connection: required(attachment.connection, "connection")?.into(),
             done: attachment.done,
             in_flight: attachment.in_flight,
@@ -180,12 +165,14 @@ impl Reattach {
     /// Lists the connections of `host`.
     #[must_use]
     pub fn new(host: &Member, attachments: &HostAttachments) -> Self {
-        let HostAttachments { attached, attaching, granted } = attachments;
+        let HostAttachments { attached, attaching, granted, members } = attachments;
         Self {
             host: Some(host.into()),
             attachments: attached.iter().map(Into::into).collect(),
             attaching: attaching.iter().map(ToString::to_string).collect(),
             granted: granted.map(Into::into),
+            members: members.listed.iter().map(Into::into).collect(),
+            members_version: members.version,
         }
     }
 
@@ -201,6 +188,10 @@ impl Reattach {
             attached: attached.collect::<Result<_, WireError>>()?,
             attaching: self.attaching.into_iter().map(Into::into).collect(),
             granted: self.granted.map(Into::into),
+            members: HostMembers {
+                listed: self.members.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+                version: self.members_version,
+            },
         };
         Ok(OwnerRequest::Reattach { host, attachments })
     }

@@ -15,9 +15,12 @@ use tidemill_core::record::{Origin, Record};
 use tidemill_core::retained::Position;
 use tidemill_core::routes::{LiveClass, LiveRoute};
 use tidemill_core::session::delivery::{OutgoingDelivery, Source};
+use tidemill_core::session::in_flight::{Found, PublishStage};
 use tidemill_core::session::in_flight::{
     InFlight, IncomingPublish, OutgoingInFlight, RetainedDue, RetainedFrom, SentFromQueue,
 };
+use tidemill_core::shared::strategy::Strategy;
+use tidemill_core::topic::SharedFilter;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter, TopicName};
 
 pub(super) fn member() -> Member {
@@ -67,6 +70,7 @@ pub(super) fn attachment() -> core::Attachment {
         request: core::AttachRequest { clean_start: false, will: None, ..attach_request() },
         session: SessionNumber::new(OwnerEpoch(2), 1),
         connection: CONNECTION,
+        first: ConnectionEpoch { counter: 1, ..CONNECTION },
         done: vec![4, 300],
         in_flight: vec![5],
     }
@@ -117,7 +121,11 @@ pub(super) fn in_flight() -> Option<Box<InFlight>> {
 }
 
 pub(super) fn incoming() -> (PacketId, IncomingPublish) {
-    let publish = IncomingPublish { unique_id: 0x0102 << 64 | 7, since_ms: 300, is_settled: true, found: 5 };
+    let publish = IncomingPublish {
+        stage: PublishStage::Settled,
+        found: Found { partitions: 5, is_retained: false },
+        ..IncomingPublish::new(0x0102 << 64 | 7, 300)
+    };
     (PacketId::new(300).unwrap(), publish)
 }
 
@@ -126,6 +134,7 @@ pub(super) fn exactly_once() -> core::ExactlyOnceRequest {
         client_id: "c".into(),
         connection: CONNECTION,
         begin: [(PacketId::new(300).unwrap(), 0x0102 << 64 | 7)].into(),
+        again: [(PacketId::MIN, 8)].into(),
         settled: vec![PacketId::new(2).unwrap()],
         releases: vec![PacketId::MIN],
     }
@@ -194,7 +203,13 @@ pub(super) fn acked() -> core::Acked {
 pub(super) fn acked_exactly_once() -> core::Acked {
     let completed = vec![PacketId::new(0x8000).unwrap()];
     let retained = Vec::new();
-    let done = core::DeliveriesDone { finished: vec![500], received: vec![501], completed, retained };
+    let done = core::DeliveriesDone {
+        other_load: Some(3),
+        finished: vec![500],
+        received: vec![501],
+        completed,
+        retained,
+    };
     core::Acked { done, ..acked() }
 }
 
@@ -228,10 +243,30 @@ pub(super) fn live() -> LiveRoute {
     LiveRoute { filter: filter("l/+"), class: LiveClass::QosZeroOnly }
 }
 
-pub(super) fn will_over() -> core::WillOver {
-    core::WillOver {
-        client_id: "c".into(),
-        session: SessionNumber::new(OwnerEpoch(2), 1),
-        connection: CONNECTION,
+pub(super) fn repeat() -> IncomingPublish {
+    IncomingPublish::new(7, 0).searched(Found { partitions: 5, is_retained: true }).again(8, 300)
+}
+
+pub(super) fn group_leave() -> core::group::GroupLeave {
+    core::group::GroupLeave {
+        target: SharedFilter::parse(&"$share/g/a".into()).unwrap(),
+        receiver: core::ReceiverId { client_id: "c".into(), connection: CONNECTION },
+        version: 7,
+        keeps_secs: 30,
+    }
+}
+
+pub(super) fn group_member() -> core::group::GroupMember {
+    let core::group::GroupLeave { target, receiver, version, keeps_secs } = group_leave();
+    core::group::GroupMember {
+        target,
+        receiver,
+        host: member(),
+        version,
+        window: 20,
+        strategy: Strategy::HashTopic,
+        keeps_secs: Some(keeps_secs),
+        in_flight: vec![5],
+        done: vec![4],
     }
 }

@@ -59,7 +59,7 @@ impl Queue {
         &mut self,
         room: Room,
         now: impl FnOnce() -> Instant,
-        mut send: impl FnMut(u64, &[u8]) -> Result<(), E>,
+        mut send: impl FnMut(u64, &Bytes) -> Result<(), E>,
     ) -> Result<(), E> {
         if room == Room::Left
             && self.handed < self.appends.len()

@@ -1,0 +1,108 @@
+//! Members of shared subscriptions on the wire. The fields are those of [`tidemill_core::attach::group`].
+
+use super::deliver::Receiver;
+use super::link::MemberName;
+use super::{WireError, narrow, required};
+use tidemill_core::attach::group as core;
+use tidemill_core::shared::strategy::Strategy;
+use tidemill_core::topic::SharedFilter;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct GroupMember {
+    /// `$share/<name>/<filter>`.
+    #[prost(string, tag = "1")]
+    pub target: String,
+    #[prost(message, optional, tag = "2")]
+    pub receiver: Option<Receiver>,
+    #[prost(message, optional, tag = "3")]
+    pub host: Option<MemberName>,
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    #[prost(uint32, tag = "5")]
+    pub window: u32,
+    /// Its place in [`Strategy::ALL`].
+    #[prost(uint32, tag = "6")]
+    pub strategy: u32,
+    #[prost(uint32, optional, tag = "7")]
+    pub keeps_secs: Option<u32>,
+    #[prost(uint64, repeated, tag = "8")]
+    pub in_flight: Vec<u64>,
+    #[prost(uint64, repeated, tag = "9")]
+    pub done: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct GroupLeave {
+    #[prost(string, tag = "1")]
+    pub target: String,
+    #[prost(message, optional, tag = "2")]
+    pub receiver: Option<Receiver>,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    #[prost(uint32, tag = "4")]
+    pub keeps_secs: u32,
+}
+
+impl From<&core::GroupMember> for GroupMember {
+    fn from(member: &core::GroupMember) -> Self {
+        Self {
+            target: member.target.to_string(),
+            receiver: Some((&member.receiver).into()),
+            host: Some((&member.host).into()),
+            version: member.version,
+            window: member.window.into(),
+            strategy: member.strategy as u32,
+            keeps_secs: member.keeps_secs,
+            in_flight: member.in_flight.clone(),
+            done: member.done.clone(),
+        }
+    }
+}
+
+impl TryFrom<GroupMember> for core::GroupMember {
+    type Error = WireError;
+
+    fn try_from(member: GroupMember) -> Result<Self, WireError> {
+        let strategy = Strategy::ALL.into_iter().find(|strategy| *strategy as u32 == member.strategy);
+        Ok(Self {
+            target: target(member.target)?,
+            receiver: required(member.receiver, "receiver")?.try_into()?,
+            host: required(member.host.as_ref(), "host")?.into(),
+            version: member.version,
+            window: narrow(member.window, "window")?,
+            strategy: strategy
+                .ok_or(WireError::Value { field: "strategy", value: member.strategy.into() })?,
+            keeps_secs: member.keeps_secs,
+            in_flight: member.in_flight,
+            done: member.done,
+        })
+    }
+}
+
+impl From<&core::GroupLeave> for GroupLeave {
+    fn from(leave: &core::GroupLeave) -> Self {
+        Self {
+            target: leave.target.to_string(),
+            receiver: Some((&leave.receiver).into()),
+            version: leave.version,
+            keeps_secs: leave.keeps_secs,
+        }
+    }
+}
+
+impl TryFrom<GroupLeave> for core::GroupLeave {
+    type Error = WireError;
+
+    fn try_from(leave: GroupLeave) -> Result<Self, WireError> {
+        Ok(Self {
+            target: target(leave.target)?,
+            receiver: required(leave.receiver, "receiver")?.try_into()?,
+            version: leave.version,
+            keeps_secs: leave.keeps_secs,
+        })
+    }
+}
+
+fn target(text: String) -> Result<SharedFilter, WireError> {
+    required(SharedFilter::parse(&text.into()), "shared filter")
+}

@@ -1,0 +1,29 @@
+//! How records lie in `<prefix>.retained`, which Kafka compacts: the key is the topic of the message, the value the record. A
+//! record that clears its topic has no value, and stands in a header.
+
+use bytes::Bytes;
+use rdkafka::message::{BorrowedMessage, Headers, Message as _};
+use std::sync::Arc;
+use tidemill_core::message::Message;
+use tidemill_core::record::Record;
+use tidemill_core::topic::TopicName;
+use tidemill_kafka::RECORD_HEADER;
+
+/// The key of a record, and whether the record deletes it.
+pub(super) fn key_of(record: &Bytes) -> Option<(TopicName, bool)> {
+    let message = Record::decode(record.clone()).ok()?.message;
+    Some((message.topic.clone(), message.payload.is_empty()))
+}
+
+/// The record of a deletion, also of one that somebody made with Kafka's tools. `None` in other topics.
+pub(super) fn of_deletion(deletion: &BorrowedMessage<'_>) -> Option<Bytes> {
+    let key = deletion.key().filter(|_| deletion.topic().ends_with(".retained"))?;
+    let own = deletion
+        .headers()
+        .and_then(|headers| headers.iter().find(|header| header.key == RECORD_HEADER)?.value);
+    if let Some(record) = own {
+        return Some(Bytes::copy_from_slice(record));
+    }
+    let topic = TopicName::parse(std::str::from_utf8(key).ok()?).ok()?;
+    Some(Record::outside_log(Arc::new(Message::clearing(topic, 0))).encode())
+}
