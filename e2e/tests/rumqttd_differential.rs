@@ -131,7 +131,7 @@ async fn settle(seed: u64, steps: &[Step], ours: &mut Side, theirs: &mut Side, m
 }
 
 /// This broker must deliver one copy at the right QoS, with the retain flag only on messages that were retained before,
-/// and in the publisher's order.
+/// and at each QoS in the publisher's order (MQTT-4.6.0-5).
 fn check_ours(seed: u64, ours: &Side, model: &Model) {
     for (client, got) in ours.got.iter().enumerate() {
         let mut seen = BTreeSet::new();
@@ -143,9 +143,13 @@ fn check_ours(seed: u64, ours: &Side, model: &Model) {
             let is_new = delivery.payload.is_empty() || delivery.retain || seen.insert(&delivery.payload);
             assert!(is_new, "seed {seed}: {delivery:?} twice");
         }
-        let live: Vec<_> = got.iter().filter(|delivery| !delivery.retain).map(script::sequence_of).collect();
-        for publisher in 0..CLIENTS.len() {
-            let own: Vec<_> = live.iter().filter(|(from, _)| *from == publisher).collect();
+        for (publisher, qos) in (0..CLIENTS.len()).flat_map(|publisher| [0, 1, 2].map(|qos| (publisher, qos)))
+        {
+            let live = got
+                .iter()
+                .filter(|delivery| !delivery.retain && delivery.qos == qos)
+                .map(script::sequence_of);
+            let own: Vec<_> = live.filter(|(from, _)| *from == publisher).collect();
             assert!(own.is_sorted(), "seed {seed}: client {client} got {own:?}");
         }
     }
