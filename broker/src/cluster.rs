@@ -217,6 +217,14 @@ pub trait RouteExchange: Send + Sync + 'static {
 /// Called once: when a peer has put a forwarded message into its mailboxes, or when its link was broken.
 pub type ForwardDone = Box<dyn FnOnce() + Send>;
 
+/// A [`wire::deliver::Forward`] whose record was read.
+#[derive(Debug)]
+pub struct Forwarded {
+    pub sequence: u64,
+    pub record: Record,
+    pub groups: Vec<String>,
+}
+
 /// Sends messages to peers that have live routes.
 pub trait Forwarder: Send + Sync + 'static {
     /// Sends one message to one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
@@ -250,21 +258,9 @@ pub trait LocalBroker: Send + Sync + 'static {
     /// The durable routes of a partition are unknown again, until they are replaced.
     fn forget_partition_routes(&self, partition: Partition);
 
-    /// Messages that came together from a peer follow, on this thread, up to [`Self::end_forwards`].
-    fn begin_forwards(&self);
-
-    /// Writes to the clients what they got since [`Self::begin_forwards`].
-    fn end_forwards(&self);
-
-    /// Puts a message that a peer forwarded into the mailboxes of the local receivers; it is never forwarded again.
-    /// `taken` (QoS > 0) is called when it is there; the link is broken if that takes longer than 2 s.
-    fn deliver_forwarded(
-        &self,
-        peer: &MemberId,
-        record: &Record,
-        groups: &[String],
-        taken: Option<ForwardDone>,
-    );
+    /// Puts messages that a peer forwarded into the mailboxes of the local receivers; they are never forwarded again.
+    /// `taken` (QoS > 0) is called when they are there; the link is broken if that takes longer than 2 s.
+    fn deliver_forwarded(&self, peer: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>);
 
     /// QoS > 0 messages that a peer forwarded may have been lost: closes the clean sessions, which may have missed one.
     fn handle_lost_forwards(&self, peer: &MemberId);

@@ -18,7 +18,7 @@ pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
 pub use shared::Offer;
-pub use write_batch::{WriteBatch, begin_rounds, end_rounds, finish_round};
+pub use write_batch::{WriteBatch, begin_rounds, finish_round};
 pub(crate) use write_batch::{monotonic_us, unix_ms};
 
 use crate::metrics::Metrics;

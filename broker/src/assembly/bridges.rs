@@ -4,9 +4,9 @@ use super::queues;
 use crate::app::DataPath;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::peer::table::LinkTable;
-use crate::cluster::{Coordination, ForwardDone, LocalBroker};
+use crate::cluster::{Coordination, ForwardDone, Forwarded, LocalBroker};
 use crate::log::AppendError;
-use crate::mailbox::{WriteBatch, begin_rounds, end_rounds};
+use crate::mailbox::WriteBatch;
 use crate::metrics::Metrics;
 use crate::owner::parts::Surroundings;
 use crate::registry::Registry;
@@ -23,7 +23,6 @@ use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_core::record::Record;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
@@ -78,24 +77,13 @@ impl LocalBroker for ClusterBridge {
         self.router.forget_partition_routes(partition);
     }
 
-    fn begin_forwards(&self) {
-        begin_rounds();
-    }
-
-    fn end_forwards(&self) {
-        end_rounds();
-    }
-
-    fn deliver_forwarded(
-        &self,
-        peer: &MemberId,
-        record: &Record,
-        groups: &[String],
-        taken: Option<ForwardDone>,
-    ) {
+    fn deliver_forwarded(&self, peer: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>) {
         let cache = self.cache(peer);
+        let mut cache = cache.lock();
         let mut batch = WriteBatch::begin(&self.metrics);
-        self.router.deliver_forwarded(record, groups, &mut cache.lock(), &mut batch);
+        for Forwarded { record, groups, .. } in messages {
+            self.router.deliver_forwarded(record, groups, &mut cache, &mut batch);
+        }
         batch.finish_with_round();
         // A full mailbox has closed its client, so the message counts as taken either way.
         if let Some(taken) = taken {

@@ -13,7 +13,7 @@ use super::peer::lane::{Crowding, PushError};
 use super::peer::link::Link;
 use super::wire::deliver::{Forward, ForwardAck, Resume};
 use super::wire::{Body, WireError};
-use super::{ForwardDone, Forwarder, LocalBroker};
+use super::{ForwardDone, Forwarded, Forwarder, LocalBroker};
 use bytes::Bytes;
 use incoming::Incoming;
 use outgoing::Outgoing;
@@ -107,46 +107,39 @@ impl Forwards {
         }
     }
 
-    /// Handles a forwarded message.
+    /// Takes forwards that arrived together, and acknowledges them in one frame.
     ///
     /// # Errors
     ///
-    /// [`WireError::Record`] when the record is malformed, [`WireError::Missing`] before `Resume`.
-    pub fn handle_forward(
+    /// [`WireError::Record`] when a record is malformed, [`WireError::Missing`] before `Resume`.
+    pub fn handle_forwards(
         &self,
         link: &Arc<Link>,
-        forward: Forward,
+        forwards: &mut Vec<Forward>,
         broker: &dyn LocalBroker,
     ) -> Result<(), WireError> {
-        let record = Record::decode(forward.record)?;
-        if forward.sequence == 0 {
-            broker.deliver_forwarded(&link.peer().id, &record, &forward.groups, None);
+        if forwards.is_empty() {
             return Ok(());
+        }
+        let mut messages = Vec::with_capacity(forwards.len());
+        for Forward { sequence, record, groups } in forwards.drain(..) {
+            messages.push(Forwarded { sequence, record: Record::decode(record)?, groups });
         }
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
         let entry = entry.ok_or(WireError::Missing { field: "resume" })?;
-        let received = entry.lock().receive(link, forward.sequence)?;
+        let received = entry.lock().receive(link, &mut messages)?;
         if received.is_gap {
             self.report_gap(link.peer(), broker);
         }
-        if received.is_new {
-            let (link_of_ack, sequence) = (Arc::clone(link), forward.sequence);
-            let taken: ForwardDone = Box::new(move || {
-                let ack = entry.lock().taken(&link_of_ack, sequence);
-                send_ack(&link_of_ack, ack);
-            });
-            broker.deliver_forwarded(&link.peer().id, &record, &[], Some(taken));
-        }
+        let taken = received.first.map(|first| {
+            let link = Arc::clone(link);
+            Box::new(move || {
+                let ack = entry.lock().taken(&link, first);
+                send_ack(&link, ack);
+            }) as ForwardDone
+        });
+        broker.deliver_forwarded(&link.peer().id, &messages, taken);
         Ok(())
-    }
-
-    /// All data frames that had arrived were handled: acknowledges their forwards in one frame.
-    pub fn data_processed(&self, link: &Arc<Link>) {
-        let entry = self.incoming.lock().get(&link.peer().id).cloned();
-        if let Some(entry) = entry {
-            let ack = entry.lock().flush(link);
-            send_ack(link, ack);
-        }
     }
 
     /// This incarnation is no longer a member. If it may have given up forwards to this broker, that is a gap.
@@ -188,7 +181,7 @@ impl Forwarder for Forwards {
     fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>) {
         let Some(done) = done else { return self.forward_to_groups(to, record, Vec::new()) };
         let given_up = match self.outgoing.read().get(to) {
-            Some(entry) => entry.lock().send(record.clone(), done),
+            Some(entry) => entry.lock().send(record, done),
             // Never linked, so it cannot have announced a route. It counts as gone.
             None => Some(done),
         };
@@ -198,9 +191,17 @@ impl Forwarder for Forwards {
     }
 
     fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>) {
-        let link = self.outgoing.read().get(to).and_then(|entry| entry.lock().link());
-        let forward = Body::Forward(Forward { sequence: 0, record: record.clone(), groups });
-        if link.is_none_or(|link| link.send(forward, Crowding::Shed).is_err()) {
+        let send = |link: &Link| {
+            if groups.is_empty() {
+                link.send_forward(0, record)
+            } else {
+                link.send(
+                    Body::Forward(Forward { sequence: 0, record: record.clone(), groups }),
+                    Crowding::Shed,
+                )
+            }
+        };
+        if self.outgoing.read().get(to).and_then(|entry| entry.lock().link().map(send)) != Some(Ok(())) {
             self.counts.shed.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::vec::Drain;
 use tidemill_core::member::MemberId;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -194,34 +195,28 @@ impl LinkHandler for ClusterNode {
         Ok(())
     }
 
-    fn data_begins(&self) {
-        if let Some(local) = self.local.get() {
-            local.broker.begin_forwards();
-        }
-    }
-
-    fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
+    fn handle_data(&self, link: &Arc<Link>, bodies: Drain<'_, Body>) -> Result<(), WireError> {
         let Some(local) = self.local.get() else { return Ok(()) };
-        if let Body::Forward(forward) = body {
-            self.forwards.handle_forward(link, forward, &*local.broker)
-        } else if let Body::Deliver(deliver) = body {
-            self.directory.handle_deliver(deliver)
-        } else if let Body::Release(release) = body {
-            self.directory.handle_release(release)
-        } else if let Body::Resume(resume) = body {
-            self.forwards.handle_resume(link, resume, &*local.broker);
-            Ok(())
-        } else {
+        let mut forwards = Vec::with_capacity(bodies.len());
+        for body in bodies {
+            if let Body::Forward(forward) = body {
+                forwards.push(forward);
+                continue;
+            }
+            self.forwards.handle_forwards(link, &mut forwards, &*local.broker)?;
             // The link has checked the lane: there is no other body on it.
-            Ok(())
+            if let Body::Deliver(deliver) = body {
+                self.directory.handle_deliver(deliver)?;
+            } else if let Body::Release(release) = body {
+                self.directory.handle_release(release)?;
+            } else if let Body::Resume(resume) = body {
+                self.forwards.handle_resume(link, resume, &*local.broker);
+            }
         }
+        self.forwards.handle_forwards(link, &mut forwards, &*local.broker)
     }
 
     fn data_processed(&self, link: &Arc<Link>, sequence: u64) {
-        if let Some(local) = self.local.get() {
-            local.broker.end_forwards();
-        }
-        self.forwards.data_processed(link);
         self.exchange.data_processed(link, sequence);
     }
 

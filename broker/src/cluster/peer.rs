@@ -19,6 +19,7 @@ use super::wire::{Body, WireError};
 use end::LinkEnd;
 use link::Link;
 use std::sync::Arc;
+use std::vec::Drain;
 
 /// What the rest of the broker does with links and their frames. Nothing here may wait.
 pub trait LinkHandler: Send + Sync + 'static {
@@ -32,17 +33,14 @@ pub trait LinkHandler: Send + Sync + 'static {
     /// [`WireError`] when the peer must not have sent it; the link is broken.
     fn handle_control(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError>;
 
-    /// Data frames that arrived together follow, on this thread, up to [`Self::data_processed`].
-    fn data_begins(&self);
-
-    /// A frame of the data lane, in order.
+    /// The frames of the data lane that arrived together, in order.
     ///
     /// # Errors
     ///
     /// As [`Self::handle_control`].
-    fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError>;
+    fn handle_data(&self, link: &Arc<Link>, bodies: Drain<'_, Body>) -> Result<(), WireError>;
 
-    /// All data frames of this link up to `sequence` were handled, or one after it was refused.
+    /// All data frames of this link up to `sequence` were handled.
     fn data_processed(&self, link: &Arc<Link>, sequence: u64);
 
     /// Whether the log's storage answers this broker; peers are told with each ping.

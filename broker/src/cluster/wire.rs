@@ -7,6 +7,7 @@ pub mod attach;
 pub mod call;
 pub mod deliver;
 pub mod exactly_once;
+pub mod forward;
 pub mod group;
 pub mod in_flight;
 pub mod link;
@@ -181,9 +182,12 @@ impl Frame {
     /// The encoded frame, length first.
     #[must_use]
     pub fn to_wire(&self) -> Bytes {
-        let mut output = BytesMut::with_capacity(self.encoded_len() + LENGTH_BYTES_MAX);
-        self.encode_length_delimited(&mut output).expect("a BytesMut grows as needed");
-        output.freeze()
+        self.encode_length_delimited_to_vec().into()
+    }
+
+    /// Appends what [`Self::to_wire`] returns.
+    pub fn write(&self, output: &mut Vec<u8>) {
+        self.encode_length_delimited(output).expect("a Vec grows as needed");
     }
 }
 
@@ -210,7 +214,7 @@ pub fn take_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Fram
         return Ok(None);
     }
     input.advance(head);
-    let frame = Frame::decode(input.split_to(length).freeze())?;
+    let frame = forward::read(input.split_to(length).freeze()).or_else(Frame::decode)?;
     Ok(Some((frame, head + length)))
 }
 

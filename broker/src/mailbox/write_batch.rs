@@ -75,12 +75,6 @@ pub fn finish_round() {
     });
 }
 
-/// Ends the last round and the combining of batches on this thread.
-pub fn end_rounds() {
-    finish_round();
-    ROUND.set(None);
-}
-
 /// Longer lists of mailboxes are freed instead of reused.
 const SPARE_CAPACITY_MAX: usize = 4_096;
 

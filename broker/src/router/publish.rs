@@ -229,11 +229,11 @@ impl Router {
         groups: GroupsOfPeers,
         countdown: Option<&Arc<Countdown>>,
     ) {
-        // A forward has no place in the sequence of a partition: the links number their frames.
-        let place = Sequence { producer: 0, sequence: publication.version.map_or(0, |version| version + 1) };
-        let record = self
-            .record(publication.message, publication.stored.map(|stored| stored.unique_id), place)
-            .encode();
+        // A forward has no origin: the link knows its sender, and numbers its frames.
+        let mut record = Record::outside_log(Arc::clone(publication.message));
+        record.unique_id = publication.stored.map(|stored| stored.unique_id);
+        record.origin.sequence = publication.version.map_or(0, |version| version + 1);
+        let record = record.encode();
         for peer in matches.peers_of(publication.message.qos) {
             let is_chosen = groups.iter().any(|(chosen, _)| *chosen == peer.member);
             // Nobody answers at QoS 0, not even a will that waits.

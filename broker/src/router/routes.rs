@@ -6,24 +6,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use tidemill_core::member::MemberId;
 use tidemill_core::partition::Partition;
-use tidemill_core::routes::{LiveChanges, LiveRoute};
+use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
 use tidemill_core::topic::TopicFilter;
 
 /// The announced routes in the tables, to compare them with a new snapshot.
 #[derive(Debug, Default)]
 pub(super) struct KnownRoutes {
-    peers: BTreeMap<MemberId, BTreeSet<LiveRoute>>,
+    peers: BTreeMap<MemberId, PeerRoutes>,
     partitions: BTreeMap<Partition, BTreeSet<TopicFilter>>,
 }
+
+#[derive(Debug, Default)]
+struct PeerRoutes {
+    routes: BTreeSet<LiveRoute>,
+    entries: SharedEntries,
+}
+
+/// All routes of a peer and class have the same entry in the tables.
+type SharedEntries = BTreeMap<LiveClass, Entry>;
 
 impl Router {
     /// Applies changes of the live routes of `member`.
     pub fn change_live_routes(&self, member: &MemberId, changes: &LiveChanges) {
         let mut known = self.known.lock();
-        let routes = known.peers.entry(member.clone()).or_default();
+        let PeerRoutes { routes, entries } = known.peers.entry(member.clone()).or_default();
         for route in &changes.added {
             routes.insert(route.clone());
-            self.add_live(member, route);
+            self.add_live(member, route, entries);
         }
         // After the additions, so that a filter whose class changes always has a route.
         for route in &changes.removed {
@@ -35,15 +44,15 @@ impl Router {
     /// Replaces all live routes of `member`: a snapshot, or nothing when the member is gone.
     pub fn set_live_routes(&self, member: &MemberId, routes: BTreeSet<LiveRoute>) {
         let mut known = self.known.lock();
-        let former = known.peers.remove(member).unwrap_or_default();
+        let PeerRoutes { routes: former, mut entries } = known.peers.remove(member).unwrap_or_default();
         for route in routes.difference(&former) {
-            self.add_live(member, route);
+            self.add_live(member, route, &mut entries);
         }
         for route in former.difference(&routes) {
             self.remove_live(member, route);
         }
         if !routes.is_empty() {
-            known.peers.insert(member.clone(), routes);
+            known.peers.insert(member.clone(), PeerRoutes { routes, entries });
         }
     }
 
@@ -77,10 +86,13 @@ impl Router {
         self.unknown_partitions.fetch_or(bit(partition), Ordering::AcqRel);
     }
 
-    fn add_live(&self, member: &MemberId, route: &LiveRoute) {
+    fn add_live(&self, member: &MemberId, route: &LiveRoute, entries: &mut SharedEntries) {
         match route.group() {
             Some((target, members)) => self.count_members_of(member, &target, |_| members),
-            None => drop(self.tables.insert(&route.filter, Entry::peer(member, route.class))),
+            None => {
+                let entry = entries.entry(route.class).or_insert_with(|| Entry::peer(member, route.class));
+                self.tables.insert(&route.filter, entry.clone());
+            }
         }
     }
 

@@ -56,15 +56,14 @@ pub(super) struct PeerRoute {
 #[derive(Debug, Clone)]
 pub(super) enum Entry {
     Local(Receiver),
-    /// Boxed to keep the other entries small.
-    Peer(Box<PeerRoute>),
+    Peer(Arc<PeerRoute>),
     Durable(Partition),
     Shared(Arc<ShareGroup>),
 }
 
 impl Entry {
     pub(super) fn peer(member: &MemberId, class: LiveClass) -> Self {
-        Self::Peer(Box::new(PeerRoute { member: member.clone(), class }))
+        Self::Peer(Arc::new(PeerRoute { member: member.clone(), class }))
     }
 
     fn key(&self) -> (u8, u64, Option<&PeerRoute>) {

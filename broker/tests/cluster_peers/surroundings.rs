@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidemill_broker::cluster::Forwarded;
 use tidemill_broker::cluster::{ClusterView, Coordination, ForwardDone, GroupCommand, LocalBroker, Validity};
 use tidemill_broker::owner::OwnerSide;
 use tidemill_core::attach::group::HostMembers;
@@ -17,7 +18,6 @@ use tidemill_core::attach::{
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_core::record::Record;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
 use tokio::sync::{mpsc, watch};
@@ -169,16 +169,15 @@ impl LocalBroker for Surroundings {
     fn forget_partition_routes(&self, partition: Partition) {
         self.note(|seen| drop(seen.durable.remove(&partition)));
     }
-    fn begin_forwards(&self) {}
-    fn end_forwards(&self) {}
-    fn deliver_forwarded(&self, _: &MemberId, record: &Record, _: &[String], taken: Option<ForwardDone>) {
-        let text = String::from_utf8_lossy(&record.message.payload).chars().take(20).collect();
+    fn deliver_forwarded(&self, _: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>) {
+        let text =
+            |one: &Forwarded| String::from_utf8_lossy(&one.record.message.payload).chars().take(20).collect();
         match taken {
             Some(taken) if *self.takes_forwards.lock() => taken(),
             Some(taken) => self.kept.lock().push(taken),
             None => {}
         }
-        self.note(|seen| seen.forwarded.push(text));
+        self.note(|seen| seen.forwarded.extend(messages.iter().map(text)));
     }
     fn handle_lost_forwards(&self, peer: &MemberId) {
         self.note(|seen| seen.gaps.push(peer.clone()));

@@ -9,7 +9,6 @@ use crate::cluster::wire::routes::{
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
-use tidemill_core::routes as core;
 use tidemill_core::topic::TopicFilter;
 
 /// Routes in the parts of one change; more are refused. Far above what a broker can have.
@@ -28,13 +27,12 @@ pub(super) enum Outcome {
     Diverged,
 }
 
-/// The routes of one peer, as it announced them.
+/// The routes of one peer, as it announced them. The live ones are in the router, and here only in the digest.
 #[derive(Debug, Default)]
 pub(super) struct Mirror {
     /// Sequence of the last change applied; `None` before the first snapshot.
     sequence: Option<u64>,
     digest: u128,
-    live: BTreeSet<core::LiveRoute>,
     partitions: BTreeMap<Partition, (OwnerEpoch, BTreeSet<TopicFilter>)>,
     /// Parts of one change that have arrived.
     pending: Delta,
@@ -147,14 +145,10 @@ impl Mirror {
 
     fn apply(&mut self, delta: &Delta) {
         for route in &delta.live.removed {
-            if self.live.remove(route) {
-                self.digest = self.digest.wrapping_sub(live_digest(route));
-            }
+            self.digest = self.digest.wrapping_sub(live_digest(route));
         }
         for route in &delta.live.added {
-            if self.live.insert(route.clone()) {
-                self.digest = self.digest.wrapping_add(live_digest(route));
-            }
+            self.digest = self.digest.wrapping_add(live_digest(route));
         }
         delta.partitions.iter().for_each(|change| self.apply_partition(change));
     }

@@ -80,11 +80,12 @@ impl OwnRoutes {
     /// that the order in which a receiver applies the changes does not matter.
     pub(super) fn change_live(&mut self, changes: LiveChanges) -> Announcement {
         // A set, because one SUBSCRIBE can have thousands of filters, and others wait for this lock.
-        let mut removed = BTreeSet::new();
+        let stays: BTreeSet<_> = changes.added.iter().collect();
+        let mut removed = Vec::new();
         for route in changes.removed {
-            if self.live.remove(&route).is_some() {
+            if !stays.contains(&route) && self.live.remove(&route).is_some() {
                 self.digest = self.digest.wrapping_sub(live_digest(&route));
-                removed.insert(route);
+                removed.push(route);
             }
         }
         let (mut known_at, mut added) = (0, Vec::new());
@@ -93,13 +94,12 @@ impl OwnRoutes {
                 Entry::Occupied(known_at) => *known_at.get(),
                 Entry::Vacant(place) => {
                     self.digest = self.digest.wrapping_add(live_digest(&route));
-                    removed.remove(&route);
                     added.push(route);
                     *place.insert(self.sequence + 1)
                 }
             });
         }
-        let live = LiveChanges { added, removed: removed.into_iter().collect() };
+        let live = LiveChanges { added, removed };
         Announcement { delta: self.number(Delta { live, ..Delta::default() }), known_at }
     }
 

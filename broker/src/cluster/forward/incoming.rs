@@ -1,5 +1,6 @@
 //! Numbered forwards from one peer, and which of them were acknowledged.
 
+use crate::cluster::Forwarded;
 use crate::cluster::peer::end::LinkEnd;
 use crate::cluster::peer::link::Link;
 use crate::cluster::wire::WireError;
@@ -17,24 +18,22 @@ pub(super) struct Incoming {
     peer: Option<Member>,
     link: Option<Arc<Link>>,
     last_received: u64,
-    /// Received over this link, but not in the mailboxes yet.
+    /// The first number of each read whose forwards are not in the mailboxes yet.
     open: BTreeSet<u64>,
     acknowledged: u64,
-    /// The reader is between two frames of one read; acknowledgements wait until it has handled the last one.
-    in_batch: bool,
     /// A link ended in a way in which the peer may have given up forwards, and no `Resume` has clarified that since.
     suspect: bool,
     /// `Resume` has arrived over the current link.
     resumed: bool,
 }
 
-/// What the number of a forward shows.
+/// What the numbers of forwards show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Received {
-    /// Others before it are missing.
+    /// Some are missing.
     pub(super) is_gap: bool,
-    /// It was not received before.
-    pub(super) is_new: bool,
+    /// The lowest new number.
+    pub(super) first: Option<u64>,
 }
 
 impl Incoming {
@@ -49,7 +48,6 @@ impl Incoming {
             self.suspect = false;
         }
         self.open.clear();
-        self.in_batch = false;
         self.resumed = false;
         self.link = Some(Arc::clone(link));
         lost
@@ -96,40 +94,35 @@ impl Incoming {
         self.link.as_ref().is_some_and(|current| Arc::ptr_eq(current, link))
     }
 
-    /// A forward arrived.
-    pub(super) fn receive(&mut self, link: &Arc<Link>, sequence: u64) -> Result<Received, WireError> {
+    /// Forwards arrived together. Removes those that were received before.
+    pub(super) fn receive(
+        &mut self,
+        link: &Arc<Link>,
+        messages: &mut Vec<Forwarded>,
+    ) -> Result<Received, WireError> {
         if !self.is_over(link) || !self.resumed {
             return Err(WireError::Missing { field: "resume" });
         }
-        if sequence <= self.last_received {
-            return Ok(Received { is_gap: false, is_new: false });
-        }
-        let is_gap = sequence > self.last_received + 1;
-        self.last_received = sequence;
-        self.open.insert(sequence);
-        self.in_batch = true;
-        Ok(Received { is_gap, is_new: true })
+        let mut received = Received { is_gap: false, first: None };
+        messages.retain(|&Forwarded { sequence, .. }| {
+            if sequence <= self.last_received {
+                return sequence == 0;
+            }
+            received.is_gap |= sequence > self.last_received + 1;
+            received.first.get_or_insert(sequence);
+            self.last_received = sequence;
+            true
+        });
+        self.open.extend(received.first);
+        Ok(received)
     }
 
-    /// A forward is in the mailboxes. Returns the number to acknowledge now, if any.
-    pub(super) fn taken(&mut self, link: &Arc<Link>, sequence: u64) -> Option<u64> {
+    /// The forwards that arrived with `first` are in the mailboxes. Returns the number to acknowledge now, if any.
+    pub(super) fn taken(&mut self, link: &Arc<Link>, first: u64) -> Option<u64> {
         if !self.is_over(link) {
             return None;
         }
-        self.open.remove(&sequence);
-        if self.in_batch { None } else { self.advance() }
-    }
-
-    /// The reader has handled all that had arrived. Returns the number to acknowledge now, if any.
-    pub(super) fn flush(&mut self, link: &Arc<Link>) -> Option<u64> {
-        if !self.is_over(link) {
-            return None;
-        }
-        self.in_batch = false;
-        self.advance()
-    }
-
-    fn advance(&mut self) -> Option<u64> {
+        self.open.remove(&first);
         let up_to = self.open.first().map_or(self.last_received, |lowest| lowest - 1);
         let is_news = up_to > self.acknowledged;
         self.acknowledged = self.acknowledged.max(up_to);

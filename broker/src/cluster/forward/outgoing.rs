@@ -1,11 +1,11 @@
 //! Numbered forwards to one peer.
 
 use crate::cluster::ForwardDone;
-use crate::cluster::peer::lane::{Crowding, PushError};
+use crate::cluster::peer::lane::PushError;
 use crate::cluster::peer::link::Link;
-use crate::cluster::wire::deliver::Forward;
-use crate::cluster::wire::{Body, WireError};
-use bytes::Bytes;
+
+use crate::cluster::wire::WireError;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidemill_core::member::Member;
@@ -60,8 +60,8 @@ impl Outgoing {
         self.last_sent
     }
 
-    pub(super) fn link(&self) -> Option<Arc<Link>> {
-        self.link.clone()
+    pub(super) fn link(&self) -> Option<&Link> {
+        self.link.as_deref()
     }
 
     pub(super) fn is_to(&self, member: &Member) -> bool {
@@ -74,11 +74,11 @@ impl Outgoing {
 
     /// Sends a numbered forward. Returns `done` when it cannot be sent now, or never over this link; its number is used
     /// up all the same. A full lane breaks the link, and the end of the link gives up this forward with all others.
-    pub(super) fn send(&mut self, record: Bytes, done: ForwardDone) -> Option<ForwardDone> {
+    pub(super) fn send(&mut self, record: &[u8], done: ForwardDone) -> Option<ForwardDone> {
         self.last_sent += 1;
         let Some(link) = &self.link else { return Some(done) };
-        let forward = Forward { sequence: self.last_sent, record, groups: Vec::new() };
-        if let Err(PushError::TooLarge { .. }) = link.send(Body::Forward(forward), Crowding::Waits) {
+
+        if let Err(PushError::TooLarge { .. }) = link.send_forward(self.last_sent, record) {
             return Some(done);
         }
         self.unacknowledged.push_back(Unacknowledged { sequence: self.last_sent, tick: self.ticks, done });

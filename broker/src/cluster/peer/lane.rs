@@ -1,12 +1,12 @@
 //! The sending half of one lane: a bounded queue and the peer's credit.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::sync::Notify;
 
-/// Bytes that may be on their way without the peer having processed them. A frame is sent while less than this is
-/// outstanding, so one frame may exceed it.
+/// Bytes that may be on their way without the peer having processed them. A batch is sent while less than this is
+/// outstanding, so one batch may exceed it.
 pub const CREDIT_WINDOW_BYTES: u64 = 4 << 20;
 /// The receiver grants credit after processing this much.
 pub const CREDIT_STEP_BYTES: u64 = CREDIT_WINDOW_BYTES / 4;
@@ -14,8 +14,8 @@ pub const CREDIT_STEP_BYTES: u64 = CREDIT_WINDOW_BYTES / 4;
 pub const SHED_ABOVE_BYTES: usize = 8 << 20;
 /// When more bytes than this wait, the lane is full and its link is broken.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Bytes handed to the socket in one go, unless one frame is larger.
-const BATCH_BYTES: usize = 256 * 1024;
+/// A batch, which is handed to the socket in one go, ends with the frame that reaches this size.
+const BATCH_BYTES: usize = 128 * 1024;
 
 /// What happens to a frame when the lane is crowded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,8 +46,11 @@ pub enum PushError {
 
 #[derive(Debug, Default)]
 struct State {
-    urgent: VecDeque<Bytes>,
-    waiting: VecDeque<Bytes>,
+    urgent: Vec<u8>,
+    /// Batches of whole frames. New frames are written into the last one.
+    waiting: VecDeque<Vec<u8>>,
+    /// The memory of a batch that was sent.
+    spare: Vec<u8>,
     waiting_bytes: usize,
     /// Frames numbered so far.
     sequence: u64,
@@ -65,13 +68,17 @@ impl State {
         }
     }
 
-    fn add(&mut self, crowding: Crowding, frame: Bytes) {
+    fn add(&mut self, crowding: Crowding, write: impl FnOnce(u64, &mut Vec<u8>)) {
+        self.sequence += 1;
         if crowding == Crowding::Urgent {
-            self.urgent.push_back(frame);
-        } else {
-            self.waiting_bytes += frame.len();
-            self.waiting.push_back(frame);
+            return write(self.sequence, &mut self.urgent);
         }
+        let open = self.waiting.pop_back_if(|batch| batch.len() < BATCH_BYTES);
+        let mut batch = open.unwrap_or_else(|| std::mem::take(&mut self.spare));
+        let before = batch.len();
+        write(self.sequence, &mut batch);
+        self.waiting_bytes += batch.len() - before;
+        self.waiting.push_back(batch);
     }
 }
 
@@ -83,20 +90,22 @@ pub struct SendLane {
 }
 
 impl SendLane {
-    /// Queues a frame. `build` gets the frame's number on the lane (from 1) and runs under the lane's lock, so that
+    /// Queues a frame. `write` gets the frame's number on the lane (from 1) and runs under the lane's lock, so that
     /// numbers are in the order of sending.
     ///
     /// # Errors
     ///
     /// [`PushError::Shed`]: count it. [`PushError::Full`]: break the link. No number was used.
-    pub fn push(&self, crowding: Crowding, build: impl FnOnce(u64) -> Bytes) -> Result<(), PushError> {
+    pub fn push(&self, crowding: Crowding, write: impl FnOnce(u64, &mut Vec<u8>)) -> Result<(), PushError> {
         let mut state = self.state.lock();
         state.check_room(crowding)?;
-        state.sequence += 1;
-        let frame = build(state.sequence);
-        state.add(crowding, frame);
+        // A writer that has left something waiting comes back for it, or is woken by credit.
+        let is_news = crowding == Crowding::Urgent || state.waiting.is_empty();
+        state.add(crowding, write);
         drop(state);
-        self.wake.notify_one();
+        if is_news {
+            self.wake.notify_one();
+        }
         Ok(())
     }
 
@@ -109,8 +118,7 @@ impl SendLane {
         let mut state = self.state.lock();
         state.check_room(crowding)?;
         for frame in frames {
-            state.sequence += 1;
-            state.add(crowding, frame);
+            state.add(crowding, |_, batch| batch.extend_from_slice(&frame));
         }
         drop(state);
         self.wake.notify_one();
@@ -137,7 +145,7 @@ impl SendLane {
     }
 
     /// Waits for something that may be sent. Cancel-safe: what was taken is returned.
-    pub async fn next_batch(&self) -> Bytes {
+    pub async fn next_batch(&self) -> Vec<u8> {
         loop {
             if let Some(batch) = self.take_batch() {
                 return batch;
@@ -146,29 +154,24 @@ impl SendLane {
         }
     }
 
-    fn take_batch(&self) -> Option<Bytes> {
+    /// Takes back the memory of a batch that was sent.
+    pub fn recycle(&self, mut batch: Vec<u8>) {
         let mut state = self.state.lock();
-        let mut frames: Vec<Bytes> = state.urgent.drain(..).collect();
-        let mut bytes: usize = frames.iter().map(Bytes::len).sum();
-        while bytes < BATCH_BYTES
-            && state.sent_bytes + bytes as u64 - state.processed_bytes < CREDIT_WINDOW_BYTES
-        {
-            let Some(frame) = state.waiting.pop_front() else { break };
-            state.waiting_bytes -= frame.len();
-            bytes += frame.len();
-            frames.push(frame);
+        if (state.spare.capacity()..=2 * BATCH_BYTES).contains(&batch.capacity()) {
+            batch.clear();
+            state.spare = batch;
         }
-        state.sent_bytes += bytes as u64;
-        drop(state);
-        match frames.len() {
-            0 => None,
-            1 => frames.pop(),
-            _ => {
-                let mut batch = BytesMut::with_capacity(bytes);
-                frames.iter().for_each(|frame| batch.extend_from_slice(frame));
-                Some(batch.freeze())
-            }
+    }
+
+    fn take_batch(&self) -> Option<Vec<u8>> {
+        let mut state = self.state.lock();
+        let mut batch = std::mem::take(&mut state.urgent);
+        if batch.is_empty() && state.sent_bytes - state.processed_bytes < CREDIT_WINDOW_BYTES {
+            batch = state.waiting.pop_front()?;
+            state.waiting_bytes -= batch.len();
         }
+        state.sent_bytes += batch.len() as u64;
+        (!batch.is_empty()).then_some(batch)
     }
 }
 
@@ -176,15 +179,15 @@ impl SendLane {
 mod tests {
     use super::*;
 
-    fn frame(bytes: usize) -> Bytes {
-        Bytes::from(vec![0; bytes])
+    fn frame(bytes: usize) -> impl FnOnce(u64, &mut Vec<u8>) {
+        move |_, batch| batch.resize(batch.len() + bytes, 0)
     }
 
     #[test]
     fn frames_beyond_the_credit_wait_until_the_peer_has_processed_and_urgent_ones_do_not() {
         let lane = SendLane::default();
         for _ in 0..5 {
-            lane.push(Crowding::Waits, |_| frame(1 << 20)).unwrap();
+            lane.push(Crowding::Waits, frame(1 << 20)).unwrap();
         }
         let mut sent = 0;
         while let Some(batch) = lane.take_batch() {
@@ -192,7 +195,7 @@ mod tests {
         }
         assert_eq!(sent as u64, CREDIT_WINDOW_BYTES);
 
-        lane.push(Crowding::Urgent, |_| frame(10)).unwrap();
+        lane.push(Crowding::Urgent, frame(10)).unwrap();
         assert_eq!(lane.take_batch().map(|batch| batch.len()), Some(10));
         assert_eq!(lane.take_batch(), None);
 
@@ -204,12 +207,12 @@ mod tests {
     #[test]
     fn a_crowded_lane_sheds_qos_0_first_and_is_full_only_later() {
         let lane = SendLane::default();
-        while lane.push(Crowding::Shed, |_| frame(1 << 20)).is_ok() {}
-        assert_eq!(lane.push(Crowding::Shed, |_| frame(1)), Err(PushError::Shed));
-        while lane.push(Crowding::Waits, |_| frame(1 << 20)).is_ok() {}
+        while lane.push(Crowding::Shed, frame(1 << 20)).is_ok() {}
+        assert_eq!(lane.push(Crowding::Shed, frame(1)), Err(PushError::Shed));
+        while lane.push(Crowding::Waits, frame(1 << 20)).is_ok() {}
 
-        assert_eq!(lane.push(Crowding::Waits, |_| frame(1)), Err(PushError::Full));
-        assert_eq!(lane.push(Crowding::Unbounded, |_| frame(1)), Ok(()));
-        assert_eq!(lane.push(Crowding::Urgent, |_| frame(1)), Ok(()));
+        assert_eq!(lane.push(Crowding::Waits, frame(1)), Err(PushError::Full));
+        assert_eq!(lane.push(Crowding::Unbounded, frame(1)), Ok(()));
+        assert_eq!(lane.push(Crowding::Urgent, frame(1)), Ok(()));
     }
 }

@@ -6,10 +6,12 @@ use super::heartbeat::Heartbeat;
 use super::lane::{CREDIT_STEP_BYTES, Crowding, PushError, SendLane};
 use super::table::LinkTable;
 use crate::cluster::boot_time_nanos;
+use crate::cluster::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
 use crate::cluster::wire::link::{Break, Credit, Ping, Pong};
 use crate::cluster::wire::part::{Assembly, PART_BYTES};
 use crate::cluster::wire::{Body, Frame, Lane, WireError, take_frame};
 use bytes::BytesMut;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
@@ -119,15 +121,32 @@ impl Link {
         let bytes = frame.encoded_len();
         let pushed = match lane {
             Lane::Control if bytes > PART_BYTES => self.control.push_together(crowding, frame.to_parts()),
-            Lane::Control => self.control.push(crowding, |_| frame.to_wire()),
+            Lane::Control => self.control.push(crowding, |_, batch| frame.write(batch)),
             Lane::Data => {
                 self.check_size(bytes + SEQUENCE_BYTES)?;
-                self.data.push(crowding, |sequence| {
+                self.data.push(crowding, |sequence, batch| {
                     frame.data_sequence = sequence;
-                    frame.to_wire()
+                    frame.write(batch);
                 })
             }
         };
+        self.break_if_full(pushed)
+    }
+
+    /// Sends a forward that names no groups. Without a number, it may be shed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::send`].
+    pub fn send_forward(&self, sequence: u64, record: &[u8]) -> Result<(), PushError> {
+        self.check_size(record.len() + OVERHEAD_BYTES_MAX)?;
+        let crowding = if sequence == 0 { Crowding::Shed } else { Crowding::Waits };
+        self.break_if_full(self.data.push(crowding, |data_sequence, batch| {
+            PlainForward { sender_epoch: self.own_epoch.0, data_sequence, sequence, record }.write(batch);
+        }))
+    }
+
+    fn break_if_full(&self, pushed: Result<(), PushError>) -> Result<(), PushError> {
         if pushed == Err(PushError::Full) {
             self.break_off(LinkEnd::Overflow);
         }
@@ -252,6 +271,10 @@ impl Link {
                 Ok(_) => {}
                 Err(error) => return self.break_off(LinkEnd::Connection(error.to_string())),
             }
+            // TLS hands out one record at a time. The next read finds an end or a failure again.
+            while input.len() < READ_BYTES
+                && matches!(reader.read_buf(&mut input).now_or_never(), Some(Ok(1..)))
+            {}
             if let Err(end) = self.handle_input(lane, &mut input, &mut progress, &*handler) {
                 return self.break_off(end);
             }
@@ -266,15 +289,15 @@ impl Link {
         progress: &mut Progress,
         handler: &dyn LinkHandler,
     ) -> Result<(), LinkEnd> {
-        if lane == Lane::Data {
-            handler.data_begins();
-        }
-        let handled = self.handle_frames(lane, input, progress, handler);
-        if lane == Lane::Data {
-            handler.data_processed(self, self.data_received());
+        self.handle_frames(lane, input, progress, handler)?;
+        if !progress.data.is_empty() {
+            let last = self.data_received() + progress.data.len() as u64;
+            handler.handle_data(self, progress.data.drain(..))?;
+            self.data_received.store(last, Ordering::SeqCst);
+            handler.data_processed(self, last);
         }
         input.reserve(READ_BYTES);
-        handled
+        Ok(())
     }
 
     fn handle_frames(
@@ -288,7 +311,7 @@ impl Link {
             progress.processed_bytes += bytes as u64;
             // Frames of an older epoch than the link's are dropped; the link itself belongs to one incarnation.
             if frame.sender_epoch >= self.peer_epoch.0 {
-                self.handle_frame(lane, frame, &mut progress.assembly, handler)?;
+                self.handle_frame(lane, frame, progress, handler)?;
             }
             if progress.processed_bytes - progress.granted_bytes >= CREDIT_STEP_BYTES {
                 self.grant(lane, progress);
@@ -301,12 +324,12 @@ impl Link {
         self: &Arc<Self>,
         lane: Lane,
         frame: Frame,
-        assembly: &mut Assembly,
+        progress: &mut Progress,
         handler: &dyn LinkHandler,
     ) -> Result<(), LinkEnd> {
         let mut body = frame.body.ok_or(WireError::Missing { field: "body" })?;
         if let Body::Part(part) = &body {
-            match assembly.add(part)? {
+            match progress.assembly.add(part)? {
                 Some(whole) => body = whole,
                 None => return Ok(()),
             }
@@ -315,11 +338,10 @@ impl Link {
             return Err(WireError::Value { field: "lane", value: lane as u64 }.into());
         }
         if lane == Lane::Data {
-            if frame.data_sequence != self.data_received() + 1 {
+            if frame.data_sequence != self.data_received() + progress.data.len() as u64 + 1 {
                 return Err(WireError::Value { field: "data_sequence", value: frame.data_sequence }.into());
             }
-            handler.handle_data(self, body)?;
-            self.data_received.store(frame.data_sequence, Ordering::SeqCst);
+            progress.data.push(body);
             return Ok(());
         }
         if let Body::Credit(credit) = body {
@@ -369,6 +391,7 @@ impl Link {
             if let Err(error) = written {
                 return self.break_off(LinkEnd::Connection(error.to_string()));
             }
+            self.lane(lane).recycle(batch);
         }
         let end = self.end.lock().clone();
         if let (Lane::Control, Some(end)) = (lane, end) {
@@ -387,6 +410,8 @@ struct Progress {
     processed_bytes: u64,
     granted_bytes: u64,
     assembly: Assembly,
+    /// The data frames of one read, which are handled together.
+    data: Vec<Body>,
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::member::{Member, MemberId};
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -38,7 +39,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Anybody can open them, so those from one address must leave room for others.
 const HANDSHAKES: AdmissionLimits = AdmissionLimits { total: 64, per_source: 8 };
 
-type Stream = TlsStream<TcpStream>;
+/// TLS alone reads 4 KiB with each system call.
+const SOCKET_READ_BYTES: usize = 64 * 1024;
+
+type Stream = TlsStream<BufReader<TcpStream>>;
 
 /// What the mesh needs.
 pub struct MeshConfig {
@@ -185,7 +189,7 @@ impl Mesh {
         let name = ServerName::try_from(info.member.id.as_str().to_owned())
             .map_err(|_| HandshakeError::Certificate(info.member.id.clone()))?;
         let socket = TcpStream::connect(&info.endpoint).await.map_err(HandshakeError::Io)?;
-        socket.set_nodelay(true).map_err(HandshakeError::Io)?;
+        let socket = prepare(socket)?;
         let connector = TlsConnector::from(configs.client);
         let mut stream =
             TlsStream::Client(connector.connect(name, socket).await.map_err(HandshakeError::Io)?);
@@ -218,7 +222,7 @@ impl Mesh {
     /// Greets an accepted connection. A control lane is returned with the receiver of its data lane.
     async fn accept_lane(&self, socket: TcpStream) -> Result<Option<Accepted>, DialError> {
         let configs = self.config.tls.configs().await?;
-        socket.set_nodelay(true).map_err(HandshakeError::Io)?;
+        let socket = prepare(socket)?;
         let accepting = TlsAcceptor::from(configs.server).accept(socket);
         let accepted = timeout(CERTIFICATE, accepting).await.map_err(|_| HandshakeError::Timeout)?;
         let accepted = accepted.map_err(HandshakeError::Io)?;
@@ -342,4 +346,9 @@ fn jittered(backoff: Duration) -> Duration {
     let half = backoff / 2;
     let span = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1);
     half + Duration::from_nanos(random_u64() % span)
+}
+
+fn prepare(socket: TcpStream) -> Result<BufReader<TcpStream>, HandshakeError> {
+    socket.set_nodelay(true).map_err(HandshakeError::Io)?;
+    Ok(BufReader::with_capacity(SOCKET_READ_BYTES, socket))
 }
