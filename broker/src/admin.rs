@@ -1,4 +1,4 @@
-//! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback.
+//! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback or with a client certificate.
 
 mod connections;
 mod health;
@@ -8,6 +8,7 @@ pub mod partitions;
 mod readiness;
 mod retained;
 pub mod sessions;
+mod tls;
 
 use crate::cluster::{ClusterView, MemberInfo, Validity};
 use crate::metrics::Metrics;
@@ -17,6 +18,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::serve::Listener;
 use connections::AdminListener;
 use health::Health;
 use partitions::PartitionDirectory;
@@ -31,6 +33,7 @@ use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup, Problem};
 use tidemill_contract::config;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
+use tls::TlsListener;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -52,7 +55,9 @@ pub struct Admin {
     address: SocketAddr,
     routes: axum::Router,
     /// Where `/v1` is served if the admin port can be reached from other machines.
-    local: Option<(TcpListener, axum::Router)>,
+    local: Option<(AdminListener, axum::Router)>,
+    /// Where `/v1` is served to clients with a certificate.
+    tls: Option<(TlsListener, axum::Router)>,
 }
 
 /// What readiness still waits for, by name; empty if nothing.
@@ -120,11 +125,15 @@ impl Admin {
             let routes = routes.fallback(not_found).method_not_allowed_fallback(wrong_method);
             routes.with_state(Arc::clone(&state))
         };
+        let tls = match &config.tls {
+            Some(tls) => Some((TlsListener::bind(tls).await?, finish(all.clone()))),
+            None => None,
+        };
         if address.ip().is_loopback() {
-            return Ok(Self { socket, address, routes: finish(all), local: None });
+            return Ok(Self { socket, address, routes: finish(all), local: None, tls });
         }
-        let local = bind_local(address.port()).await.map(|socket| (socket, finish(all)));
-        Ok(Self { socket, address, routes: finish(public), local })
+        let local = bind_local(address.port()).await.map(|socket| (AdminListener::new(socket), finish(all)));
+        Ok(Self { socket, address, routes: finish(public), local, tls })
     }
 
     /// The bound address; its port is the real one if 0 was configured.
@@ -133,19 +142,22 @@ impl Admin {
         self.address
     }
 
+    /// The bound address of `admin.tls`, if that is configured.
+    #[must_use]
+    pub fn tls_address(&self) -> Option<SocketAddr> {
+        self.tls.as_ref().and_then(|(listener, _)| listener.local_addr().ok())
+    }
+
     /// Serves requests until the future is dropped.
     pub async fn serve(self) {
-        let local = async {
-            if let Some((socket, routes)) = self.local {
-                serve(socket, routes).await;
-            }
-        };
-        tokio::join!(serve(self.socket, self.routes), local);
+        let plain = (AdminListener::new(self.socket), self.routes);
+        tokio::join!(serve(Some(plain)), serve(self.local), serve(self.tls));
     }
 }
 
-async fn serve(socket: TcpListener, routes: axum::Router) {
-    if let Err(error) = axum::serve(AdminListener::new(socket), routes).await {
+async fn serve(port: Option<(impl Listener<Addr = SocketAddr>, axum::Router)>) {
+    let Some((listener, routes)) = port else { return };
+    if let Err(error) = axum::serve(listener, routes).await {
         tracing::error!(%error, "admin port failed");
     }
 }

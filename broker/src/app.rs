@@ -62,6 +62,7 @@ pub struct Running {
     threads: Arc<ConnectionThreads>,
     addresses: Vec<SocketAddr>,
     admin_address: SocketAddr,
+    admin_tls_address: Option<SocketAddr>,
     connections: Arc<ConnectionCount>,
     accepting: CancellationToken,
     tasks: JoinSet<()>,
@@ -113,7 +114,7 @@ pub async fn start(
         threads: threads.handles().to_vec(),
     };
     let admin = Admin::bind(&config.admin, parts).await?;
-    let admin_address = admin.address();
+    let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
     tasks.spawn(admin.serve());
     tasks.spawn(
         Arc::clone(&data_path.router).follow_retained(wiring.view.clone(), Arc::clone(&data_path.validity)),
@@ -137,6 +138,7 @@ pub async fn start(
         threads,
         addresses,
         admin_address,
+        admin_tls_address,
         connections,
         accepting,
         tasks,
@@ -172,6 +174,11 @@ impl Running {
     #[must_use]
     pub fn admin_address(&self) -> SocketAddr {
         self.admin_address
+    }
+
+    #[must_use]
+    pub fn admin_tls_address(&self) -> Option<SocketAddr> {
+        self.admin_tls_address
     }
 
     /// The parts around which owner and peers are built.

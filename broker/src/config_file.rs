@@ -103,6 +103,9 @@ impl Environment {
                 [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
             }
         }
+        if let Some(tls) = &mut config.admin.tls {
+            [&mut tls.certificate_file, &mut tls.key_file].into_iter().for_each(name_member);
+        }
         if let Some(peers) = &mut config.peers {
             if peers.advertised.is_none()
                 && let Some(pod_ip) = &self.pod_ip

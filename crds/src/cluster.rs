@@ -1,5 +1,6 @@
 //! `MqttCluster`: one Tidemill cluster.
 
+pub(crate) mod admin;
 pub(crate) mod kafka;
 pub(crate) mod listener;
 pub(crate) mod sessions;
@@ -7,6 +8,7 @@ pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod status;
 
+use admin::Admin;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
@@ -64,6 +66,8 @@ use status::MqttClusterStatus;
 #[x_kube(
     validation = Rule::new("has(self.auth)")
         .message("auth is missing: say who may connect, for example auth: {anonymous: true}"),
+    validation = Rule::new("!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)")
+        .message("a listener has the port of the admin API: choose another admin.tls.port"),
     validation = Rule::new("has(self.kafka) != has(self.embedded)")
         .message("exactly one of kafka and embedded must be given: it is where messages are kept"),
     validation = Rule::new("has(self.kafka) == has(oldSelf.kafka)")
@@ -106,6 +110,9 @@ pub struct MqttClusterSpec {
     /// Who may connect. There is no default, so that no cluster is open by accident.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+    /// The admin API. Default: only `kubectl port-forward` reaches it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin: Option<Admin>,
     /// Persistent sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,

@@ -11,6 +11,7 @@
 mod cluster;
 mod definition;
 
+pub use cluster::admin::{Admin, AdminTls};
 pub use cluster::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls, SaslMechanism};
 pub use cluster::kafka::{Durability, Embedded, Kafka, TopicManagement};
 pub use cluster::listener::{Listener, ListenerProtocol, ListenerService, ServiceType};

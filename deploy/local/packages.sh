@@ -8,6 +8,7 @@
 #   check       linters of scripts
 #   mosquitto   clients and a broker to test and to compare with
 #   kafka       what the local Kafka is fetched and run with
+#   clocks      what gives a process a wrong clock
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
 #
@@ -27,12 +28,13 @@ for set in "$@"; do
     check) required+=(git shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     kafka) required+=(java) ;;
+    clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, kafka, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, kafka, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 

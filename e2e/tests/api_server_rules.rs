@@ -125,6 +125,8 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
             "taken by the brokers' own ports",
         ),
         (kafka(&[("listeners", json!([{"name": "a", "port": 7883}]))]), "taken by the brokers' own ports"),
+        (kafka(&[("admin", json!({"tls": {"port": 1883}}))]), "a listener has the port of the admin API"),
+        (kafka(&[("admin", json!({"tls": {"port": 8081}}))]), "taken by the brokers' own ports"),
         (kafka(&[("membership", timings)]), "stopAfterSecs must exceed twice renewIntervalSecs"),
         (kafka(&[("membership", json!({"renewIntervalSecs": 5}))]), "come together"),
         (kafka(&[("replica", json!(3))]), "replica"),

@@ -4,5 +4,7 @@
 pub const MQTT: u16 = 1883;
 /// Health, readiness and metrics; on loopback also the admin API.
 pub const ADMIN: u16 = 8080;
+/// The admin API beyond loopback, for clients with a certificate.
+pub const ADMIN_TLS: u16 = 8443;
 /// Links between brokers, always with mutual TLS.
 pub const PEERS: u16 = 7883;

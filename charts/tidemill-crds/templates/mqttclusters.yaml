@@ -46,6 +46,23 @@ spec:
           spec:
             description: A cluster of Tidemill MQTT brokers.
             properties:
+              admin:
+                description: "The admin API. Default: only `kubectl port-forward` reaches it."
+                properties:
+                  tls:
+                    description: Serves the admin API at the Service `<cluster>-admin`, to clients with the certificate of the Secret `<cluster>-admin-client`. `{}` is enough.
+                    properties:
+                      port:
+                        default: 8443
+                        description: Port of the brokers and of the Service, 1024 or higher. Not that of a listener, and not 7883, 8080 or 8081.
+                        maximum: 65535
+                        minimum: 1024
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: the ports 7883, 8080 and 8081 are taken by the brokers' own ports
+                          rule: "!(self in [7883, 8080, 8081])"
+                    type: object
+                type: object
               auth:
                 description: Who may connect. There is no default, so that no cluster is open by accident.
                 properties:
@@ -594,6 +611,8 @@ spec:
             x-kubernetes-validations:
             - message: "auth is missing: say who may connect, for example auth: {anonymous: true}"
               rule: has(self.auth)
+            - message: "a listener has the port of the admin API: choose another admin.tls.port"
+              rule: "!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)"
             - message: "exactly one of kafka and embedded must be given: it is where messages are kept"
               rule: has(self.kafka) != has(self.embedded)
             - message: "a cluster cannot switch between kafka and embedded: its messages would stay behind"

@@ -1,7 +1,8 @@
 //! Makes keys and signs certificates. Only this module of the operator uses randomness.
 
 use crate::controller::certificates::{
-    AUTHORITY_VALIDITY, CertificatePlan, Credential, PEER_VALIDITY, PeerCredential, PeerIdentity,
+    AUTHORITY_VALIDITY, AdminCredentials, AdminPlan, CertificatePlan, ClusterIdentity, Credential,
+    PEER_VALIDITY, SignedCredential,
 };
 use k8s_openapi::jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use rcgen::{
@@ -21,19 +22,28 @@ pub struct AuthorityError(#[from] rcgen::Error);
 /// # Errors
 ///
 /// [`AuthorityError`] when the Secret of the authority is damaged. An administrator must restore or delete it.
-pub fn issue(plan: &CertificatePlan, cluster: &str, now: Timestamp) -> Result<PeerIdentity, AuthorityError> {
+pub fn issue(
+    plan: &CertificatePlan,
+    cluster: &str,
+    now: Timestamp,
+) -> Result<ClusterIdentity, AuthorityError> {
     let authority = match &plan.authority {
         Some(authority) => authority.clone(),
         None => make_authority(cluster, now)?,
     };
+    let sign = |holder| sign(holder, &authority, now);
     let mut peers = plan.keep.clone();
-    if !plan.issue.is_empty() {
-        let issuer = Issuer::from_ca_cert_pem(&authority.certificate, KeyPair::from_pem(&authority.key)?)?;
-        for pod in &plan.issue {
-            peers.insert(pod.clone(), make_peer(pod, &issuer, now)?);
-        }
+    for pod in &plan.issue {
+        peers.insert(pod.clone(), sign(Holder::Broker { pod })?);
     }
-    Ok(PeerIdentity { authority, peers })
+    let admin = match &plan.admin {
+        Some(AdminPlan { hosts, server, client }) => Some(AdminCredentials {
+            server: server.clone().map_or_else(|| sign(Holder::AdminServer { hosts }), Ok)?,
+            client: client.clone().map_or_else(|| sign(Holder::AdminClient), Ok)?,
+        }),
+        None => None,
+    };
+    Ok(ClusterIdentity { authority, peers, admin })
 }
 
 fn make_authority(cluster: &str, now: Timestamp) -> Result<Credential, rcgen::Error> {
@@ -47,22 +57,41 @@ fn make_authority(cluster: &str, now: Timestamp) -> Result<Credential, rcgen::Er
     Ok(Credential { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// The certificate carries the name of the pod and is for both ends of a link.
-fn make_peer(
-    pod: &str,
-    issuer: &Issuer<'_, KeyPair>,
+/// Whom a certificate is for.
+#[derive(Clone, Copy)]
+enum Holder<'a> {
+    /// Both ends of a link.
+    Broker {
+        pod: &'a str,
+    },
+    AdminServer {
+        hosts: &'a [String],
+    },
+    /// Has no DNS name, so no broker takes it for a member.
+    AdminClient,
+}
+
+fn sign(
+    holder: Holder<'_>,
+    authority: &Credential,
     now: Timestamp,
-) -> Result<PeerCredential, rcgen::Error> {
-    let mut params = CertificateParams::new(vec![pod.to_owned()])?;
-    params.distinguished_name.push(DnType::CommonName, pod);
+) -> Result<SignedCredential, rcgen::Error> {
+    use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    let (name, hosts, purposes) = match holder {
+        Holder::Broker { pod } => (pod, vec![pod.to_owned()], vec![ServerAuth, ClientAuth]),
+        Holder::AdminServer { hosts } => ("admin API", hosts.to_vec(), vec![ServerAuth]),
+        Holder::AdminClient => ("admin", Vec::new(), vec![ClientAuth]),
+    };
+    let issuer = Issuer::from_ca_cert_pem(&authority.certificate, KeyPair::from_pem(&authority.key)?)?;
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name.push(DnType::CommonName, name);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = purposes;
     let expires = set_validity(&mut params, now, PEER_VALIDITY);
     let key = KeyPair::generate()?;
-    let certificate = params.signed_by(&key, issuer)?;
-    Ok(PeerCredential {
+    let certificate = params.signed_by(&key, &issuer)?;
+    Ok(SignedCredential {
         credential: Credential { certificate: certificate.pem(), key: key.serialize_pem() },
         expires,
     })
@@ -86,18 +115,23 @@ fn set_validity(params: &mut CertificateParams, now: Timestamp, validity: Signed
 mod tests {
     use super::*;
     use crate::controller::certificates::plan_certificates;
-    use crate::controller::fixtures::now;
+    use crate::controller::fixtures::{kafka_cluster, now};
+    use crate::controller::validate::validate;
     use rustls::RootCertStore;
     use rustls::pki_types::pem::PemObject;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+    use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
     use std::sync::Arc;
 
-    fn issued(pods: &[&str]) -> PeerIdentity {
+    fn issued(pods: &[&str]) -> ClusterIdentity {
         let pods: Vec<_> = pods.iter().map(|pod| (*pod).to_owned()).collect();
         issue(&plan_certificates(&pods, None, None, now()), "demo", Timestamp::now()).unwrap()
     }
 
-    fn chain(identity: &PeerIdentity, pod: &str) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+    fn chain(
+        identity: &ClusterIdentity,
+        pod: &str,
+    ) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         let credential = &identity.peers[pod].credential;
         (
             vec![CertificateDer::from_pem_slice(credential.certificate.as_bytes()).unwrap()],
@@ -117,9 +151,7 @@ mod tests {
         let (server_chain, server_key) = chain(&identity, "demo-0");
         let (client_chain, client_key) = chain(&identity, "demo-1");
         let verifier =
-            rustls::server::WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-                .build()
-                .unwrap();
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build().unwrap();
         let server = rustls::ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -153,12 +185,41 @@ mod tests {
     }
 
     #[test]
+    fn certificates_of_the_admin_api_serve_their_own_end_and_name_no_member() {
+        let hosts = validate(&kafka_cluster()).unwrap().admin_hosts();
+        let admin = Some(AdminPlan { hosts, server: None, client: None });
+        let plan = CertificatePlan { admin, ..plan_certificates(&[], None, None, now()) };
+
+        let identity = issue(&plan, "demo", Timestamp::now()).unwrap();
+
+        let admin = identity.admin.unwrap();
+        let [authority, server, client] =
+            [identity.authority, admin.server.credential, admin.client.credential]
+                .map(|one| CertificateDer::from_pem_slice(one.certificate.as_bytes()).unwrap());
+        let names = |certificate, name: &str| {
+            let parsed = ParsedCertificate::try_from(certificate).unwrap();
+            rustls::client::verify_server_name(&parsed, &name.try_into().unwrap()).is_ok()
+        };
+        assert!(
+            names(&server, "demo-admin.messaging.svc") && names(&server, "demo-0.demo-peers.messaging.svc")
+        );
+        assert!(!names(&server, "demo-0") && !names(&client, "demo-0") && !names(&client, "admin"));
+        let mut roots = RootCertStore::empty();
+        roots.add(authority).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().unwrap();
+        let is_client = |certificate| verifier.verify_client_cert(certificate, &[], UnixTime::now()).is_ok();
+        assert!(is_client(&client) && !is_client(&server));
+    }
+
+    #[test]
     fn what_is_kept_stays_byte_for_byte() {
         let first = issued(&["demo-0"]);
         let plan = CertificatePlan {
             authority: Some(first.authority.clone()),
             keep: first.peers.clone(),
             issue: vec!["demo-1".to_owned()],
+            admin: None,
         };
 
         let second = issue(&plan, "demo", now()).unwrap();
@@ -175,6 +236,7 @@ mod tests {
             authority: Some(damaged),
             keep: std::collections::BTreeMap::new(),
             issue: vec!["demo-0".to_owned()],
+            admin: None,
         };
 
         assert!(issue(&plan, "demo", now()).is_err());

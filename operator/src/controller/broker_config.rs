@@ -15,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Mount path of the Secret with the brokers' certificates.
 pub(crate) const TLS_DIRECTORY: &str = "/etc/tidemill-tls";
+/// Mount path of the Secret with the certificate of the admin API.
+pub(crate) const ADMIN_TLS_DIRECTORY: &str = "/etc/tidemill-admin-tls";
 /// Mount path of the volume.
 pub(crate) const DATA_DIRECTORY: &str = "/var/lib/tidemill";
 
@@ -23,7 +25,10 @@ pub(crate) fn broker_config(namespace: &str, name: &str, spec: &MqttClusterSpec,
     let mut config = Config {
         cluster: config::ClusterName(name.to_owned()),
         listeners: config::Listeners(spec.listeners.iter().map(listener).collect()),
-        admin: config::Admin { address: format!("0.0.0.0:{}", ports::ADMIN) },
+        admin: config::Admin {
+            address: format!("0.0.0.0:{}", ports::ADMIN),
+            tls: admin_port(spec).map(admin_tls),
+        },
         data: config::Data { directory: PathBuf::from(DATA_DIRECTORY) },
         auth: config::Auth { anonymous: auth.anonymous },
         ..Config::default()
@@ -77,6 +82,22 @@ fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {
         renew_interval_secs: wanted.renew_interval_secs,
         stop_after_secs: wanted.stop_after_secs,
         strict_identity: wanted.strict_identity.unwrap_or_default(),
+    }
+}
+
+/// The port on which the admin API is served to other pods, if the spec asks for that. It is not the default, because
+/// it changes the pods, and brokers of earlier releases refuse its keys.
+pub(crate) fn admin_port(spec: &MqttClusterSpec) -> Option<u16> {
+    Some(spec.admin.as_ref()?.tls.as_ref()?.port)
+}
+
+fn admin_tls(port: u16) -> config::AdminTls {
+    let file = |name| PathBuf::from(ADMIN_TLS_DIRECTORY).join(name);
+    config::AdminTls {
+        address: format!("0.0.0.0:{port}"),
+        ca_file: file("ca.crt"),
+        certificate_file: file("tls.crt"),
+        key_file: file("tls.key"),
     }
 }
 

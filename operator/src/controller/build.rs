@@ -9,7 +9,7 @@ pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod stateful_set;
 
-use crate::controller::certificates::PeerIdentity;
+use crate::controller::certificates::ClusterIdentity;
 use crate::controller::plan::Plan;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -30,16 +30,16 @@ pub struct Objects {
     pub leases: Vec<Lease>,
     pub secrets: Vec<Secret>,
     pub config_map: ConfigMap,
-    /// The headless Service, then one per listener.
+    /// The headless Service, one per listener, and that of the admin API.
     pub services: Vec<Service>,
     /// `None` for a single broker, because its node could never be drained.
     pub disruption_budget: Option<PodDisruptionBudget>,
     pub stateful_set: StatefulSet,
 }
 
-/// `identity` has the certificates that [`Plan::certificates`] asks for; `None` for a broker without peers.
+/// `identity` has the certificates that [`Plan::certificates`] asks for; `None` for a cluster that needs none.
 #[must_use]
-pub fn build(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&PeerIdentity>) -> Objects {
+pub fn build(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&ClusterIdentity>) -> Objects {
     let has_leases = cluster.has_leases();
     Objects {
         service_account: access::build_service_account(cluster),

@@ -1,4 +1,4 @@
-//! Which certificates of the links between brokers must be issued. Pure: `clients/authority` makes keys and signs.
+//! Which certificates of the links between brokers and of the admin API must be issued. Pure: `clients/authority` makes keys and signs.
 
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
 use k8s_openapi::api::core::v1::Secret;
@@ -11,6 +11,9 @@ pub const PEER_VALIDITY: SignedDuration = SignedDuration::from_hours(2 * 365 * 2
 /// A certificate is renewed when it expires in less than this. Brokers use the new one for new links.
 const PEER_RENEWAL: SignedDuration = SignedDuration::from_hours(365 * 24);
 pub const AUTHORITY_VALIDITY: SignedDuration = SignedDuration::from_hours(10 * 365 * 24);
+
+/// A Secret with one certificate has it as `tls.crt` and `tls.key`.
+pub const SINGLE: &str = "tls";
 
 /// A certificate and its private key, both as PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,22 +28,30 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-/// The certificate with which a broker authenticates, as client and as server of a link.
+/// A certificate that the cluster's authority has signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerCredential {
+pub struct SignedCredential {
     pub credential: Credential,
     pub expires: Timestamp,
 }
 
-/// The certificate authority of a cluster and the certificates of its brokers.
+/// The certificate authority of a cluster and the certificates that it has signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerIdentity {
+pub struct ClusterIdentity {
     pub authority: Credential,
     /// By pod.
-    pub peers: BTreeMap<String, PeerCredential>,
+    pub peers: BTreeMap<String, SignedCredential>,
+    pub admin: Option<AdminCredentials>,
 }
 
-impl PeerIdentity {
+/// The certificates for the two ends of a connection to the admin API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdminCredentials {
+    pub server: SignedCredential,
+    pub client: SignedCredential,
+}
+
+impl ClusterIdentity {
     #[must_use]
     pub fn authority_hash(&self) -> String {
         authority_hash(&self.authority.certificate)
@@ -52,9 +63,20 @@ pub struct CertificatePlan {
     /// The present authority; `None` if one must be made.
     pub authority: Option<Credential>,
     /// Certificates that stay, by pod.
-    pub keep: BTreeMap<String, PeerCredential>,
+    pub keep: BTreeMap<String, SignedCredential>,
     /// Pods that need a new certificate.
     pub issue: Vec<String>,
+    /// `None` if the admin API is not served to other pods.
+    pub admin: Option<AdminPlan>,
+}
+
+/// The certificates of the admin API that stay; one that is `None` must be issued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdminPlan {
+    /// The DNS names of the server.
+    pub hosts: Vec<String>,
+    pub server: Option<SignedCredential>,
+    pub client: Option<SignedCredential>,
 }
 
 /// Compares the two Secrets with what `pods` need. A certificate stays until it is due for renewal or the authority is
@@ -67,21 +89,25 @@ pub fn plan_certificates(
     now: Timestamp,
 ) -> CertificatePlan {
     let authority = authority_secret.and_then(|secret| credential(secret, "ca"));
-    let mut keep = BTreeMap::new();
-    if let (Some(authority), Some(secret)) = (&authority, peer_secret)
-        && secret.annotations().get(ANNOTATION_AUTHORITY) == Some(&authority_hash(&authority.certificate))
-    {
-        let expiry = expiry(secret);
-        for pod in pods {
-            if let (Some(credential), Some(expires)) = (credential(secret, pod), expiry.get(pod))
-                && expires.duration_since(now) > PEER_RENEWAL
-            {
-                keep.insert(pod.clone(), PeerCredential { credential, expires: *expires });
-            }
-        }
-    }
+    let keep = |pod: &String| Some((pod.clone(), lasting(authority.as_ref()?, peer_secret?, pod, now)?));
+    let keep: BTreeMap<_, _> = pods.iter().filter_map(keep).collect();
     let issue = pods.iter().filter(|pod| !keep.contains_key(*pod)).cloned().collect();
-    CertificatePlan { authority, keep, issue }
+    CertificatePlan { authority, keep, issue, admin: None }
+}
+
+/// The certificate `name` of `secret`, if it is of `authority` and not due for renewal.
+#[must_use]
+pub fn lasting(
+    authority: &Credential,
+    secret: &Secret,
+    name: &str,
+    now: Timestamp,
+) -> Option<SignedCredential> {
+    let is_of_authority =
+        *secret.annotations().get(ANNOTATION_AUTHORITY)? == authority_hash(&authority.certificate);
+    let (credential, expires) = (credential(secret, name)?, *expiry(secret).get(name)?);
+    (is_of_authority && expires.duration_since(now) > PEER_RENEWAL)
+        .then_some(SignedCredential { credential, expires })
 }
 
 /// When each certificate of the Secret expires, as its annotation says.

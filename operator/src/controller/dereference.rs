@@ -31,6 +31,9 @@ pub struct Observed {
     pub authority: Option<Secret>,
     /// The Secret with the brokers' certificates.
     pub peer_tls: Option<Secret>,
+    /// The Secrets of the admin API, if the spec asks for it.
+    pub admin_server: Option<Secret>,
+    pub admin_client: Option<Secret>,
     /// `None` for an embedded cluster.
     pub kafka: Option<KafkaObservation>,
     /// `None` for an embedded cluster, and if Secrets are missing.
@@ -81,6 +84,13 @@ pub async fn dereference(
         tokio::join!(observe_kafka(&secrets, kafka, cluster), objects, Box::pin(find_named(client, cluster)));
     let (kafka, kafka_access) = kafka?;
     let (stateful_set, pods, leases, services, disruption_budgets, authority, peer_tls) = objects?;
+    let (admin_server, admin_client) = match cluster.admin_port {
+        Some(_) => (
+            secrets.get_opt(&cluster.admin_server_secret()).await?,
+            secrets.get_opt(&cluster.admin_client_secret()).await?,
+        ),
+        None => (None, None),
+    };
     let known_topics = status.map(|status| status.topics.clone()).unwrap_or_default();
     Ok(Observed {
         stateful_set,
@@ -90,6 +100,8 @@ pub async fn dereference(
         disruption_budgets,
         authority,
         peer_tls,
+        admin_server,
+        admin_client,
         kafka,
         kafka_access,
         known_topics,
@@ -101,23 +113,29 @@ pub async fn dereference(
 async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Named>, kube::Error> {
     let name = || Some(cluster.name.clone());
     let of_peers = |name: String| cluster.has_leases().then_some(name);
-    let service = |name: String| get_named::<Service>(client, cluster, Some(name));
-    let services = cluster.listeners.iter().map(|listener| service(cluster.listener_service(listener)));
-    let services = try_join_all(services.chain([service(cluster.peer_service())]));
-    let secret = |name: String| get_named::<Secret>(client, cluster, of_peers(name));
-    let (set, account, role, binding, config, budget, authority, peer_tls, services) = tokio::try_join!(
+    let of_admin = |name: String| cluster.admin_port.map(|_| name);
+    let services = cluster.listeners.iter().map(|listener| Some(cluster.listener_service(listener)));
+    let services = services.chain([Some(cluster.peer_service()), of_admin(cluster.admin_service())]);
+    let services = try_join_all(services.map(|name| get_named::<Service>(client, cluster, name)));
+    let secrets = [
+        cluster.has_authority().then(|| cluster.authority_secret()),
+        of_peers(cluster.peer_secret()),
+        of_admin(cluster.admin_server_secret()),
+        of_admin(cluster.admin_client_secret()),
+    ];
+    let secrets = try_join_all(secrets.map(|name| get_named::<Secret>(client, cluster, name)));
+    let (set, account, role, binding, config, budget, secrets, services) = tokio::try_join!(
         get_named::<StatefulSet>(client, cluster, name()),
         get_named::<ServiceAccount>(client, cluster, name()),
         get_named::<Role>(client, cluster, name().and_then(of_peers)),
         get_named::<RoleBinding>(client, cluster, name().and_then(of_peers)),
         get_named::<ConfigMap>(client, cluster, Some(cluster.config_map())),
         get_named::<PodDisruptionBudget>(client, cluster, name().filter(|_| cluster.replicas >= 2)),
-        secret(cluster.authority_secret()),
-        secret(cluster.peer_secret()),
+        secrets,
         services,
     )?;
-    let all = [set, account, role, binding, config, budget, authority, peer_tls];
-    Ok(all.into_iter().chain(services).flatten().collect())
+    let all = [set, account, role, binding, config, budget];
+    Ok(all.into_iter().chain(secrets).chain(services).flatten().collect())
 }
 
 /// The object `name`; `None` as well for an object that the cluster does not need.

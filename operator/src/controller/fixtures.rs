@@ -1,6 +1,6 @@
 //! Clusters and observations for the tests of this folder.
 
-use crate::controller::certificates::{Credential, PEER_VALIDITY, PeerCredential, PeerIdentity};
+use crate::controller::certificates::{ClusterIdentity, Credential, PEER_VALIDITY, SignedCredential};
 use crate::controller::dereference::Observed;
 use crate::controller::topics::desired_topics;
 use crate::controller::validate::ValidatedCluster;
@@ -194,15 +194,19 @@ pub(crate) fn ready_pod(name: &str) -> Pod {
 }
 
 /// An identity with readable text instead of random keys, so that golden files stay the same.
-pub(crate) fn identity(pods: &[&str]) -> PeerIdentity {
+pub(crate) fn identity(pods: &[&str]) -> ClusterIdentity {
     let credential = |name: &str| Credential {
         certificate: format!("certificate of {name}"),
         key: format!("key of {name}"),
     };
     let peer = |pod: &&str| {
-        ((*pod).to_owned(), PeerCredential { credential: credential(pod), expires: now() + PEER_VALIDITY })
+        ((*pod).to_owned(), SignedCredential { credential: credential(pod), expires: now() + PEER_VALIDITY })
     };
-    PeerIdentity { authority: credential("the authority"), peers: pods.iter().map(peer).collect() }
+    ClusterIdentity {
+        authority: credential("the authority"),
+        peers: pods.iter().map(peer).collect(),
+        admin: None,
+    }
 }
 
 /// Everything as it is when `replicas` brokers run the spec of [`kafka_cluster`] and share the groups evenly.

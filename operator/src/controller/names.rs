@@ -57,6 +57,35 @@ impl ValidatedCluster {
         format!("{}-peer-tls", self.name)
     }
 
+    /// The Service of the admin API. No listener can have this name.
+    #[must_use]
+    pub fn admin_service(&self) -> String {
+        format!("{}-admin", self.name)
+    }
+
+    /// The DNS names of the admin API: those of its Service and of each pod. None of them can be the name of a member.
+    #[must_use]
+    pub fn admin_hosts(&self) -> Vec<String> {
+        let (service, namespace) = (self.admin_service(), &self.namespace);
+        let mut hosts = vec![service.clone()];
+        for name in [service, format!("*.{}", self.peer_service())] {
+            hosts.extend(["", ".svc", ".svc.cluster.local"].map(|end| format!("{name}.{namespace}{end}")));
+        }
+        hosts
+    }
+
+    /// The Secret with the server certificate of the admin API. Every broker mounts it.
+    #[must_use]
+    pub fn admin_server_secret(&self) -> String {
+        format!("{}-admin-tls", self.name)
+    }
+
+    /// The Secret with the client certificate for the admin API. No broker mounts it.
+    #[must_use]
+    pub fn admin_client_secret(&self) -> String {
+        format!("{}-admin-client", self.name)
+    }
+
     /// The labels that select the brokers' pods. They must never change, because the selector of a StatefulSet is
     /// immutable.
     #[must_use]

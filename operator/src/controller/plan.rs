@@ -1,14 +1,14 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
 use crate::controller::broker_config::config_hash;
-use crate::controller::certificates::{CertificatePlan, plan_certificates};
+use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::topics::{KafkaObservation, report_topics};
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -41,7 +41,7 @@ pub struct LeaseToCreate {
 /// An object to delete, by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Surplus {
-    /// Of a listener that is not in the spec.
+    /// Of a listener or of the admin API, which the spec does not have.
     Service(String),
     /// Of a cluster with a single broker.
     DisruptionBudget(String),
@@ -57,7 +57,7 @@ pub struct Plan {
     pub missing_leases: Vec<LeaseToCreate>,
     /// Names of the leases that brokers may write.
     pub granted_leases: Vec<String>,
-    /// `None` for a broker without peers.
+    /// `None` for a cluster that needs none.
     pub certificates: Option<CertificatePlan>,
     /// Topics that are missing or differ from the spec.
     pub topics: TopicReport,
@@ -93,11 +93,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         image,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
-        certificates: cluster.has_leases().then(|| {
-            let pods: Vec<_> =
-                (0..replicas.max(cluster.replicas)).map(|ordinal| cluster.pod(ordinal)).collect();
-            plan_certificates(&pods, observed.authority.as_ref(), observed.peer_tls.as_ref(), now)
-        }),
+        certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
         topics: topic_report(cluster, observed),
         holds_brokers: false,
         surplus: surplus(cluster, observed),
@@ -121,6 +117,24 @@ impl Plan {
         self.holds_brokers =
             self.operation != Operation::Create && (is_refused || is_missing || has_no_credentials);
     }
+}
+
+fn certificates(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    replicas: i32,
+    now: Timestamp,
+) -> CertificatePlan {
+    let peers = if cluster.has_leases() { replicas.max(cluster.replicas) } else { 0 };
+    let pods: Vec<_> = (0..peers).map(|ordinal| cluster.pod(ordinal)).collect();
+    let plan = plan_certificates(&pods, observed.authority.as_ref(), observed.peer_tls.as_ref(), now);
+    let keep = |secret: Option<&Secret>| lasting(plan.authority.as_ref()?, secret?, SINGLE, now);
+    let admin = cluster.admin_port.map(|_| AdminPlan {
+        hosts: cluster.admin_hosts(),
+        server: keep(observed.admin_server.as_ref()),
+        client: keep(observed.admin_client.as_ref()),
+    });
+    CertificatePlan { admin, ..plan }
 }
 
 fn manages_topics(cluster: &ValidatedCluster) -> bool {
@@ -226,6 +240,7 @@ fn surplus(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Surplus> {
     let mut wanted: BTreeSet<_> =
         cluster.listeners.iter().map(|listener| cluster.listener_service(listener)).collect();
     wanted.insert(cluster.peer_service());
+    wanted.extend(cluster.admin_port.map(|_| cluster.admin_service()));
     // Others may have copied the labels.
     let own = |metadata: &ObjectMeta| cluster.owns(metadata).then(|| name(metadata).to_owned());
     let services = observed.services.iter().filter_map(|service| own(&service.metadata));

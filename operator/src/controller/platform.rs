@@ -50,7 +50,8 @@ impl ValidatedCluster {
         let config = &mut self.config;
         let listeners = config.listeners.0.iter_mut().map(|listener| &mut listener.address);
         let peers = config.peers.iter_mut().map(|peers| &mut peers.address);
-        for address in listeners.chain(peers).chain([&mut config.admin.address]) {
+        let admin_tls = config.admin.tls.iter_mut().map(|tls| &mut tls.address);
+        for address in listeners.chain(peers).chain(admin_tls).chain([&mut config.admin.address]) {
             if let Ok(parsed) = address.parse() {
                 *address = platform.listen_at(parsed).to_string();
             }

@@ -110,7 +110,7 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         }
     };
     let status = cluster.status.as_ref();
-    let observed = dereference(&context.client, &context.kafka, &validated, status).await;
+    let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, status)).await;
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
     let mut plan = plan(&validated, &observed, &context.default_image, now);

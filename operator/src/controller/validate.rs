@@ -1,7 +1,7 @@
 //! Checks the spec of an MqttCluster. Pure. It repeats the validation rules of the definition, because objects in the
 //! API server may be older than a rule.
 
-use crate::controller::broker_config::broker_config;
+use crate::controller::broker_config::{admin_port, broker_config};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use tidemill_contract::config::{Config, ConfigError};
 use tidemill_contract::names;
@@ -60,6 +60,8 @@ pub struct ValidatedCluster {
     /// `None`: the brokers keep their image; new ones get the operator's default.
     pub image: Option<String>,
     pub listeners: Vec<Listener>,
+    /// Where other pods reach the admin API; `None` if they do not.
+    pub admin_port: Option<u16>,
     pub store: Store,
     /// The config file of every broker.
     pub config: Config,
@@ -110,6 +112,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         replicas: spec.replicas,
         image: spec.image.clone(),
         listeners: spec.listeners.clone(),
+        admin_port: admin_port(spec),
         store,
         config,
         resources: spec.resources.clone(),
@@ -150,6 +153,12 @@ impl ValidatedCluster {
             Store::Kafka { .. } => true,
             Store::Embedded(_) => false,
         }
+    }
+
+    /// Whether the cluster needs a certificate authority.
+    #[must_use]
+    pub fn has_authority(&self) -> bool {
+        self.has_leases() || self.admin_port.is_some()
     }
 
     #[must_use]
@@ -274,6 +283,16 @@ mod tests {
 
             assert_eq!(validate(&cluster), Err(Refusal::Name(name.to_owned())));
         }
+    }
+
+    #[test]
+    fn a_listener_keeps_port_8443_and_the_admin_api_takes_another() {
+        let cluster = with(kafka_cluster(), json!({"listeners": [{"name": "mqtt", "port": 8443}]}));
+        let with_admin = |tls| validate(&with(cluster.clone(), json!({"admin": {"tls": tls}})));
+
+        assert_eq!(validate(&cluster).unwrap().admin_port, None);
+        assert!(with_admin(json!({})).unwrap_err().to_string().contains("admin.tls.address"));
+        assert_eq!(with_admin(json!({"port": 9443})).unwrap().admin_port, Some(9443));
     }
 
     #[test]

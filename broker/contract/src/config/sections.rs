@@ -52,14 +52,36 @@ pub enum Protocol {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Admin {
-    /// `host:port` to listen on. The admin API (`/v1`) is available only on a loopback address.
+    /// `host:port` to listen on. The admin API (`/v1`) is available there only on a loopback address.
     pub address: String,
+    /// A further port that serves the admin API on any address, to clients with a certificate. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<AdminTls>,
 }
 
 impl Default for Admin {
     fn default() -> Self {
-        Self { address: format!("127.0.0.1:{}", crate::ports::ADMIN) }
+        Self { address: format!("127.0.0.1:{}", crate::ports::ADMIN), tls: None }
     }
+}
+
+/// The admin API with mutual TLS. The files are in PEM format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AdminTls {
+    /// `IP:PORT` to listen on.
+    #[serde(default = "default_admin_tls_address")]
+    pub address: String,
+    /// Whoever has a client certificate of this authority may use all of the admin API.
+    pub ca_file: PathBuf,
+    /// Certificate of this port.
+    pub certificate_file: PathBuf,
+    /// Its private key.
+    pub key_file: PathBuf,
+}
+
+fn default_admin_tls_address() -> String {
+    format!("0.0.0.0:{}", crate::ports::ADMIN_TLS)
 }
 
 /// The data directory.

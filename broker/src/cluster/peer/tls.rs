@@ -1,4 +1,4 @@
-//! Mutual TLS of peer links, from three files that may be replaced while the broker runs.
+//! Mutual TLS of peer links and of the admin API, from three files that may be replaced while the broker runs.
 
 use parking_lot::Mutex;
 use rustls::client::Resumption;
@@ -85,7 +85,7 @@ impl PeerTls {
                 Ok(configs)
             }
             (Err(error), Some((_, configs))) => {
-                tracing::warn!(%error, "new peer certificates are unusable; keeping the previous ones");
+                tracing::warn!(%error, "new certificates are unusable; keeping the previous ones");
                 Ok(configs.clone())
             }
             (Err(error), None) => Err(error),

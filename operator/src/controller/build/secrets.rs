@@ -1,19 +1,28 @@
-//! The Secrets with the cluster's certificate authority and with the brokers' certificates.
+//! The Secrets with the cluster's certificate authority and with the certificates that it has signed.
 
 use super::metadata;
-use crate::controller::certificates::PeerIdentity;
+use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential};
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use std::collections::BTreeMap;
 
-pub(crate) fn build_secrets(cluster: &ValidatedCluster, identity: &PeerIdentity) -> Vec<Secret> {
-    vec![build_authority_secret(cluster, identity), build_peer_secret(cluster, identity)]
+pub(crate) fn build_secrets(cluster: &ValidatedCluster, identity: &ClusterIdentity) -> Vec<Secret> {
+    let mut secrets = vec![build_authority_secret(cluster, identity)];
+    secrets.extend(cluster.has_leases().then(|| build_peer_secret(cluster, identity)));
+    if let Some(admin) = &identity.admin {
+        let single = |name, signed: &SignedCredential| {
+            build_signed_secret(cluster, name, identity, &[(SINGLE.to_owned(), signed.clone())].into())
+        };
+        secrets.push(single(cluster.admin_server_secret(), &admin.server));
+        secrets.push(single(cluster.admin_client_secret(), &admin.client));
+    }
+    secrets
 }
 
 /// `ca.crt` and `ca.key`. Only the operator reads this Secret.
-pub(crate) fn build_authority_secret(cluster: &ValidatedCluster, identity: &PeerIdentity) -> Secret {
+pub(crate) fn build_authority_secret(cluster: &ValidatedCluster, identity: &ClusterIdentity) -> Secret {
     Secret {
         metadata: metadata(cluster, cluster.authority_secret()),
         data: Some(BTreeMap::from([
@@ -26,14 +35,23 @@ pub(crate) fn build_authority_secret(cluster: &ValidatedCluster, identity: &Peer
 }
 
 /// `ca.crt`, and `<pod>.crt` and `<pod>.key` of every pod.
-pub(crate) fn build_peer_secret(cluster: &ValidatedCluster, identity: &PeerIdentity) -> Secret {
+pub(crate) fn build_peer_secret(cluster: &ValidatedCluster, identity: &ClusterIdentity) -> Secret {
+    build_signed_secret(cluster, cluster.peer_secret(), identity, &identity.peers)
+}
+
+fn build_signed_secret(
+    cluster: &ValidatedCluster,
+    name: String,
+    identity: &ClusterIdentity,
+    certificates: &BTreeMap<String, SignedCredential>,
+) -> Secret {
     let mut files = BTreeMap::from([("ca.crt".to_owned(), bytes(&identity.authority.certificate))]);
-    for (pod, peer) in &identity.peers {
-        files.insert(format!("{pod}.crt"), bytes(&peer.credential.certificate));
-        files.insert(format!("{pod}.key"), bytes(&peer.credential.key));
+    for (stem, signed) in certificates {
+        files.insert(format!("{stem}.crt"), bytes(&signed.credential.certificate));
+        files.insert(format!("{stem}.key"), bytes(&signed.credential.key));
     }
-    let expiry: BTreeMap<_, _> = identity.peers.iter().map(|(pod, peer)| (pod, peer.expires)).collect();
-    let mut metadata = metadata(cluster, cluster.peer_secret());
+    let expiry: BTreeMap<_, _> = certificates.iter().map(|(stem, signed)| (stem, signed.expires)).collect();
+    let mut metadata = metadata(cluster, name);
     metadata.annotations = Some(BTreeMap::from([
         (ANNOTATION_AUTHORITY.to_owned(), identity.authority_hash()),
         (ANNOTATION_EXPIRY.to_owned(), serde_json::to_string(&expiry).expect("a map of text is JSON")),

@@ -1,4 +1,4 @@
-//! Services: one through which brokers find each other, and one per listener for clients.
+//! Services: one through which brokers find each other, one per listener for clients, and one for the admin API.
 
 use super::metadata;
 use crate::controller::validate::ValidatedCluster;
@@ -7,10 +7,11 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tidemill_contract::ports;
 use tidemill_crds::Listener;
 
-/// The headless Service, then one Service per listener.
+/// The headless Service, one Service per listener, and that of the admin API.
 pub(crate) fn build_services(cluster: &ValidatedCluster) -> Vec<Service> {
     let listeners = cluster.listeners.iter().map(|listener| build_listener_service(cluster, listener));
-    [build_peer_service(cluster)].into_iter().chain(listeners).collect()
+    let admin = cluster.admin_port.map(|number| build_admin_service(cluster, number));
+    [build_peer_service(cluster)].into_iter().chain(listeners).chain(admin).collect()
 }
 
 /// Gives every pod a DNS name before it is ready: brokers connect to each other to become ready.
@@ -35,6 +36,19 @@ fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Se
             type_: Some(listener.service.type_.as_str().to_owned()),
             selector: Some(cluster.selector()),
             ports: Some(vec![port(&listener.name, listener.port, &listener.name)]),
+            ..ServiceSpec::default()
+        }),
+        ..Service::default()
+    }
+}
+
+fn build_admin_service(cluster: &ValidatedCluster, number: u16) -> Service {
+    let target_port = Some(IntOrString::Int(number.into()));
+    Service {
+        metadata: metadata(cluster, cluster.admin_service()),
+        spec: Some(ServiceSpec {
+            selector: Some(cluster.selector()),
+            ports: Some(vec![ServicePort { target_port, ..port("https", number, "") }]),
             ..ServiceSpec::default()
         }),
         ..Service::default()

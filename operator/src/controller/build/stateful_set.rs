@@ -3,8 +3,8 @@
 use super::config_map::CONFIG_FILE;
 use super::metadata;
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
-use crate::controller::broker_config::{DATA_DIRECTORY, TLS_DIRECTORY, config_hash};
-use crate::controller::certificates::PeerIdentity;
+use crate::controller::broker_config::{ADMIN_TLS_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY, config_hash};
+use crate::controller::certificates::ClusterIdentity;
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_CONFIG};
 use crate::controller::plan::Plan;
 use crate::controller::validate::{Store, ValidatedCluster};
@@ -34,7 +34,7 @@ const VOLUME_SIZE_EMBEDDED: &str = "8Gi";
 pub(crate) fn build_stateful_set(
     cluster: &ValidatedCluster,
     plan: &Plan,
-    identity: Option<&PeerIdentity>,
+    identity: Option<&ClusterIdentity>,
 ) -> StatefulSet {
     StatefulSet {
         metadata: metadata(cluster, cluster.name.clone()),
@@ -56,7 +56,11 @@ pub(crate) fn build_stateful_set(
     }
 }
 
-fn pod_template(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&PeerIdentity>) -> PodTemplateSpec {
+fn pod_template(
+    cluster: &ValidatedCluster,
+    plan: &Plan,
+    identity: Option<&ClusterIdentity>,
+) -> PodTemplateSpec {
     let mut annotations = BTreeMap::from([(ANNOTATION_CONFIG.to_owned(), config_hash(&cluster.config))]);
     if let Some(identity) = identity {
         annotations.insert(ANNOTATION_AUTHORITY.to_owned(), identity.authority_hash());
@@ -102,6 +106,9 @@ fn pod_template(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&PeerI
 
 fn container(cluster: &ValidatedCluster, image: &str) -> Container {
     let listeners = cluster.listeners.iter().map(|listener| port(&listener.name, listener.port));
+    let own = [port("peers", ports::PEERS), port("admin", ports::ADMIN)];
+    // It has no name, because a listener may have any but those two.
+    let admin_tls = cluster.admin_port.map(|number| ContainerPort { name: None, ..port("", number) });
     Container {
         name: "broker".to_owned(),
         image: Some(image.to_owned()),
@@ -112,7 +119,7 @@ fn container(cluster: &ValidatedCluster, image: &str) -> Container {
             format!("{CONFIG_DIRECTORY}/{CONFIG_FILE}"),
         ]),
         env: Some(environment(cluster)),
-        ports: Some(listeners.chain([port("peers", ports::PEERS), port("admin", ports::ADMIN)]).collect()),
+        ports: Some(listeners.chain(own).chain(admin_tls).collect()),
         // Loading the state can take minutes; the liveness probe begins after it.
         startup_probe: Some(probe("/healthz", 2, 150)),
         liveness_probe: Some(probe("/healthz", 10, 3)),
@@ -196,6 +203,7 @@ fn volume_mounts(cluster: &ValidatedCluster) -> Vec<VolumeMount> {
     if cluster.has_leases() {
         mounts.push(mount("peer-tls", TLS_DIRECTORY, true));
     }
+    mounts.extend(cluster.admin_port.map(|_| mount("admin-tls", ADMIN_TLS_DIRECTORY, true)));
     if kafka_secrets(cluster).is_some() {
         mounts.push(mount("kafka", KAFKA_DIRECTORY, true));
     }
@@ -212,16 +220,9 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
         ..Volume::default()
     }];
     if cluster.has_leases() {
-        volumes.push(Volume {
-            name: "peer-tls".to_owned(),
-            secret: Some(SecretVolumeSource {
-                secret_name: Some(cluster.peer_secret()),
-                default_mode: Some(0o440),
-                ..SecretVolumeSource::default()
-            }),
-            ..Volume::default()
-        });
+        volumes.push(secret_volume("peer-tls", cluster.peer_secret()));
     }
+    volumes.extend(cluster.admin_port.map(|_| secret_volume("admin-tls", cluster.admin_server_secret())));
     volumes.extend(kafka_secrets(cluster));
     match cluster.store {
         Store::Kafka { .. } => volumes.push(Volume {
@@ -235,6 +236,18 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
         Store::Embedded(_) => {}
     }
     volumes
+}
+
+fn secret_volume(name: &str, secret: String) -> Volume {
+    Volume {
+        name: name.to_owned(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret),
+            default_mode: Some(0o440),
+            ..SecretVolumeSource::default()
+        }),
+        ..Volume::default()
+    }
 }
 
 /// The keys that brokers need of the user's Secrets, as files. Kubernetes replaces them when the Secrets change.

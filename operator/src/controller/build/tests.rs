@@ -2,14 +2,17 @@
 //! restarts the brokers of every user, so look twice.
 
 use super::*;
+use crate::clients::authority::issue;
+use crate::controller::certificates::{AdminCredentials, PEER_VALIDITY};
 use crate::controller::dereference::Observed;
 use crate::controller::fixtures::{
     assert_golden, chosen_embedded_cluster, chosen_kafka_cluster, chosen_token_cluster, embedded_cluster,
-    identity, kafka_cluster, now,
+    identity, kafka_cluster, now, with,
 };
-use crate::controller::plan::plan;
+use crate::controller::plan::{Surplus, plan};
 use crate::controller::validate::validate;
 use serde::Serialize;
+use serde_json::json;
 use tidemill_crds::MqttCluster;
 
 fn built(cluster: &MqttCluster) -> Objects {
@@ -123,4 +126,40 @@ fn no_pod_mounts_the_key_of_the_authority() {
 fn a_single_broker_has_no_disruption_budget() {
     assert!(built(&embedded_cluster()).disruption_budget.is_none());
     assert!(built(&kafka_cluster()).disruption_budget.is_some());
+}
+
+fn with_admin_api(cluster: MqttCluster) -> ValidatedCluster {
+    validate(&with(cluster, json!({"admin": {"tls": {}}}))).unwrap()
+}
+
+#[test]
+fn a_cluster_with_the_admin_api_is_built_as_checked_in() {
+    let cluster = with_admin_api(embedded_cluster());
+    let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.1.0", now());
+    let [server, client] = ["server", "client"].map(|end| identity(&[end]).peers[end].clone());
+    let identity = ClusterIdentity { admin: Some(AdminCredentials { server, client }), ..identity(&[]) };
+
+    assert_golden("admin.yaml", &documents(&build(&cluster, &plan, Some(&identity))));
+}
+
+#[test]
+fn objects_of_the_admin_api_stay_until_renewal_and_its_service_goes_with_it() {
+    let cluster = with_admin_api(kafka_cluster());
+    let pass = |observed: &Observed, at| {
+        let plan = plan(&cluster, observed, "image", at);
+        assert_eq!(plan.surplus, []);
+        let identity = issue(plan.certificates.as_ref().unwrap(), "demo", at).unwrap();
+        let Objects { secrets, services, .. } = build(&cluster, &plan, Some(&identity));
+        let [authority, peer_tls, admin_server, admin_client] =
+            <[_; 4]>::try_from(secrets).unwrap().map(Some);
+        Observed { services, authority, peer_tls, admin_server, admin_client, ..Observed::default() }
+    };
+
+    let first = pass(&Observed::default(), now());
+    let renewed = pass(&first, now() + PEER_VALIDITY / 2);
+    let without = plan(&validate(&kafka_cluster()).unwrap(), &first, "image", now());
+
+    assert_eq!(pass(&first, now()), first);
+    assert!(renewed.admin_server != first.admin_server && renewed.admin_client != first.admin_client);
+    assert_eq!(without.surplus, [Surplus::Service("demo-admin".to_owned())]);
 }

@@ -10,6 +10,9 @@ impl Config {
         }
         let mut taken =
             vec![("admin.address".to_owned(), parse_address("admin.address", &self.admin.address)?)];
+        if let Some(tls) = &self.admin.tls {
+            take(&mut taken, "admin.tls.address".to_owned(), &tls.address)?;
+        }
         if let Some(peers) = &self.peers {
             let key = "peers.address".to_owned();
             // The name of a host is taken, too; whether it is free is only known when it is bound.

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 21] = [
+const OF_THE_OPERATOR: [&str; 25] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -16,6 +16,11 @@ const OF_THE_OPERATOR: [&str; 21] = [
     // The resource has the ports.
     "listeners[].address",
     "admin.address",
+    "admin.tls.address",
+    // The Secret that the operator makes.
+    "admin.tls.caFile",
+    "admin.tls.certificateFile",
+    "admin.tls.keyFile",
     // The volume.
     "data.directory",
     // The resource has `topicManagement`: topics are the operator's business.
@@ -42,7 +47,8 @@ const OF_THE_OPERATOR: [&str; 21] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 13] = [
+const OF_KUBERNETES: [&str; 14] = [
+    "admin.tls.port",
     "image",
     "kafka.sasl.caSecretName",
     "kafka.sasl.secretName",

@@ -1,0 +1,68 @@
+//! The port that serves `/v1` beyond loopback, to clients with a certificate.
+
+use super::AdminError;
+use super::connections::{AdminListener, AdminStream};
+use crate::cluster::peer::tls::PeerTls;
+use axum::serve::Listener;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::config;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// Within this time a client must have shown its certificate.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+
+/// Yields only connections whose client has a certificate of the authority.
+#[derive(Debug)]
+pub(super) struct TlsListener {
+    connections: AdminListener,
+    identity: Arc<PeerTls>,
+    /// They run side by side, so that a silent client holds up nobody. Bounded by what `connections` admits.
+    handshakes: JoinSet<(io::Result<TlsStream<AdminStream>>, SocketAddr)>,
+}
+
+impl TlsListener {
+    pub(super) async fn bind(config: &config::AdminTls) -> Result<Self, AdminError> {
+        let config::AdminTls { address, ca_file, certificate_file, key_file } = config.clone();
+        let failed = |source| AdminError { address: address.clone(), source };
+        let identity = Arc::new(PeerTls::new(config::PeerTls { ca_file, certificate_file, key_file }));
+        identity.configs().await.map_err(|error| failed(io::Error::other(error)))?;
+        let socket = TcpListener::bind(&address).await.map_err(failed)?;
+        Ok(Self { connections: AdminListener::new(socket), identity, handshakes: JoinSet::new() })
+    }
+}
+
+impl Listener for TlsListener {
+    type Io = TlsStream<AdminStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
+        loop {
+            tokio::select! {
+                (stream, address) = self.connections.accept() => {
+                    let identity = Arc::clone(&self.identity);
+                    self.handshakes.spawn(async move { (shake_hands(&identity, stream).await, address) });
+                }
+                Some(Ok((shaken, address))) = self.handshakes.join_next() => match shaken {
+                    Ok(stream) => return (stream, address),
+                    Err(error) => tracing::debug!(%address, %error, "refused a client of the admin API"),
+                },
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.connections.local_addr()
+    }
+}
+
+async fn shake_hands(identity: &Arc<PeerTls>, stream: AdminStream) -> io::Result<TlsStream<AdminStream>> {
+    let configs = identity.configs().await.map_err(io::Error::other)?;
+    timeout(HANDSHAKE, TlsAcceptor::from(configs.server).accept(stream)).await?
+}
