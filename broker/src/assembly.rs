@@ -156,9 +156,9 @@ fn wire(
         Observed { logs, groups: troubles, coordination: Arc::clone(&coordination), node: Arc::clone(&node) };
     let (health, troubles) = HealthWatch::new(observed, data_path.metrics.registry())?;
     tasks.spawn(health.run(stop.clone()));
-    let has_all_routes = node.exchange().has_all_routes();
-    tasks.spawn(serve_when_ready(Arc::clone(&coordination), has_all_routes.clone(), stop.clone()));
-    let waiting_for = waiting_for(&coordination, has_all_routes, Arc::clone(node.other_releases()));
+    tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
+    let waiting_for =
+        waiting_for(&coordination, node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
     let links = Arc::clone(node.links());
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
@@ -177,12 +177,15 @@ fn wire(
     })
 }
 
-/// `Joining` becomes `Serving` when the routes of all serving members are known.
+/// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known.
 async fn serve_when_ready(
     coordination: Arc<dyn Coordination>,
-    mut has_all_routes: watch::Receiver<bool>,
+    node: Arc<ClusterNode>,
     stop: CancellationToken,
 ) {
+    let view = coordination.view().borrow().clone();
+    node.clocks().known(&view).await;
+    let mut has_all_routes = node.exchange().has_all_routes();
     tokio::select! {
         known = has_all_routes.wait_for(|known| *known) => if known.is_ok() {
             coordination.ready_to_serve();

@@ -1,5 +1,6 @@
 //! Membership, ownership and the links between brokers, as the rest of the broker sees them.
 
+pub mod clocks;
 pub mod directory;
 pub mod exchange;
 pub mod forward;

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod admission;
 pub mod app;
 pub mod assembly;
+mod clock;
 pub mod cluster;
 pub mod config_file;
 pub mod connection;

@@ -14,12 +14,13 @@ mod overtaken;
 mod shared;
 mod write_batch;
 
+pub(crate) use crate::clock::unix_ms;
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
 pub use shared::Offer;
+pub(crate) use write_batch::monotonic_us;
 pub use write_batch::{WriteBatch, begin_rounds, finish_round};
-pub(crate) use write_batch::{monotonic_us, unix_ms};
 
 use crate::metrics::Metrics;
 use buffer::OutBuffer;

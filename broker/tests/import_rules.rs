@@ -21,6 +21,7 @@ const MODULES: &[(&str, &[&str])] = &[
         &[
             "admin",
             "app",
+            "clock",
             "cluster",
             "config_file",
             "log",
@@ -54,13 +55,14 @@ const MODULES: &[(&str, &[&str])] = &[
     ("connection", &["cluster", "mailbox", "metrics", "owner", "registry", "router"]),
     ("router", &["cluster", "log", "mailbox", "metrics"]),
     ("registry", &["mailbox", "metrics", "owner"]),
-    ("mailbox", &["metrics"]),
+    ("mailbox", &["clock", "metrics"]),
     // These two may import each other, but only as CONTRACTS allows.
     ("owner", &["cluster", "log"]),
-    ("cluster", &["admission", "owner"]),
+    ("cluster", &["admission", "clock", "owner"]),
     ("log", &[]),
     ("metrics", &[]),
     ("admission", &[]),
+    ("clock", &[]),
 ];
 
 /// `(module, other)`: `module` may import the traits and values in the root of `other`, but nothing from its

@@ -102,6 +102,7 @@ needs_kafka() {
 }
 needs_processes() {
   needs_kafka
+  deploy/local/packages.sh clocks
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }

@@ -219,6 +219,11 @@ impl Broker {
         Ok(())
     }
 
+    /// Sets an environment variable for the next starts.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Starts the process again on the same data and ports and waits until it is ready.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Time. This crate never reads a clock: callers pass the time in.
 
+pub mod agreement;
+
 use std::fmt;
 use std::ops::Add;
 use std::time::Duration;

@@ -16,7 +16,6 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
@@ -156,8 +155,7 @@ impl BrokerSurroundings {
 
 impl Surroundings for BrokerSurroundings {
     fn now_ms(&self) -> u64 {
-        let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+        crate::clock::unix_ms()
     }
 
     fn awaited_members(&self) -> Vec<MemberId> {

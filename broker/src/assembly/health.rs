@@ -2,6 +2,7 @@
 
 use super::absent_owners::AbsentOwners;
 use crate::admin::moment::rfc_3339;
+use crate::clock::unix_ms;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::{Coordination, boot_time_nanos};
 use crate::log::health::{Affected, Trouble, Troubles};
@@ -9,7 +10,7 @@ use crate::log::logs::Logs;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tidemill_contract::admin::trouble::{Affected as Named, Trouble as Told};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::time::BootTime;
@@ -26,6 +27,8 @@ const APPENDS_WAIT: Duration = Duration::from_secs(10);
 /// A trouble keeps its reason for this long. Kafka's client returns another error every time, and each change of what is told
 /// costs writes to the Kubernetes API.
 const REASON_STAYS: Duration = Duration::from_secs(30);
+/// A clock that differs more from the cluster's time is a trouble.
+const CLOCK_OFF_MS_MAX: u64 = 30_000;
 /// The most that a member lease shows.
 const LEASE_TROUBLES_MAX: usize = 8;
 const LEASE_REASON_MAX: usize = 240;
@@ -61,6 +64,7 @@ impl HealthWatch {
         let mut memory = Memory::default();
         let mut reach = LogReach::default();
         let mut absent_owners = AbsentOwners::default();
+        let clock = Troubles::default();
         while stop.run_until_cancelled(every.tick()).await.is_some() {
             let now = Instant::now();
             let absent = absent_owners.look(
@@ -68,7 +72,9 @@ impl HealthWatch {
                 |member| self.observed.node.links().to(member).is_some(),
                 now,
             );
-            let troubles = [self.observed.logs.troubles(), self.observed.groups.all(), absent].concat();
+            self.observed.check_clock(&clock);
+            let troubles =
+                [self.observed.logs.troubles(), self.observed.groups.all(), absent, clock.all()].concat();
             self.observed.report_reach(&troubles, &mut reach, now);
             self.observed.send_publishers_away(&troubles, now);
             let told = memory.tell(&troubles, now, unix_ms());
@@ -87,6 +93,18 @@ impl HealthWatch {
 }
 
 impl Observed {
+    fn check_clock(&self, troubles: &Troubles) {
+        let view = self.coordination.view().borrow().clone();
+        let ahead_ms = self.node.clocks().compare(&view);
+        if ahead_ms.unsigned_abs() <= CLOCK_OFF_MS_MAX {
+            return troubles.end(Affected::Clock);
+        }
+        let secs = (ahead_ms.unsigned_abs() + 500) / 1_000;
+        let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let reason = format!("the clock of this machine is {secs} s {side} the cluster's time");
+        troubles.report(Trouble::new(Affected::Clock, reason));
+    }
+
     /// Closes publishers whose messages this broker alone cannot store. They come back, at another broker sooner or later,
     /// and publish again what was not acknowledged.
     fn send_publishers_away(&self, troubles: &[Trouble], now: Instant) {
@@ -124,6 +142,9 @@ fn report(told: &[Told]) {
     if told.is_empty() {
         return tracing::info!("all users can be served again");
     }
+    if let [Told { affected: Named::Clock, reason, .. }] = told {
+        return tracing::warn!(reason, "the clock is off; using the cluster's time");
+    }
     let troubles: Vec<_> = told.iter().map(Told::to_string).collect();
     tracing::warn!(troubles = troubles.join("; "), "some users are not served");
 }
@@ -139,11 +160,6 @@ fn for_lease(told: &[Told]) -> String {
         trouble.reason.truncate(end);
     }
     serde_json::to_string(&told).unwrap_or_default()
-}
-
-fn unix_ms() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// What was told, so that it does not change while nothing has changed.
@@ -203,6 +219,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Appends => (Named::Appends, None),
         Affected::Group(group) => (Named::PartitionGroups, Some(group.0)),
         Affected::Partition(partition) => (Named::Partitions, Some(partition.0)),
+        Affected::Clock => (Named::Clock, None),
     }
 }
 

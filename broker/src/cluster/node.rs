@@ -1,5 +1,6 @@
 //! One broker among its peers: puts links, routes, forwards and the directory together.
 
+use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
 use super::forward::Forwards;
@@ -43,6 +44,7 @@ pub struct ClusterNode {
     exchange: Exchange,
     directory: Directory,
     forwards: Arc<Forwards>,
+    clocks: Clocks,
     reaches_log: AtomicBool,
     local: OnceLock<LocalParts>,
 }
@@ -67,6 +69,7 @@ impl ClusterNode {
             exchange,
             directory,
             forwards: Arc::new(Forwards::default()),
+            clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
             local: OnceLock::new(),
         })
@@ -88,6 +91,12 @@ impl ClusterNode {
     #[must_use]
     pub fn forwards(&self) -> &Arc<Forwards> {
         &self.forwards
+    }
+
+    /// The clocks of the peers.
+    #[must_use]
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     /// The links that are up.
@@ -185,10 +194,11 @@ impl LinkHandler for ClusterNode {
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
             Body::TakeOver(order) => self.directory.handle_take_over(link, order)?,
             Body::TakenOver(closed) => self.directory.handle_taken_over(link, closed),
+            Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),
             // The link itself handles these and never passes them on.
-            Body::Ping(_) | Body::Pong(_) | Body::Credit(_) | Body::Break(_) => {}
+            Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
             // They belong to the data lane, which the link has checked.
             Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) => {}
         }

@@ -1,6 +1,6 @@
 //! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
 //!
-//! Version 2. Field numbers are never reused; a frame whose body is unknown is refused, because a peer sends only what
+//! Version 3. Field numbers are never reused; a frame whose body is unknown is refused, because a peer sends only what
 //! the negotiated version has. Every conversion into core types checks and never panics.
 
 pub mod attach;
@@ -25,9 +25,9 @@ use tidemill_core::binary::FormatError;
 use tidemill_core::topic::TopicError;
 
 /// Lowest protocol version this release speaks.
-pub const PROTOCOL_MIN: u16 = 2;
+pub const PROTOCOL_MIN: u16 = 3;
 /// Highest protocol version this release speaks.
-pub const PROTOCOL_MAX: u16 = 2;
+pub const PROTOCOL_MAX: u16 = 3;
 
 /// A frame is at most the largest packet plus this. At most, it adds to a packet: a topic that the packet named by its
 /// alias, two names of clients, the identifiers of a session's subscriptions, or the offsets of a full window, twice.

@@ -20,6 +20,8 @@ pub enum Affected {
     Group(PartitionGroup),
     /// A partition: it is refused, or cannot be read or written.
     Partition(Partition),
+    /// The clock of this machine: it differs from the cluster's time.
+    Clock,
 }
 
 /// Something that does not work now.

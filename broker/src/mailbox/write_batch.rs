@@ -6,11 +6,12 @@
 //! publishers in one write.
 
 use super::Mailbox;
+use crate::clock::unix_ms;
 use crate::metrics::Metrics;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 use std::sync::LazyLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 use tidemill_core::packet::QoS;
 
 /// The mailboxes to write at the end of one unit of work, its metrics, and the time when it began. Belongs to one thread.
@@ -83,12 +84,6 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// Microseconds of a monotonic clock that began with the process.
 pub(crate) fn monotonic_us() -> u64 {
     u64::try_from(START.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
-
-/// Milliseconds since the Unix epoch, for message expiry only.
-pub(crate) fn unix_ms() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl WriteBatch {

@@ -33,16 +33,19 @@ pub enum Affected {
     PartitionGroups,
     /// The same for single partitions.
     Partitions,
+    /// The clock of the broker's machine. The broker goes by the clocks of the others.
+    Clock,
 }
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 5] = [
+    pub const NAMES: [(Self, &str); 6] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
         (Self::PartitionGroups, "partition_groups"),
         (Self::Partitions, "partitions"),
+        (Self::Clock, "clock"),
     ];
 }
 
@@ -51,7 +54,7 @@ impl fmt::Display for Trouble {
         let numbers: Vec<_> = self.numbers.iter().map(u16::to_string).collect();
         let numbers = numbers.join(", ");
         match self.affected {
-            Affected::Storage | Affected::Topics => {}
+            Affected::Storage | Affected::Topics | Affected::Clock => {}
             Affected::Appends => formatter.write_str("publishes that must be stored wait: ")?,
             Affected::PartitionGroups => write!(formatter, "sessions of partition groups {numbers} wait: ")?,
             Affected::Partitions => write!(formatter, "sessions of partitions {numbers} wait: ")?,

@@ -180,7 +180,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[tokio::test]
-    async fn a_broker_of_the_release_before_version_2_is_told_apart_in_plain_words() {
+    async fn a_broker_of_the_release_with_version_1_is_told_apart_in_plain_words() {
         let terms = LinkTerms {
             cluster: "t".into(),
             partitioning: Partitioning::new(32, 16).unwrap(),
@@ -195,7 +195,7 @@ mod tests {
 
         assert_eq!(
             error.to_string(),
-            "b-0 runs another release: it speaks version 1 of the protocol between brokers, this one version 2. \
+            "b-0 runs another release: it speaks version 1 of the protocol between brokers, this one version 3. \
              Restart all brokers of the cluster together, with the same release"
         );
     }

@@ -5,6 +5,7 @@ use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
 use super::lane::{CREDIT_STEP_BYTES, Crowding, PushError, SendLane};
 use super::table::LinkTable;
+use crate::clock::system_ms;
 use crate::cluster::boot_time_nanos;
 use crate::cluster::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
 use crate::cluster::wire::link::{Break, Credit, Ping, Pong};
@@ -351,9 +352,10 @@ impl Link {
             return Err(LinkEnd::ByPeer { reason, gives_up_forwards });
         } else if let Body::Ping(Ping { sent_at_nanos, reaches_log }) = body {
             self.peer_reaches_log.store(reaches_log, Ordering::Relaxed);
-            let _ = self.send(Body::Pong(Pong { sent_at_nanos }), Crowding::Urgent);
-        } else if let Body::Pong(Pong { sent_at_nanos }) = body {
-            self.heartbeat.handle_pong(sent_at_nanos);
+            let _ = self.send(Body::Pong(Pong { sent_at_nanos, unix_ms: system_ms() }), Crowding::Urgent);
+        } else if let Body::Pong(pong) = &body {
+            self.heartbeat.handle_pong(pong.sent_at_nanos);
+            handler.handle_control(self, body)?;
         } else {
             handler.handle_control(self, body)?;
         }

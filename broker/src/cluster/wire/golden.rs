@@ -45,7 +45,7 @@ fn link_frames() -> Vec<(Body, &'static str)> {
     vec![
         (Body::Hello(hello), HELLO),
         (Body::Ping(Ping { sent_at_nanos: 1, reaches_log: false }), PING),
-        (Body::Pong(Pong { sent_at_nanos: 1 }), PONG),
+        (Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }), PONG),
         (Body::Credit(Credit { lane: 2, processed_bytes: 300 }), CREDIT),
         (Body::Break(Break { reason: "r".into(), gives_up_forwards: true }), BREAK),
     ]

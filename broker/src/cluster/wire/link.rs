@@ -100,6 +100,9 @@ pub struct Pong {
     /// As in the ping.
     #[prost(uint64, tag = "1")]
     pub sent_at_nanos: u64,
+    /// The system clock of the broker that answers, milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "2")]
+    pub unix_ms: u64,
 }
 
 /// The receiver has processed this much of a lane.

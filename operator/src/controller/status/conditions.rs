@@ -104,7 +104,10 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let progressing = progressing(facts, &membership);
     let of_kafka = findings.iter().find(|finding| !finding.holds() && finding.reason != CREATING);
     let of_kafka = of_kafka.map(|finding| (finding.reason, finding.message.clone()));
-    let problems: Vec<_> = of_kafka.into_iter().chain(users_not_served(facts.membership)).collect();
+    let problems: Vec<_> = [of_kafka, users_not_served(facts.membership), clocks_off(facts.membership)]
+        .into_iter()
+        .flatten()
+        .collect();
     let degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
     findings.push(ready(cluster, &progressing, &degraded, &membership, facts.replicas));
     findings.push(available(facts.replicas));
@@ -130,8 +133,13 @@ fn told(membership: &Membership, is_meant: impl Fn(Affected) -> bool) -> Vec<Str
 
 /// Reason and message if brokers say that sessions or publishes of theirs wait.
 fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
-    let told = told(membership, |affected| affected != Affected::Storage);
+    let told = told(membership, |affected| ![Affected::Storage, Affected::Clock].contains(&affected));
     (!told.is_empty()).then(|| ("UsersNotServed", told.join("; ")))
+}
+
+fn clocks_off(membership: &Membership) -> Option<(&'static str, String)> {
+    let told = told(membership, |affected| affected == Affected::Clock);
+    (!told.is_empty()).then(|| ("ClockOff", told.join("; ")))
 }
 
 fn kafka_ready(seen: &KafkaObservation, silent_for: &[String]) -> Finding {

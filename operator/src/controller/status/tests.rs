@@ -220,3 +220,15 @@ fn a_cluster_with_sessions_that_wait_is_not_ready_and_says_which_and_why() {
         "demo-1: sessions of partition groups 3, 5 wait: damaged (since 2026-11-30T18:02:11Z)"
     );
 }
+
+#[test]
+fn a_wrong_clock_needs_attention_and_is_not_taken_for_users_who_wait() {
+    let mut observed = healthy_with_kafka();
+    observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
+    let text = r#"[{"affected":"clock","since":"2026-11-30T18:02:11Z","reason":"ahead"}]"#;
+    observed.leases.push(troubled("demo-1", text));
+
+    let status = status(&kafka_cluster(), &observed);
+
+    assert_eq!(status_and_reason(&status, condition::DEGRADED), ("True", "ClockOff"));
+}
