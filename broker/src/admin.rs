@@ -1,11 +1,14 @@
 //! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback or with a client certificate.
 
 mod connections;
+pub mod groups;
 mod health;
 pub mod moment;
 mod openapi;
+pub mod paging;
 pub mod partitions;
 mod readiness;
+pub mod refusal;
 mod retained;
 pub mod sessions;
 mod tls;
@@ -20,6 +23,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::Listener;
 use connections::AdminListener;
+use groups::GroupDirectory;
 use health::Health;
 use partitions::PartitionDirectory;
 use readiness::RoutesWait;
@@ -84,6 +88,7 @@ pub struct AdminParts {
     /// Called for each request.
     pub troubles: Arc<ListTroubles>,
     pub sessions: Arc<dyn SessionDirectory>,
+    pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
@@ -119,6 +124,7 @@ impl Admin {
             .route("/v1/status", get(status))
             .merge(retained::routes())
             .merge(sessions::routes())
+            .merge(groups::routes())
             .merge(partitions::routes())
             .merge(openapi::routes());
         let finish = |routes: axum::Router<Arc<AdminState>>| {

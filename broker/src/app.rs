@@ -12,7 +12,7 @@ use crate::listener::{BindError, ConnectionCount, Listener};
 use crate::log::logs::Logs;
 use crate::log::retained::LoadError;
 use crate::router::Router;
-use crate::sys::{SysPublisher, Unchanged};
+use crate::sys::SysPublisher;
 use futures::future::BoxFuture;
 use std::io;
 use std::net::SocketAddr;
@@ -110,6 +110,7 @@ pub async fn start(
         is_reachable: Arc::clone(&wiring.is_reachable),
         troubles: Arc::clone(&wiring.troubles),
         sessions: Arc::clone(&wiring.sessions),
+        groups: Arc::clone(&wiring.groups),
         partitions: Arc::clone(&wiring.partitions),
         threads: threads.handles().to_vec(),
     };
@@ -122,8 +123,7 @@ pub async fn start(
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
     if config.mqtt.sys_interval_secs > 0 {
         let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
-        let unchanged = Unchanged::IsRetained;
-        tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, unchanged).run());
+        tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, wiring.peer_figures).run());
     }
     let connections = ConnectionCount::new(descriptors::make_room_for_clients(config.limits.connections));
     for listener in listeners {

@@ -9,8 +9,8 @@ mod health;
 pub mod membership;
 mod partitions;
 mod queues;
-mod sessions;
 pub mod storage;
+mod survey;
 
 use crate::app::{self, DataPath, Foundation, PeerWiring, Running, StartError, Wiring};
 use crate::cluster::node::ClusterNode;
@@ -29,10 +29,10 @@ use health::{HealthWatch, Observed};
 use membership::{Joined, MembershipError};
 use partitions::OwnedPartitions;
 use queues::RouterDeadLetters;
-use sessions::OwnedSessions;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Storage, StorageError};
+use survey::Survey;
 use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
@@ -160,6 +160,8 @@ fn wire(
     let waiting_for =
         waiting_for(&coordination, node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
     let links = Arc::clone(node.links());
+    let survey = Survey::new(data_path, &owner, &node, view.clone());
+    tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
         peers: has_peers.then(|| PeerWiring {
@@ -168,7 +170,9 @@ fn wire(
         }),
         view,
         waiting_for,
-        sessions: Arc::new(OwnedSessions::new(data_path, &owner)),
+        sessions: Arc::clone(&survey) as _,
+        groups: Arc::clone(&survey) as _,
+        peer_figures: has_peers.then_some(survey),
         partitions: Arc::new(OwnedPartitions(owner)),
         is_reachable: Arc::new(move |member| links.to(member).is_some()),
         troubles: Arc::new(move || troubles.borrow().clone()),

@@ -4,6 +4,7 @@ pub mod clocks;
 pub mod directory;
 pub mod exchange;
 pub mod forward;
+pub mod inquiries;
 pub mod lease;
 pub mod local;
 pub mod node;

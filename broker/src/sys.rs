@@ -1,82 +1,83 @@
-//! `$SYS/broker/...`: the figures of this broker, under the topics that users of mosquitto know. Every broker of a
-//! cluster publishes its own figures, to its own clients only.
+//! `$SYS`: the figures of this broker, under the topics that users of mosquitto know, and in a cluster also those of each
+//! broker and their sums. Every broker publishes them to its own clients only; nothing of it is stored or forwarded.
 
+mod cluster;
+pub mod figures;
 mod load;
-mod values;
 
-use crate::metrics::Metrics;
 use crate::router::Router;
+use cluster::ClusterFigures;
+use figures::{Figures, Payloads};
+use futures::future::BoxFuture;
 use load::Loads;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_core::member::MemberId;
 use tidemill_core::topic::TopicName;
 use tokio::time::MissedTickBehavior;
 
-/// Publishes the figures of one broker.
-#[derive(Debug)]
+/// The way to the figures of the other brokers.
+pub trait PeerFigures: Send + Sync + 'static {
+    /// Offers `own` to the peers, and returns what each member offers, this one included; `None` for one that does not
+    /// answer. Has its own time limit.
+    fn exchange(&self, own: Figures) -> BoxFuture<'_, BTreeMap<MemberId, Option<Figures>>>;
+}
+
+/// Publishes the figures.
 pub struct SysPublisher {
     router: Arc<Router>,
-    metrics: Metrics,
     interval: Duration,
+    peers: Option<Arc<dyn PeerFigures>>,
     started: Instant,
     last: Option<Instant>,
     loads: Loads,
-    /// The values that are retained; `None` if none are.
-    retained: Option<BTreeMap<String, String>>,
-}
-
-/// Whether a figure that has not changed is published again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unchanged {
-    /// No: it is retained, so whoever subscribes gets it.
-    IsRetained,
-    /// Yes: nothing is retained.
-    IsRepeated,
 }
 
 impl SysPublisher {
     #[must_use]
-    pub fn new(router: Arc<Router>, interval: Duration, unchanged: Unchanged) -> Self {
-        let metrics = router.metrics().clone();
-        let retained = match unchanged {
-            Unchanged::IsRetained => Some(BTreeMap::new()),
-            Unchanged::IsRepeated => None,
-        };
-        let loads = Loads::default();
-        Self { router, metrics, interval, started: Instant::now(), last: None, loads, retained }
+    pub fn new(router: Arc<Router>, interval: Duration, peers: Option<Arc<dyn PeerFigures>>) -> Self {
+        Self { router, interval, peers, started: Instant::now(), last: None, loads: Loads::default() }
     }
 
     /// Publishes at once and then in every interval, until it is dropped.
     pub async fn run(mut self) {
         let mut every = tokio::time::interval(self.interval);
         every.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let (mut of_broker, mut of_cluster) = (Payloads::new(), Payloads::new());
+        let mut cluster = ClusterFigures::default();
         loop {
             every.tick().await;
-            self.publish_all();
+            let own = self.measure();
+            self.publish_changes(&mut of_broker, own.payloads("$SYS/broker"));
+            if let Some(peers) = &self.peers {
+                cluster.handle_answers(peers.exchange(own).await);
+                self.publish_changes(&mut of_cluster, cluster.payloads());
+            }
         }
     }
 
-    fn publish_all(&mut self) {
+    fn measure(&mut self) -> Figures {
         let now = Instant::now();
-        let totals = self.metrics.totals();
+        let totals = self.router.metrics().totals();
         let elapsed = self.last.replace(now).map(|last| now.duration_since(last));
         self.loads.handle_totals(&totals, elapsed);
-        let uptime_secs = now.duration_since(self.started).as_secs();
-        let mut values = values::build(&totals, &self.loads, uptime_secs);
-        if self.retained.is_some() {
-            values.push(values::retained(&totals));
-        }
-        for (name, text) in values {
-            if let Some(retained) = &mut self.retained
-                && retained.insert(name.clone(), text.clone()).as_ref() == Some(&text)
-            {
-                continue;
-            }
-            match TopicName::parse(name) {
-                Ok(topic) => self.router.publish_own(topic, text.into()),
-                Err(error) => debug_assert!(false, "every name is a topic: {error}"),
-            }
+        Figures::new(&totals, &self.loads, now.duration_since(self.started).as_secs())
+    }
+
+    /// Publishes what differs from `retained`, and clears the topics that `current` does not have.
+    fn publish_changes(&self, retained: &mut Payloads, current: Payloads) {
+        let gone = retained.keys().filter(|topic| !current.contains_key(*topic));
+        gone.for_each(|topic| self.publish(topic, ""));
+        let changed = current.iter().filter(|(topic, payload)| retained.get(*topic) != Some(payload));
+        changed.for_each(|(topic, payload)| self.publish(topic, payload));
+        *retained = current;
+    }
+
+    fn publish(&self, topic: &str, payload: &str) {
+        match TopicName::parse(topic.to_owned()) {
+            Ok(topic) => self.router.publish_own(topic, payload.to_owned().into()),
+            Err(error) => tracing::debug!(topic, %error, "a figure has no valid topic"),
         }
     }
 }

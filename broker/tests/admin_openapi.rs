@@ -75,6 +75,7 @@ async fn every_path_that_is_described_answers_as_described() {
     assert_eq!(document["openapi"], "3.1.0");
     for (path, operations) in paths {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
+        let filled = filled.replace("{name}", "$share/g/t");
         let operations = operations.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters");
         // GET runs before DELETE, which would remove what GET shows.
         let mut operations: Vec<_> = operations.collect();

@@ -30,6 +30,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "owner",
             "registry",
             "router",
+            "sys",
         ],
     ),
     (

@@ -284,7 +284,16 @@ pub async fn metric(admin: &Endpoint, name: &str) -> Result<Option<f64>> {
 ///
 /// When the port does not answer within 5 s.
 pub async fn get(endpoint: &Endpoint, path: &str) -> Result<(u16, String)> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", endpoint.host);
+    request(endpoint, "GET", path).await
+}
+
+/// Like [`get`], with any method.
+///
+/// # Errors
+///
+/// As [`get`].
+pub async fn request(endpoint: &Endpoint, method: &str, path: &str) -> Result<(u16, String)> {
+    let request = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", endpoint.host);
     let exchange = async {
         let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.write_all(request.as_bytes()).await?;

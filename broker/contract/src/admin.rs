@@ -1,5 +1,6 @@
 //! Documents of the admin API.
 
+pub mod groups;
 pub mod partitions;
 pub mod sessions;
 pub mod trouble;

@@ -1,5 +1,6 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
+use crate::admin::groups::GroupDirectory;
 use crate::admin::partitions::PartitionDirectory;
 use crate::admin::sessions::SessionDirectory;
 use crate::admin::{IsReachable, ListTroubles, WaitingFor};
@@ -12,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::owner::OwnerSide;
 use crate::registry::Registry;
 use crate::router::Router;
+use crate::sys::PeerFigures;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
@@ -59,8 +61,12 @@ pub struct Wiring {
     pub waiting_for: Arc<WaitingFor>,
     pub is_reachable: Arc<IsReachable>,
     pub troubles: Arc<ListTroubles>,
-    /// The persistent sessions that this broker owns, for the admin API.
+    /// The persistent sessions of the cluster, for the admin API.
     pub sessions: Arc<dyn SessionDirectory>,
+    /// The shared subscriptions of the cluster, for the admin API.
+    pub groups: Arc<dyn GroupDirectory>,
+    /// For `$SYS`; `None` for a broker that has no peers.
+    pub peer_figures: Option<Arc<dyn PeerFigures>>,
     /// The partitions that this broker owns, for the admin API.
     pub partitions: Arc<dyn PartitionDirectory>,
     /// Gives back groups and membership when the broker stops. Has its own time limit.

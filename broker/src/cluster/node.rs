@@ -4,6 +4,7 @@ use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
 use super::forward::Forwards;
+use super::inquiries::Inquiries;
 use super::peer::LinkHandler;
 use super::peer::end::LinkEnd;
 use super::peer::handshake::LinkTerms;
@@ -44,6 +45,7 @@ pub struct ClusterNode {
     exchange: Exchange,
     directory: Directory,
     forwards: Arc<Forwards>,
+    inquiries: Inquiries,
     clocks: Clocks,
     reaches_log: AtomicBool,
     local: OnceLock<LocalParts>,
@@ -69,6 +71,7 @@ impl ClusterNode {
             exchange,
             directory,
             forwards: Arc::new(Forwards::default()),
+            inquiries: Inquiries::default(),
             clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
             local: OnceLock::new(),
@@ -91,6 +94,12 @@ impl ClusterNode {
     #[must_use]
     pub fn forwards(&self) -> &Arc<Forwards> {
         &self.forwards
+    }
+
+    /// Questions to peers for the admin API and for `$SYS`.
+    #[must_use]
+    pub fn inquiries(&self) -> &Inquiries {
+        &self.inquiries
     }
 
     /// The clocks of the peers.
@@ -194,6 +203,8 @@ impl LinkHandler for ClusterNode {
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
             Body::TakeOver(order) => self.directory.handle_take_over(link, order)?,
             Body::TakenOver(closed) => self.directory.handle_taken_over(link, closed),
+            Body::Inquiry(inquiry) => self.inquiries.handle_inquiry(link, inquiry),
+            Body::Report(report) => self.inquiries.handle_report(link, report),
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),

@@ -10,6 +10,7 @@ pub mod exactly_once;
 pub mod forward;
 pub mod group;
 pub mod in_flight;
+pub mod inquiry;
 pub mod link;
 pub mod part;
 pub mod routes;
@@ -86,7 +87,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65"
     )]
     pub body: Option<Body>,
 }
@@ -151,6 +152,12 @@ pub enum Body {
     /// Control lane: a part of a larger frame.
     #[prost(message, tag = "53")]
     Part(part::Part),
+    /// A question for the admin API or for `$SYS`.
+    #[prost(message, tag = "64")]
+    Inquiry(inquiry::Document),
+    /// The answer to [`Body::Inquiry`].
+    #[prost(message, tag = "65")]
+    Report(inquiry::Document),
 }
 
 impl Body {
@@ -173,6 +180,8 @@ impl Body {
             | Self::Ask(_)
             | Self::Answer(_)
             | Self::Tell(_)
+            | Self::Inquiry(_)
+            | Self::Report(_)
             | Self::Part(_) => Lane::Control,
         }
     }

@@ -185,6 +185,12 @@ impl OwnerService {
         Self::ask_group(handle, ANSWER_WAIT, |answer| Request::AcceptLoss(partition, answer)).await
     }
 
+    /// The groups that have been started and not stopped.
+    #[must_use]
+    pub fn started_groups(&self) -> Vec<PartitionGroup> {
+        self.groups.read().keys().copied().collect()
+    }
+
     fn handle(&self, group: PartitionGroup) -> Option<GroupHandle> {
         self.groups.read().get(&group).cloned()
     }

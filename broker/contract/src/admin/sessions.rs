@@ -45,12 +45,12 @@ pub struct SessionSummary {
     pub unacknowledged: u64,
     /// Unacknowledged messages that were copied to the session's state; see `sessions.parkAfterSecs`.
     pub parked: u64,
-    /// Last acknowledgement, RFC 3339. Absent if there was none since this broker has served the session.
+    /// Last acknowledgement, RFC 3339. Absent if there was none since its owner has served the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_acknowledgement_time: Option<String>,
-    /// Messages that were sent again since this broker has served the session.
+    /// Messages that were sent again since its owner has served the session.
     pub redeliveries: u64,
-    /// Messages that were dropped since this broker has served the session, by reason: `messages`, `bytes`, `age`,
+    /// Messages that were dropped since its owner has served the session, by reason: `messages`, `bytes`, `age`,
     /// `expired`, `maxDeliveries`, `lost`.
     pub dropped: BTreeMap<String, u64>,
 }

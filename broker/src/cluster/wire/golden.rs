@@ -6,6 +6,7 @@ mod values;
 use super::attach::{TakeOver, TakenOver};
 use super::call::{Answer, Ask, Refusal, Tell};
 use super::deliver::{Deliver, Forward, ForwardAck, Resume};
+use super::inquiry::Document;
 use super::link::{Break, Credit, Hello, Ping, Pong};
 use super::part::Part;
 use super::routes::{PartitionChange, PartitionChangeKind, RouteAck, RouteDelta, RouteSnapshot};
@@ -48,6 +49,8 @@ fn link_frames() -> Vec<(Body, &'static str)> {
         (Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }), PONG),
         (Body::Credit(Credit { lane: 2, processed_bytes: 300 }), CREDIT),
         (Body::Break(Break { reason: "r".into(), gives_up_forwards: true }), BREAK),
+        (Body::Inquiry(Document { number: 1, content: "{}".into() }), INQUIRY),
+        (Body::Report(Document { number: 1, content: "{}".into() }), REPORT),
     ]
 }
 

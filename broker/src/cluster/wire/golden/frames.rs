@@ -2,6 +2,8 @@
 
 pub(super) const PING: &str = "0608044a020801";
 pub(super) const PONG: &str = "080804520408011002";
+pub(super) const INQUIRY: &str = "0b0804820406080112027b7d";
+pub(super) const REPORT: &str = "0b08048a0406080112027b7d";
 pub(super) const CREDIT: &str = "0908045a05080210ac02";
 pub(super) const BREAK: &str = "09080462050a01721001";
 pub(super) const SNAPSHOT: &str = "380804820133080312070a036c2f2b10021a0e080610031a03612f232201622801221209080706050403020111\

@@ -1,0 +1,77 @@
+//! Pages of lists that are ordered by name. A cursor is the last name of a page, so every broker can continue a list.
+
+use super::refusal::Refusal;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1_000;
+/// Begins a paging cursor, before its name.
+const CURSOR_VERSION: u8 = b'1';
+
+/// The first `limit` names that begin with `prefix` and come after `after`, byte by byte.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub prefix: String,
+    pub after: Option<String>,
+    pub limit: usize,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListQuery {
+    prefix: Option<String>,
+    limit: Option<usize>,
+    after: Option<String>,
+}
+
+impl Span {
+    /// The page that `query` asks for and one more name, which shows whether there is another page.
+    pub(super) fn parse(query: Result<Query<ListQuery>, QueryRejection>) -> Result<Self, Refusal> {
+        let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
+        let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
+        if !(1..=LIMIT_MAX).contains(&limit) {
+            return Err(Refusal::BadRequest(format!("limit {limit} is not within 1 to {LIMIT_MAX}")));
+        }
+        let after = query.after.as_deref().map(decode_cursor).transpose()?;
+        Ok(Self { prefix: query.prefix.unwrap_or_default(), after, limit: limit + 1 })
+    }
+
+    /// Cuts what was `found` for a parsed span down to its page. Returns the cursor of the next page, if there is one.
+    pub(super) fn end_page<T>(&self, found: &mut Vec<T>, name: fn(&T) -> &str) -> Option<String> {
+        let has_more = found.len() >= self.limit;
+        found.truncate(self.limit - 1);
+        found.last().filter(|_| has_more).map(|last| encode_cursor(name(last)))
+    }
+}
+
+fn encode_cursor(name: &str) -> String {
+    URL_SAFE_NO_PAD.encode([&[CURSOR_VERSION], name.as_bytes()].concat())
+}
+
+fn decode_cursor(cursor: &str) -> Result<String, Refusal> {
+    let decode = || {
+        let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
+        let (version, name) = bytes.split_first()?;
+        let text = std::str::from_utf8(name).ok()?;
+        (*version == CURSOR_VERSION).then(|| text.to_owned())
+    };
+    decode().ok_or_else(|| Refusal::BadRequest(format!("after {cursor:?} is not what a page gave as next")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_is_read_again_and_nothing_else_is() {
+        assert!(decode_cursor(&encode_cursor("a/b c/ü")).is_ok_and(|read| read == "a/b c/ü"));
+
+        for other in ["", "a/b", "MQ==", "Mg", &URL_SAFE_NO_PAD.encode(b"1\xFF")] {
+            assert!(decode_cursor(other).is_err(), "{other}");
+        }
+    }
+}

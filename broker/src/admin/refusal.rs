@@ -1,0 +1,35 @@
+//! Why a request about sessions or groups fails.
+
+use super::problem;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+
+/// One variant for each kind of answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("{0}")]
+    BadRequest(String),
+    #[error("client id {client_id:?} has no persistent session")]
+    NoSession { client_id: String },
+    #[error("there is no group {name:?}")]
+    NoGroup { name: String },
+    /// An owner cannot answer at the moment. A retry can succeed.
+    #[error("sessions are temporarily unavailable: {reason}")]
+    SessionsUnavailable { reason: String },
+    /// The same for groups.
+    #[error("groups are temporarily unavailable: {reason}")]
+    GroupsUnavailable { reason: String },
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let (status, title) = match self {
+            Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "bad request"),
+            Self::NoSession { .. } => (StatusCode::NOT_FOUND, "no session"),
+            Self::NoGroup { .. } => (StatusCode::NOT_FOUND, "no group"),
+            Self::SessionsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable"),
+            Self::GroupsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "groups unavailable"),
+        };
+        problem(status, title, self.to_string())
+    }
+}

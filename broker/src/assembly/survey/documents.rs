@@ -1,0 +1,74 @@
+//! What brokers ask each other and what they report, as JSON. The names are part of the protocol between brokers.
+
+use crate::admin::paging::Span;
+use serde::{Deserialize, Serialize};
+
+/// A question to one broker. Each names the content of its [`Report`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Inquiry {
+    /// A list of `SessionSummary`.
+    Sessions(Span),
+    /// The `Session` of a client id, if it has one.
+    Session(String),
+    /// Nothing. The host closes the connection of a client id with 0x98.
+    Disconnect(String),
+    /// Nothing. The owner ends the session of a client id, if it has one.
+    EndSession(String),
+    /// A list of `Group`.
+    Groups(Span),
+    /// The `Figures` that the broker published last, if any.
+    Figures,
+}
+
+/// The answer to an inquiry. It travels as `Result<Report<T>, Failure>`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Report<T> {
+    /// The partition groups that the broker had before and after it looked.
+    pub(super) covers: Vec<u16>,
+    pub(super) content: T,
+}
+
+/// Why there is no report. The text follows the name of the broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Failure {
+    #[error("cannot be reached")]
+    Unreachable,
+    #[error("does not answer in time")]
+    Late,
+    #[error("is opening or handing over a partition group, or its log or state is away")]
+    NotServing,
+    #[error("has too much to report: ask with a lower limit")]
+    TooLarge,
+    #[error("and this broker do not understand each other")]
+    Malformed,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_of_version_3_are_read() {
+        let span = Span { prefix: "p".into(), after: None, limit: 2 };
+        let inquiries = [
+            (r#"{"sessions":{"prefix":"p","after":null,"limit":2}}"#, Inquiry::Sessions(span.clone())),
+            (r#"{"session":"c"}"#, Inquiry::Session("c".into())),
+            (r#"{"disconnect":"c"}"#, Inquiry::Disconnect("c".into())),
+            (r#"{"endSession":"c"}"#, Inquiry::EndSession("c".into())),
+            (r#"{"groups":{"prefix":"p","after":null,"limit":2}}"#, Inquiry::Groups(span)),
+            (r#""figures""#, Inquiry::Figures),
+        ];
+        let read = |text| serde_json::from_str::<Result<Report<()>, Failure>>(text).unwrap();
+
+        for (text, inquiry) in inquiries {
+            assert_eq!(serde_json::from_str::<Inquiry>(text).unwrap(), inquiry);
+        }
+        assert_eq!(
+            read(r#"{"Ok":{"covers":[3],"content":null}}"#),
+            Ok(Report { covers: vec![3], content: () })
+        );
+        assert_eq!(read(r#"{"Err":"notServing"}"#), Err(Failure::NotServing));
+    }
+}
