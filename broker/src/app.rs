@@ -13,6 +13,7 @@ use crate::log::logs::Logs;
 use crate::log::retained::LoadError;
 use crate::router::Router;
 use crate::sys::SysPublisher;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::io;
 use std::net::SocketAddr;
@@ -117,9 +118,10 @@ pub async fn start(
     let admin = Admin::bind(&config.admin, parts).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
     tasks.spawn(admin.serve());
-    tasks.spawn(
-        Arc::clone(&data_path.router).follow_retained(wiring.view.clone(), Arc::clone(&data_path.validity)),
-    );
+    let following =
+        Arc::clone(&data_path.router).follow_retained(wiring.view, Arc::clone(&data_path.validity));
+    // By a clock that is ahead, the copy would leave out messages as expired.
+    tasks.spawn(wiring.knows_time.then(|()| following));
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
     if config.mqtt.sys_interval_secs > 0 {
         let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));

@@ -114,13 +114,9 @@ fn wire(
         kafka.register(data_path.metrics.registry())?;
     }
 
-    let terms = LinkTerms {
-        cluster: config.cluster.0.clone(),
-        partitioning: data_path.partitioning,
-        packet_bytes_max: usize::try_from(config.limits.maximum_packet_bytes).unwrap_or(usize::MAX),
-    };
     let has_peers = peers.is_some();
-    let node = ClusterNode::new(terms, Arc::clone(&coordination), durable_gate);
+    let node =
+        ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let view = coordination.view();
     let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone(), &node));
     let troubles = Arc::<Troubles>::default();
@@ -176,9 +172,18 @@ fn wire(
         partitions: Arc::new(OwnedPartitions(owner)),
         is_reachable: Arc::new(move |member| links.to(member).is_some()),
         troubles: Arc::new(move || troubles.borrow().clone()),
+        knows_time: node.clocks().known(&coordination.view().borrow()),
         leave: Box::pin(leave(Arc::clone(&coordination), stop)),
         failed: failed(coordination, tasks, directory),
     })
+}
+
+fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
+    LinkTerms {
+        cluster: config.cluster.0.clone(),
+        partitioning,
+        packet_bytes_max: usize::try_from(config.limits.maximum_packet_bytes).unwrap_or(usize::MAX),
+    }
 }
 
 /// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known.

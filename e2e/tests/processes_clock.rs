@@ -5,7 +5,8 @@ use std::path::Path;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_core::partition::Partitioning;
-use tidemill_e2e::broker::Broker;
+use tidemill_e2e::broker::{Broker, get};
+use tidemill_e2e::mosquitto::publish;
 use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tokio::process::Command;
@@ -21,16 +22,19 @@ int gettimeofday(void *time, void *zone) { return syscall(SYS_gettimeofday, time
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_session_expires_at_a_broker_whose_clock_is_ahead_from_its_start_or_jumps() {
+async fn nothing_expires_at_a_broker_whose_clock_is_ahead_from_its_start_or_jumps() {
     let folder = tempfile::tempdir().unwrap();
     let clock = folder.path().join("clock");
     let mut cluster = Processes::start(&format!("clock-{}", std::process::id()), 3).await.unwrap();
 
     leave_sessions(&cluster, "start").await;
+    let expiring = ["-V", "5", "-r", "-D", "publish", "message-expiry-interval", "600"];
+    publish(cluster.brokers[1].mqtt(), "state", "on", 1, &expiring).await.unwrap();
     set_clock(&clock, AHEAD);
     restart_with_clock(&mut cluster.brokers[0], &clock).await;
     cluster.wait_for_balance().await.unwrap();
     resume_sessions(&cluster, "start").await;
+    assert_eq!(get(cluster.brokers[0].admin(), "/v1/retained/state").await.unwrap().0, 200);
 
     cluster.brokers[0].wait_for_status("the clock as a trouble", is_ahead).await.unwrap();
     assert!(!is_ahead(&cluster.brokers[1].status().await.unwrap()));

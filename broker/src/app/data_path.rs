@@ -69,6 +69,8 @@ pub struct Wiring {
     pub peer_figures: Option<Arc<dyn PeerFigures>>,
     /// The partitions that this broker owns, for the admin API.
     pub partitions: Arc<dyn PartitionDirectory>,
+    /// Completes when this broker goes by the cluster's time. Has its own time limit.
+    pub knows_time: BoxFuture<'static, ()>,
     /// Gives back groups and membership when the broker stops. Has its own time limit.
     pub leave: BoxFuture<'static, ()>,
     /// Completes with the reason when the process must exit: the membership ended, an owner or a link panicked.

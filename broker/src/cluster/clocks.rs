@@ -3,6 +3,7 @@
 use super::wire::link::Pong;
 use super::{ClusterView, boot_time_nanos};
 use crate::clock;
+use futures::future::BoxFuture;
 use std::time::Duration;
 use tidemill_core::member::MemberId;
 use tidemill_core::time::BootTime;
@@ -42,11 +43,13 @@ impl Clocks {
     }
 
     /// Completes when the clocks of all members of `view` are known, or after 3 s.
-    pub async fn known(&self, view: &ClusterView) {
-        let knows_all = |agreement: &ClockAgreement| {
-            view.members.keys().all(|member| *member == view.own.id || agreement.knows(member))
-        };
-        drop(timeout(KNOWN_WAIT, self.0.subscribe().wait_for(knows_all)).await);
+    pub fn known(&self, view: &ClusterView) -> BoxFuture<'static, ()> {
+        let peers: Vec<_> = view.members.keys().filter(|member| **member != view.own.id).cloned().collect();
+        let mut agreement = self.0.subscribe();
+        Box::pin(async move {
+            let known = agreement.wait_for(|agreement| peers.iter().all(|peer| agreement.knows(peer)));
+            drop(timeout(KNOWN_WAIT, known).await);
+        })
     }
 }
 
