@@ -90,7 +90,7 @@ async fn every_broker_shows_all_groups_with_their_members_and_what_waits() {
     let first = connect(&brokers[0], "first", &names[0], 1).await;
     let mut second = connect(&brokers[1], "second", &names[0], 1).await;
     for name in &names[1..] {
-        assert_eq!(second.subscribe(name, 1).await.unwrap(), 1);
+        assert_eq!(second.subscribe(name, 0).await.unwrap(), 0);
     }
 
     assert_eq!(list(brokers, "groups", "name").await, names);

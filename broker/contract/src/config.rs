@@ -50,7 +50,7 @@ pub struct Config {
     pub peers: Option<Peers>,
     /// Persistent sessions.
     pub sessions: Sessions,
-    /// Shared subscriptions. Not with `coordination: kubernetes`, which does not support them yet.
+    /// Shared subscriptions.
     pub shared_subscriptions: SharedSubscriptions,
     /// Behaviour that MQTT leaves to the broker.
     pub mqtt: Mqtt,

@@ -10,7 +10,7 @@ use axum::routing::get;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::groups::{Group, GroupPage};
-use tidemill_core::topic::{SharedFilter, SubscriptionTarget};
+use tidemill_core::topic::SharedFilter;
 
 /// The groups of the cluster.
 pub trait GroupDirectory: Send + Sync + 'static {
@@ -40,7 +40,7 @@ async fn show(
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Group>, Refusal> {
     let Path(name) = name.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    let Ok(SubscriptionTarget::Shared(target)) = SubscriptionTarget::parse(&name.as_str().into()) else {
+    let Some(target) = SharedFilter::parse(&name.as_str().into()) else {
         return Err(Refusal::BadRequest(format!("{name:?} is not of the form $share/<ShareName>/<filter>")));
     };
     state.parts.groups.show(target).await.map(Json)

@@ -274,7 +274,7 @@ pub struct Limits {
     pub mailbox_bytes: u32,
     /// Maximum number of subscriptions of one session.
     pub subscriptions: u32,
-    /// Maximum memory for retained messages, in bytes. `coordination: kubernetes` does not support them yet.
+    /// Maximum memory for retained messages, in bytes.
     pub retained_bytes: u64,
 }
 

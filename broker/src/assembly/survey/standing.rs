@@ -82,7 +82,7 @@ pub(super) fn build_group(group: &GroupStanding) -> Group {
             redeliveries: queue.redelivered,
             dropped: build_dropped(queue),
         }),
-        end_time: group.ends_at_ms.map(rfc_3339),
+        end_time: group.ends_at_ms.filter(|at_ms| *at_ms != u64::MAX).map(rfc_3339),
     }
 }
 
