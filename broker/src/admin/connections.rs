@@ -15,6 +15,8 @@ use tokio::time::{Instant, Sleep, sleep};
 const CONNECTIONS: AdmissionLimits = AdmissionLimits { total: 64, per_source: 16 };
 /// A connection that is idle for this long is closed. Shorter than the interval of most scrapes.
 const IDLE: Duration = Duration::from_secs(10);
+/// The same for one that has asked something: above the time that a request waits for Kafka, owners or peers.
+const ANSWER: Duration = Duration::from_secs(30);
 /// Pause after a failed accept, for example when there are no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -83,7 +85,7 @@ impl AsyncRead for AdminStream {
             ready!(self.deadline.as_mut().poll(context));
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
-        let until = Instant::now() + self.idle;
+        let until = Instant::now() + ANSWER;
         self.deadline.as_mut().reset(until);
         read
     }
@@ -95,6 +97,8 @@ impl AsyncWrite for AdminStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let until = Instant::now() + self.idle;
+        self.deadline.as_mut().reset(until);
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 
@@ -122,6 +126,7 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let listener = AdminListener { idle, ..AdminListener::new(socket) };
         let routes = axum::Router::new().route("/", get(|| async { "here" }));
+        let routes = routes.route("/slow", get(move || sleep(2 * idle)));
         tokio::spawn(async move { axum::serve(listener, routes).await });
         address
     }
@@ -148,6 +153,17 @@ mod tests {
         timeout(PATIENCE, other.read_to_string(&mut answer)).await.unwrap().unwrap();
 
         assert!(answer.ends_with("here"), "{answer}");
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_idle_only_after_its_answer() {
+        let mut socket = TcpStream::connect(serve(Duration::from_millis(500)).await).await.unwrap();
+
+        socket.write_all(b"GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        timeout(PATIENCE, socket.read_to_string(&mut answer)).await.unwrap().unwrap();
+
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
 
     #[tokio::test]

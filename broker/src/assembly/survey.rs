@@ -32,7 +32,7 @@ use tidemill_core::topic::SharedFilter;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a peer may take to report. Below the 10 s after which the admin port closes a silent connection.
+/// How long a peer may take to report. Ending a session takes three reports, and the admin port waits 30 s.
 const REPORT_WAIT: Duration = Duration::from_secs(8);
 
 /// Sessions, groups and figures of all brokers. Cheap to clone.
