@@ -26,7 +26,7 @@ use connections::AdminListener;
 use groups::GroupDirectory;
 use health::Health;
 use partitions::PartitionDirectory;
-use readiness::RoutesWait;
+use readiness::{RetainedWait, RoutesWait};
 use sessions::SessionDirectory;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -99,6 +99,7 @@ struct AdminState {
     parts: AdminParts,
     health: Health,
     routes: RoutesWait,
+    retained: RetainedWait,
 }
 
 impl Admin {
@@ -114,7 +115,7 @@ impl Admin {
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
-        let state = Arc::new(AdminState { parts, health, routes });
+        let state = Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes });
         let public = axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
@@ -241,7 +242,11 @@ impl AdminState {
             waiting_for.push("membership".to_owned());
         }
         let unknown = self.parts.router.unknown_partitions();
-        if self.routes.lasts(unknown.len(), &(self.parts.troubles)(), Instant::now()) {
+        let troubles = (self.parts.troubles)();
+        if self.retained.lasts(self.parts.router.has_loaded_retained(), &troubles) {
+            waiting_for.push("retained messages".to_owned());
+        }
+        if self.routes.lasts(unknown.len(), &troubles, Instant::now()) {
             waiting_for.push(format!("routes of {} partitions", unknown.len()));
         }
         waiting_for

@@ -1,4 +1,4 @@
-//! How long readiness waits for the routes of partitions. They come from the owners of the partitions, which need the log's
+//! How long readiness waits for retained messages and for the routes of partitions. Those come from the owners of the partitions, which need the log's
 //! storage. A broker without them serves its clients all the same: it appends more than it had to.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,12 +21,28 @@ impl RoutesWait {
 
     /// Whether readiness still waits for partitions of which `unknown` have unknown routes.
     pub(super) fn lasts(&self, unknown: usize, troubles: &[Trouble], now: Instant) -> bool {
-        let is_silent = troubles.iter().any(|trouble| trouble.affected == Affected::Storage);
-        if unknown == 0 || is_silent || now >= self.since + ROUTES_WAIT {
+        if unknown == 0 || is_storage_silent(troubles) || now >= self.since + ROUTES_WAIT {
             self.is_over.store(true, Ordering::Relaxed);
         }
         !self.is_over.load(Ordering::Relaxed)
     }
+}
+
+/// Without a limit in time: there may be millions.
+#[derive(Default)]
+pub(super) struct RetainedWait {
+    is_over: AtomicBool,
+}
+
+impl RetainedWait {
+    pub(super) fn lasts(&self, is_loaded: bool, troubles: &[Trouble]) -> bool {
+        self.is_over.fetch_or(is_loaded || is_storage_silent(troubles), Ordering::Relaxed);
+        !self.is_over.load(Ordering::Relaxed)
+    }
+}
+
+fn is_storage_silent(troubles: &[Trouble]) -> bool {
+    troubles.iter().any(|trouble| trouble.affected == Affected::Storage)
 }
 
 #[cfg(test)]
