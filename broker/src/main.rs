@@ -167,7 +167,10 @@ fn run(serve: Serve) -> anyhow::Result<()> {
     };
     let environment = Environment::read();
     let config = config_file::load(serve.config.as_deref(), &overrides, &environment)?;
+    // Owners that load or catch up are always ready, and their turns are long. Leases and pings must not wait for 61 of them.
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .event_interval(3)
+        .global_queue_interval(3)
         .enable_all()
         .build()
         .context("the system gives no threads")?;
