@@ -229,12 +229,15 @@ pub struct Forwarded {
 
 /// Sends messages to peers that have live routes.
 pub trait Forwarder: Send + Sync + 'static {
-    /// Sends one message to one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
+    /// Queues one message for one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
     /// answer within 2 s, its link is broken and it counts as gone. Never waits.
     fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>);
 
-    /// Sends a QoS 0 message that is also for one member of each of `groups`.
+    /// Queues a QoS 0 message that is also for one member of each of `groups`.
     fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>);
+
+    /// Sends what was queued. Never waits.
+    fn flush(&self);
 
     /// Whether a forward can reach the peer now.
     fn is_linked(&self, peer: &MemberId) -> bool;

@@ -20,7 +20,7 @@ pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
 pub use shared::Offer;
 pub(crate) use write_batch::monotonic_us;
-pub use write_batch::{WriteBatch, begin_rounds, finish_round};
+pub use write_batch::{LinkFlush, WriteBatch, begin_rounds, finish_round};
 
 use crate::metrics::Metrics;
 use buffer::OutBuffer;

@@ -23,7 +23,7 @@ pub use unsettled::Joined;
 
 use crate::cluster::{Forwarder, RouteExchange};
 use crate::log::Log;
-use crate::mailbox::MailboxLimits;
+use crate::mailbox::{LinkFlush, MailboxLimits};
 use crate::metrics::Metrics;
 use delivered::Delivered;
 use live::Announced;
@@ -66,6 +66,7 @@ struct Links {
     announced: Mutex<Announced>,
     exchange: Arc<dyn RouteExchange>,
     forwarder: Arc<dyn Forwarder>,
+    flush: LinkFlush,
 }
 
 /// What only a broker of a cluster needs.
@@ -100,7 +101,10 @@ impl Router {
 
     /// Connects the router with the peers. Call it at most once, before the first client is served.
     pub fn connect(&self, exchange: Arc<dyn RouteExchange>, forwarder: Arc<dyn Forwarder>) {
-        let is_first = self.links.set(Links { announced: Mutex::default(), exchange, forwarder }).is_ok();
+        let flushed = Arc::clone(&forwarder);
+        let flush = LinkFlush(Arc::new(move || flushed.flush()));
+        let is_first =
+            self.links.set(Links { announced: Mutex::default(), exchange, forwarder, flush }).is_ok();
         debug_assert!(is_first, "a router is connected once");
     }
 

@@ -191,9 +191,9 @@ impl Forwarder for Forwards {
     }
 
     fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>) {
-        let send = |link: &Link| {
+        let send = |link: &Arc<Link>| {
             if groups.is_empty() {
-                link.send_forward(0, record)
+                link.queue_forward(0, record)
             } else {
                 link.send(
                     Body::Forward(Forward { sequence: 0, record: record.clone(), groups }),
@@ -201,8 +201,17 @@ impl Forwarder for Forwards {
                 )
             }
         };
-        if self.outgoing.read().get(to).and_then(|entry| entry.lock().link().map(send)) != Some(Ok(())) {
+        if self.outgoing.read().get(to).and_then(|entry| entry.lock().link_to_flush().map(send))
+            != Some(Ok(()))
+        {
             self.counts.shed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn flush(&self) {
+        for entry in self.outgoing.read().values() {
+            let link = entry.lock().take_unflushed();
+            link.inspect(|link| link.flush());
         }
     }
 

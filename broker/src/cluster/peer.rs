@@ -14,6 +14,7 @@ pub mod mesh;
 pub mod releases;
 pub mod table;
 pub mod tls;
+mod writer;
 
 use super::wire::{Body, WireError};
 use end::LinkEnd;

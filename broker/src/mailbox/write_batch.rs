@@ -14,10 +14,14 @@ use std::sync::LazyLock;
 use std::time::Instant;
 use tidemill_core::packet::QoS;
 
+/// Writes the links to other brokers.
+#[derive(Clone)]
+pub struct LinkFlush(pub Arc<dyn Fn() + Send + Sync>);
+
 /// The mailboxes to write at the end of one unit of work, its metrics, and the time when it began. Belongs to one thread.
-#[derive(Debug)]
 pub struct WriteBatch {
     dirty: Vec<Arc<Mailbox>>,
+    links: Option<LinkFlush>,
     metrics: Metrics,
     now_us: u64,
     /// Read from the clock at the first use.
@@ -42,9 +46,10 @@ const ROUND_BATCHES_MAX: usize = 16;
 /// A round ends after this many payload bytes, so that mailboxes stay far below their limits.
 const ROUND_BYTES_MAX: u64 = 32 * 1024;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Round {
     dirty: Vec<Arc<Mailbox>>,
+    links: Option<LinkFlush>,
     batches: usize,
     sent_bytes: u64,
 }
@@ -60,10 +65,11 @@ pub fn finish_round() {
     let dirty = ROUND.with_borrow_mut(|round| {
         round.as_mut().map(|round| {
             (round.batches, round.sent_bytes) = (0, 0);
-            std::mem::take(&mut round.dirty)
+            (std::mem::take(&mut round.dirty), round.links.take())
         })
     });
-    let Some(mut dirty) = dirty else { return };
+    let Some((mut dirty, links)) = dirty else { return };
+    links.inspect(|LinkFlush(flush)| flush());
     for mailbox in dirty.drain(..) {
         mailbox.flush();
     }
@@ -91,6 +97,7 @@ impl WriteBatch {
     pub fn begin(metrics: &Metrics) -> Self {
         Self {
             dirty: SPARE.take(),
+            links: None,
             metrics: metrics.clone(),
             now_us: monotonic_us(),
             now_ms: OnceCell::new(),
@@ -121,6 +128,11 @@ impl WriteBatch {
         self.dirty.push(mailbox);
     }
 
+    /// Adds the links to write at the end.
+    pub fn add_links(&mut self, flush: &LinkFlush) {
+        self.links.get_or_insert_with(|| flush.clone());
+    }
+
     pub fn count_received(&mut self, qos: QoS, bytes: usize) {
         self.received[usize::from(qos as u8)] += 1;
         self.received_bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
@@ -145,6 +157,10 @@ impl WriteBatch {
         let is_over = ROUND.with_borrow_mut(|round| {
             let round = round.as_mut()?;
             round.dirty.append(&mut self.dirty);
+            if self.links.is_some() {
+                round.links = self.links.take();
+                round.sent_bytes += self.received_bytes;
+            }
             round.batches += 1;
             round.sent_bytes += self.sent_bytes;
             Some(round.batches >= ROUND_BATCHES_MAX || round.sent_bytes >= ROUND_BYTES_MAX)
@@ -157,6 +173,7 @@ impl WriteBatch {
 
     /// Writes the mailboxes, each once.
     pub fn finish(mut self) {
+        self.links.inspect(|LinkFlush(flush)| flush());
         for mailbox in self.dirty.drain(..) {
             mailbox.flush();
         }

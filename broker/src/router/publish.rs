@@ -145,6 +145,7 @@ impl Router {
         }
         if peers > 0 || !groups_of_peers.is_empty() {
             self.forward(publication, &matches, groups_of_peers, countdown.as_ref());
+            self.links.get().inspect(|links| batch.add_links(&links.flush));
         }
         if appends > 0 {
             let unique_id = stored

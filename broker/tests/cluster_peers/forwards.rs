@@ -21,6 +21,7 @@ fn forward(from: &TestNode, to: &TestNode, payload: &str) -> oneshot::Receiver<(
     });
     let record = record(payload.to_owned(), QoS::AtLeastOnce).encode();
     from.node.forwards().forward(&to.member.id, &record, Some(done));
+    from.node.forwards().flush();
     receiver
 }
 
@@ -52,6 +53,7 @@ async fn a_forward_is_not_done_before_it_is_in_the_mailboxes_and_others_pass_mea
 
     let record = record("fast", QoS::AtMostOnce).encode();
     a.node.forwards().forward(&b.member.id, &record, None);
+    a.node.forwards().flush();
     b.until("the fast one", |seen| seen.forwarded.len() == 2).await;
     assert!(first.try_recv().is_err(), "the first is in no mailbox yet");
 
@@ -126,6 +128,7 @@ async fn a_stalled_data_lane_does_not_block_the_control_lane() {
     // More than the credit and the QoS 0 queue hold. The excess is dropped, and the publisher does not wait.
     for _ in 0..16 {
         a.node.forwards().forward(&b.member.id, &record, None);
+        a.node.forwards().flush();
     }
 
     a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();

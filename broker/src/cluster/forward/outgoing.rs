@@ -27,6 +27,7 @@ pub(super) struct Outgoing {
     link: Option<Arc<Link>>,
     last_sent: u64,
     ticks: u64,
+    is_unflushed: bool,
     unacknowledged: VecDeque<Unacknowledged>,
 }
 
@@ -60,8 +61,18 @@ impl Outgoing {
         self.last_sent
     }
 
-    pub(super) fn link(&self) -> Option<&Link> {
-        self.link.as_deref()
+    pub(super) fn link(&self) -> Option<&Arc<Link>> {
+        self.link.as_ref()
+    }
+
+    /// The link, to queue something that [`Self::take_unflushed`] will tell of.
+    pub(super) fn link_to_flush(&mut self) -> Option<&Arc<Link>> {
+        self.is_unflushed = true;
+        self.link()
+    }
+
+    pub(super) fn take_unflushed(&mut self) -> Option<Arc<Link>> {
+        if std::mem::take(&mut self.is_unflushed) { self.link.clone() } else { None }
     }
 
     pub(super) fn is_to(&self, member: &Member) -> bool {
@@ -76,9 +87,10 @@ impl Outgoing {
     /// up all the same. A full lane breaks the link, and the end of the link gives up this forward with all others.
     pub(super) fn send(&mut self, record: &[u8], done: ForwardDone) -> Option<ForwardDone> {
         self.last_sent += 1;
+        self.is_unflushed = true;
         let Some(link) = &self.link else { return Some(done) };
 
-        if let Err(PushError::TooLarge { .. }) = link.send_forward(self.last_sent, record) {
+        if let Err(PushError::TooLarge { .. }) = link.queue_forward(self.last_sent, record) {
             return Some(done);
         }
         self.unacknowledged.push_back(Unacknowledged { sequence: self.last_sent, tick: self.ticks, done });

@@ -1,9 +1,9 @@
 //! The sending half of one lane: a bounded queue and the peer's credit.
 
 use bytes::Bytes;
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use tokio::sync::Notify;
 
 /// Bytes that may be on their way without the peer having processed them. A batch is sent while less than this is
 /// outstanding, so one batch may exceed it.
@@ -86,7 +86,8 @@ impl State {
 #[derive(Debug, Default)]
 pub struct SendLane {
     state: Mutex<State>,
-    wake: Notify,
+    /// Of the task that writes the lane. Whoever queues a frame wakes it, or writes.
+    pub(super) task: AtomicWaker,
 }
 
 impl SendLane {
@@ -99,12 +100,10 @@ impl SendLane {
     pub fn push(&self, crowding: Crowding, write: impl FnOnce(u64, &mut Vec<u8>)) -> Result<(), PushError> {
         let mut state = self.state.lock();
         state.check_room(crowding)?;
-        // A writer that has left something waiting comes back for it, or is woken by credit.
-        let is_news = crowding == Crowding::Urgent || state.waiting.is_empty();
         state.add(crowding, write);
-        drop(state);
-        if is_news {
-            self.wake.notify_one();
+        // A full batch gains nothing by waiting for its thread to finish.
+        if state.waiting_bytes >= BATCH_BYTES {
+            self.task.wake();
         }
         Ok(())
     }
@@ -120,8 +119,6 @@ impl SendLane {
         for frame in frames {
             state.add(crowding, |_, batch| batch.extend_from_slice(&frame));
         }
-        drop(state);
-        self.wake.notify_one();
         Ok(())
     }
 
@@ -140,31 +137,17 @@ impl SendLane {
         }
         state.processed_bytes = state.processed_bytes.max(processed_bytes);
         drop(state);
-        self.wake.notify_one();
+        self.task.wake();
         true
     }
 
-    /// Waits for something that may be sent. Cancel-safe: what was taken is returned.
-    pub async fn next_batch(&self) -> Vec<u8> {
-        loop {
-            if let Some(batch) = self.take_batch() {
-                return batch;
-            }
-            self.wake.notified().await;
-        }
-    }
-
-    /// Takes back the memory of a batch that was sent.
-    pub fn recycle(&self, mut batch: Vec<u8>) {
+    /// What may be sent next. The memory of the batch that was `sent` is used again.
+    pub(super) fn take_batch(&self, mut sent: Vec<u8>) -> Option<Vec<u8>> {
         let mut state = self.state.lock();
-        if (state.spare.capacity()..=2 * BATCH_BYTES).contains(&batch.capacity()) {
-            batch.clear();
-            state.spare = batch;
+        if (state.spare.capacity()..=2 * BATCH_BYTES).contains(&sent.capacity()) {
+            sent.clear();
+            state.spare = sent;
         }
-    }
-
-    fn take_batch(&self) -> Option<Vec<u8>> {
-        let mut state = self.state.lock();
         let mut batch = std::mem::take(&mut state.urgent);
         if batch.is_empty() && state.sent_bytes - state.processed_bytes < CREDIT_WINDOW_BYTES {
             batch = state.waiting.pop_front()?;
@@ -190,17 +173,17 @@ mod tests {
             lane.push(Crowding::Waits, frame(1 << 20)).unwrap();
         }
         let mut sent = 0;
-        while let Some(batch) = lane.take_batch() {
+        while let Some(batch) = lane.take_batch(Vec::new()) {
             sent += batch.len();
         }
         assert_eq!(sent as u64, CREDIT_WINDOW_BYTES);
 
         lane.push(Crowding::Urgent, frame(10)).unwrap();
-        assert_eq!(lane.take_batch().map(|batch| batch.len()), Some(10));
-        assert_eq!(lane.take_batch(), None);
+        assert_eq!(lane.take_batch(Vec::new()).map(|batch| batch.len()), Some(10));
+        assert_eq!(lane.take_batch(Vec::new()), None);
 
         assert!(lane.grant(2 << 20));
-        assert_eq!(lane.take_batch().map(|batch| batch.len()), Some(1 << 20));
+        assert_eq!(lane.take_batch(Vec::new()).map(|batch| batch.len()), Some(1 << 20));
         assert!(!lane.grant(100 << 20), "nobody processes what was not sent");
     }
 

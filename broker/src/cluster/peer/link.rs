@@ -1,25 +1,25 @@
-//! One link: its two lanes, its readers and writers, its heartbeat and its end.
+//! One link: its two lanes, its tasks, its heartbeat and its end.
+
+mod reader;
 
 use super::LinkHandler;
 use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
-use super::lane::{CREDIT_STEP_BYTES, Crowding, PushError, SendLane};
+use super::lane::{Crowding, PushError, SendLane};
 use super::table::LinkTable;
-use crate::clock::system_ms;
+use super::writer::Writer;
 use crate::cluster::boot_time_nanos;
 use crate::cluster::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
-use crate::cluster::wire::link::{Break, Credit, Ping, Pong};
-use crate::cluster::wire::part::{Assembly, PART_BYTES};
-use crate::cluster::wire::{Body, Frame, Lane, WireError, take_frame};
-use bytes::BytesMut;
-use futures::FutureExt;
+use crate::cluster::wire::link::{Break, Ping};
+use crate::cluster::wire::part::PART_BYTES;
+use crate::cluster::wire::{Body, Frame, Lane};
 use parking_lot::Mutex;
 use prost::Message;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tidemill_core::member::{Member, MemberEpoch};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncRead, AsyncWrite, split};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,6 @@ const TICK: Duration = Duration::from_millis(250);
 const TICKS_PER_PING: u64 = 2;
 /// How long sending the farewell may take.
 const FAREWELL: Duration = Duration::from_millis(200);
-const READ_BYTES: usize = 64 * 1024;
 /// The most that the number of a frame adds to it.
 const SEQUENCE_BYTES: usize = 11;
 
@@ -63,6 +62,8 @@ pub struct Link {
     frame_bytes_max: FrameBounds,
     control: SendLane,
     data: SendLane,
+    /// Belongs to its task, so that the connection ends with that.
+    data_writer: OnceLock<Weak<Writer>>,
     data_received: AtomicU64,
     heartbeat: Heartbeat,
     peer_reaches_log: AtomicBool,
@@ -88,6 +89,7 @@ impl Link {
             frame_bytes_max,
             control: SendLane::default(),
             data: SendLane::default(),
+            data_writer: OnceLock::new(),
             data_received: AtomicU64::new(0),
             heartbeat: Heartbeat::default(),
             peer_reaches_log: AtomicBool::new(false),
@@ -131,20 +133,28 @@ impl Link {
                 })
             }
         };
+        self.lane(lane).task.wake();
         self.break_if_full(pushed)
     }
 
-    /// Sends a forward that names no groups. Without a number, it may be shed.
+    /// Queues a forward that names no groups, until [`Self::flush`]. Without a number, it may be shed.
     ///
     /// # Errors
     ///
     /// As [`Self::send`].
-    pub fn send_forward(&self, sequence: u64, record: &[u8]) -> Result<(), PushError> {
+    pub fn queue_forward(&self, sequence: u64, record: &[u8]) -> Result<(), PushError> {
         self.check_size(record.len() + OVERHEAD_BYTES_MAX)?;
         let crowding = if sequence == 0 { Crowding::Shed } else { Crowding::Waits };
         self.break_if_full(self.data.push(crowding, |data_sequence, batch| {
             PlainForward { sender_epoch: self.own_epoch.0, data_sequence, sequence, record }.write(batch);
         }))
+    }
+
+    /// Writes the data lane, on this thread if it can.
+    pub fn flush(&self) {
+        if let Some(writer) = self.data_writer.get().and_then(Weak::upgrade) {
+            writer.write_now(&self.data);
+        }
     }
 
     fn break_if_full(&self, pushed: Result<(), PushError>) -> Result<(), PushError> {
@@ -220,7 +230,9 @@ impl Link {
         readers.spawn(Arc::clone(&self).read(Lane::Control, control_reader, Arc::clone(&handler)));
         readers.spawn(Arc::clone(&self).read(Lane::Data, data_reader, Arc::clone(&handler)));
         let mut writers = JoinSet::new();
-        writers.spawn(Arc::clone(&self).write(Lane::Control, control_writer));
+        writers.spawn(Arc::clone(&self).write(Lane::Control, Arc::new(Writer::new(control_writer))));
+        let data_writer = Arc::new(Writer::new(data_writer));
+        self.data_writer.get_or_init(|| Arc::downgrade(&data_writer));
         writers.spawn(Arc::clone(&self).write(Lane::Data, data_writer));
         tokio::select! {
             () = self.ending.cancelled() => {}
@@ -258,162 +270,20 @@ impl Link {
         }
     }
 
-    async fn read<S: AsyncRead + Send>(
-        self: Arc<Self>,
-        lane: Lane,
-        mut reader: ReadHalf<S>,
-        handler: Arc<dyn LinkHandler>,
-    ) {
-        let mut input = BytesMut::with_capacity(READ_BYTES);
-        let mut progress = Progress::default();
-        loop {
-            match reader.read_buf(&mut input).await {
-                Ok(0) => return self.break_off(LinkEnd::Connection("closed by the peer".into())),
-                Ok(_) => {}
-                Err(error) => return self.break_off(LinkEnd::Connection(error.to_string())),
-            }
-            // TLS hands out one record at a time. The next read finds an end or a failure again.
-            while input.len() < READ_BYTES
-                && matches!(reader.read_buf(&mut input).now_or_never(), Some(Ok(1..)))
-            {}
-            if let Err(end) = self.handle_input(lane, &mut input, &mut progress, &*handler) {
-                return self.break_off(end);
-            }
+    async fn write(self: Arc<Self>, lane: Lane, writer: Arc<Writer>) {
+        tokio::select! {
+            error = writer.run(self.lane(lane)) => return self.break_off(LinkEnd::Connection(error.to_string())),
+            () = self.ending.cancelled() => {}
         }
+        let end = self.end.lock().clone().filter(|_| lane == Lane::Control);
+        let farewell = end.map(|end| {
+            let farewell = Break { reason: end.to_string(), gives_up_forwards: end.gives_up_forwards() };
+            Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(Body::Break(farewell)) }
+                .to_wire()
+        });
+        // Whoever waits for the writers sets the time limit.
+        let _ = writer.close(farewell.as_deref()).await;
     }
-
-    /// Handles all whole frames of `input`.
-    fn handle_input(
-        self: &Arc<Self>,
-        lane: Lane,
-        input: &mut BytesMut,
-        progress: &mut Progress,
-        handler: &dyn LinkHandler,
-    ) -> Result<(), LinkEnd> {
-        self.handle_frames(lane, input, progress, handler)?;
-        if !progress.data.is_empty() {
-            let last = self.data_received() + progress.data.len() as u64;
-            handler.handle_data(self, progress.data.drain(..))?;
-            self.data_received.store(last, Ordering::SeqCst);
-            handler.data_processed(self, last);
-        }
-        input.reserve(READ_BYTES);
-        Ok(())
-    }
-
-    fn handle_frames(
-        self: &Arc<Self>,
-        lane: Lane,
-        input: &mut BytesMut,
-        progress: &mut Progress,
-        handler: &dyn LinkHandler,
-    ) -> Result<(), LinkEnd> {
-        while let Some((frame, bytes)) = take_frame(input, self.frame_bytes_max.receives)? {
-            progress.processed_bytes += bytes as u64;
-            // Frames of an older epoch than the link's are dropped; the link itself belongs to one incarnation.
-            if frame.sender_epoch >= self.peer_epoch.0 {
-                self.handle_frame(lane, frame, progress, handler)?;
-            }
-            if progress.processed_bytes - progress.granted_bytes >= CREDIT_STEP_BYTES {
-                self.grant(lane, progress);
-            }
-        }
-        Ok(())
-    }
-
-    fn handle_frame(
-        self: &Arc<Self>,
-        lane: Lane,
-        frame: Frame,
-        progress: &mut Progress,
-        handler: &dyn LinkHandler,
-    ) -> Result<(), LinkEnd> {
-        let mut body = frame.body.ok_or(WireError::Missing { field: "body" })?;
-        if let Body::Part(part) = &body {
-            match progress.assembly.add(part)? {
-                Some(whole) => body = whole,
-                None => return Ok(()),
-            }
-        }
-        if body.lane() != lane {
-            return Err(WireError::Value { field: "lane", value: lane as u64 }.into());
-        }
-        if lane == Lane::Data {
-            if frame.data_sequence != self.data_received() + progress.data.len() as u64 + 1 {
-                return Err(WireError::Value { field: "data_sequence", value: frame.data_sequence }.into());
-            }
-            progress.data.push(body);
-            return Ok(());
-        }
-        if let Body::Credit(credit) = body {
-            self.handle_credit(credit)?;
-        } else if let Body::Break(farewell) = body {
-            let Break { reason, gives_up_forwards } = farewell;
-            return Err(LinkEnd::ByPeer { reason, gives_up_forwards });
-        } else if let Body::Ping(Ping { sent_at_nanos, reaches_log }) = body {
-            self.peer_reaches_log.store(reaches_log, Ordering::Relaxed);
-            let _ = self.send(Body::Pong(Pong { sent_at_nanos, unix_ms: system_ms() }), Crowding::Urgent);
-        } else if let Body::Pong(pong) = &body {
-            self.heartbeat.handle_pong(pong.sent_at_nanos);
-            handler.handle_control(self, body)?;
-        } else {
-            handler.handle_control(self, body)?;
-        }
-        Ok(())
-    }
-
-    fn handle_credit(&self, credit: Credit) -> Result<(), WireError> {
-        let lane = Lane::from_number(credit.lane)
-            .ok_or(WireError::Value { field: "credit lane", value: credit.lane.into() })?;
-        if self.lane(lane).grant(credit.processed_bytes) {
-            Ok(())
-        } else {
-            Err(WireError::Value { field: "processed_bytes", value: credit.processed_bytes })
-        }
-    }
-
-    fn grant(&self, lane: Lane, progress: &mut Progress) {
-        progress.granted_bytes = progress.processed_bytes;
-        let credit = Credit { lane: lane as u32, processed_bytes: progress.processed_bytes };
-        let _ = self.send(Body::Credit(credit), Crowding::Urgent);
-    }
-
-    async fn write<S: AsyncWrite + Send>(self: Arc<Self>, lane: Lane, mut writer: WriteHalf<S>) {
-        loop {
-            let batch = tokio::select! {
-                batch = self.lane(lane).next_batch() => batch,
-                () = self.ending.cancelled() => break,
-            };
-            // The control lane finishes what it has begun, so that the farewell can follow; whoever waits for the
-            // writers sets the time limit.
-            let written = tokio::select! {
-                written = async { writer.write_all(&batch).await?; writer.flush().await } => written,
-                () = self.ending.cancelled(), if lane == Lane::Data => return,
-            };
-            if let Err(error) = written {
-                return self.break_off(LinkEnd::Connection(error.to_string()));
-            }
-            self.lane(lane).recycle(batch);
-        }
-        let end = self.end.lock().clone();
-        if let (Lane::Control, Some(end)) = (lane, end) {
-            let gives_up_forwards = end.gives_up_forwards();
-            let farewell = Body::Break(Break { reason: end.to_string(), gives_up_forwards });
-            let frame = Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(farewell) };
-            let _ = writer.write_all(&frame.to_wire()).await;
-        }
-        let _ = writer.shutdown().await;
-    }
-}
-
-/// How far a reader has come.
-#[derive(Debug, Default)]
-struct Progress {
-    processed_bytes: u64,
-    granted_bytes: u64,
-    assembly: Assembly,
-    /// The data frames of one read, which are handled together.
-    data: Vec<Body>,
 }
 
 #[cfg(test)]
