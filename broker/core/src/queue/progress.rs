@@ -72,7 +72,8 @@ pub enum Fate {
 /// The progress of one queue.
 ///
 /// Invariants: while somebody receives, each open message (one in the cursor or parked, and not a dead letter) is either
-/// in flight at one receiver or in `redeliver`; otherwise both are empty. A queue that is behind has a `backlog` once
+/// in flight at one receiver or in `redeliver`; otherwise both are empty. It is in both until its key is known.
+/// A queue that is behind has a `backlog` once
 /// something was counted; one at the head may keep an empty one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
@@ -191,8 +192,12 @@ impl Progress {
         let receiver = self.receivers.add(start.id.clone(), start.window);
         let unknown = Sent { bytes: 0, at_ms: now_ms, key: None };
         for offset in start.in_flight {
-            if self.redeliver.remove(offset) {
+            if self.redeliver.contains(offset) && !self.receivers.has(*offset) {
                 let sent = *had.get(offset).unwrap_or(&unknown);
+                // If a former owner has handed it out, it is read again for its key, before later ones of that key go out.
+                if sent.key.is_some() || !self.receivers.has_keys() {
+                    self.redeliver.remove(offset);
+                }
                 self.receivers.note_in_flight(receiver, *offset, sent);
             }
         }
@@ -282,6 +287,10 @@ impl Progress {
         let redelivery = offset < self.cursor.head();
         let is_due = if redelivery { self.redeliver.contains(&offset) } else { self.mode == Mode::Behind };
         if !is_due {
+            return Verdict::Pass;
+        }
+        if redelivery && self.receivers.learn(offset, sent) {
+            self.redeliver.remove(&offset);
             return Verdict::Pass;
         }
         if !redelivery && !self.redeliver.is_empty() {

@@ -117,6 +117,21 @@ impl Receivers {
         }
     }
 
+    pub(super) fn has_keys(&self) -> bool {
+        self.sharing.as_ref().is_some_and(|sharing| sharing.members.strategy.has_keys())
+    }
+
+    /// Notes key and size of a message that a receiver has. False if none has it.
+    pub(super) fn learn(&mut self, offset: Offset, sent: Sent) -> bool {
+        let has = |one: &Receiver| one.in_flight.contains_key(&offset);
+        let Some(slot) = self.places.iter().position(|place| place.as_ref().is_some_and(has)) else {
+            return false;
+        };
+        self.finish(offset, Some(slot));
+        self.note_in_flight(slot, offset, sent);
+        true
+    }
+
     /// The key of a message, if the strategy has keys.
     pub(super) fn key_of(&self, message: &Message) -> Option<Key> {
         self.sharing.as_ref()?.key_of(message)

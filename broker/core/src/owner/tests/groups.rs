@@ -2,8 +2,11 @@
 
 use super::request;
 use super::stage::{PARTITION, Stage};
-use crate::attach::group::{GroupLeave, GroupMember, queue_of};
-use crate::attach::{Acked, ConnectionEpoch, DeliveriesDone, OwnerNotice, OwnerReply, ReceiverId};
+use crate::attach::group::{GroupLeave, GroupMember, HostMembers, queue_of};
+use crate::attach::{
+    Acked, ConnectionEpoch, DeliveriesDone, HostAttachments, OwnerNotice, OwnerReply, OwnerRequest,
+    ReceiverId,
+};
 use crate::member::OwnerEpoch;
 use crate::message::Message;
 use crate::owner::effect::Effect;
@@ -72,6 +75,18 @@ impl Workers {
         self.stage.ask(member(name, self.strategy, 0));
     }
 
+    fn change_owner(&mut self) {
+        self.stage.settle();
+        self.stage.change_owner();
+        let listed = self.has.iter().map(|(name, has)| GroupMember {
+            in_flight: has.clone().into(),
+            ..member(*name, self.strategy, 0)
+        });
+        let members = HostMembers { listed: listed.collect(), version: 1 };
+        let attachments = HostAttachments { members, ..HostAttachments::default() };
+        self.stage.ask(OwnerRequest::Reattach { host: request().host, attachments });
+    }
+
     fn publish(&mut self, key: u8) {
         let message = Message::clearing(TopicName::parse(key.to_string()).unwrap(), 0);
         let message =
@@ -125,9 +140,9 @@ impl Workers {
 
 proptest! {
     #[test]
-    fn members_come_and_go_and_nothing_is_lost_and_no_two_work_on_one_key(
+    fn members_and_owners_come_and_go_and_nothing_is_lost_and_no_two_work_on_one_key(
         strategy in prop::sample::select(&Strategy::ALL),
-        steps in prop::collection::vec((0_u8..8, 0_u8..4), 0..120),
+        steps in prop::collection::vec((0_u8..9, 0_u8..4), 0..120),
     ) {
         work(strategy, steps);
     }
@@ -152,6 +167,7 @@ fn work(strategy: Strategy, steps: Vec<(u8, u8)>) {
                 leave(&mut workers.stage, member(name, strategy, 0));
             }
             2..5 => workers.publish(name),
+            8 => workers.change_owner(),
             _ => workers.acknowledge(name),
         }
         workers.receive();

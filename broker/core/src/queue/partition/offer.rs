@@ -201,7 +201,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if !queue.progress.is_redelivery(offset) {
             return true;
         }
-        if let Some(max) = deliveries_max {
+        if let Some(max) = deliveries_max.filter(|_| !queue.progress.receivers().has(offset)) {
             if !queue.progress.receivers_mut().takes(message) {
                 return false;
             }

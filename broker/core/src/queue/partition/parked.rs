@@ -87,6 +87,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         {
             let read = ReadBehind { from: offset, offset, message: &message };
             if let Some(max) = self.limits.deliveries_max
+                && !queue.progress.receivers().has(offset)
                 && queue.progress.count_delivery(offset) >= max
             {
                 if self.give_up_open(slot, read) {
