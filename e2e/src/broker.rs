@@ -4,6 +4,7 @@ use crate::environment::binary;
 use crate::mosquitto::Endpoint;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -114,6 +115,15 @@ impl Broker {
         news.join("\n")
     }
 
+    /// CPU µs used so far.
+    ///
+    /// # Errors
+    ///
+    /// When the process has ended.
+    pub fn cpu_micros(&self) -> Result<f64> {
+        crate::bench::process::cpu_micros(self.child.id().context("the broker has ended")?)
+    }
+
     /// Resident memory in bytes.
     ///
     /// # Errors
@@ -203,15 +213,24 @@ impl Broker {
         Ok(ended.with_context(|| format!("the broker goes on:\n{}", log_tail(&self.log_file)))??)
     }
 
+    /// Sends a signal and waits for nothing.
+    ///
+    /// # Errors
+    ///
+    /// When the process has ended.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        let pid = self.child.id().context("the broker has ended")?;
+        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("a process id")?;
+        Ok(kill_process(pid, signal)?)
+    }
+
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
     ///
     /// When it does not end within 60 s, or not with status 0.
     pub async fn terminate(&mut self) -> Result<()> {
-        let pid = self.child.id().context("the broker runs")?;
-        let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw).context("a process id")?;
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let status = tokio::time::timeout(Duration::from_secs(60), self.child.wait())
             .await
             .context("SIGTERM ignored")??;

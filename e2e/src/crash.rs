@@ -5,6 +5,7 @@
 //! Everything random comes from one seed, except how the machine schedules the processes.
 
 pub mod auditor;
+pub mod cluster;
 pub mod plan;
 mod publisher;
 mod receiver;
@@ -18,10 +19,10 @@ pub use stream::Stream;
 use crate::broker::Broker;
 use crate::environment::number;
 use crate::kafka::{KafkaCluster, PLAIN};
-use anyhow::{Context, Result, ensure};
+use crate::mosquitto::Endpoint;
+use anyhow::{Context, Result, bail, ensure};
 use auditor::Verdict;
 use plan::{Disaster, Moment, Outage, Plan};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tidemill_contract::config::Config;
@@ -50,56 +51,67 @@ pub struct Scene<'a> {
 /// When the broker did anything that it must not do, ends by itself or does not start again.
 pub async fn expect_no_violation(scene: Scene<'_>, rounds: u32, disaster: Disaster) -> Result<()> {
     let folder = tempfile::tempdir()?;
+    let mut broker = Broker::start(folder.path(), scene.config, &[]).await?;
+    let endpoints = vec![broker.mqtt().clone()];
+    let audited =
+        audit(endpoints, rounds, disaster, async |world| run(&mut broker, scene.kafka, world).await).await;
+    audited.inspect_err(|_| println!("the last warnings of the broker, newest first:\n{}", broker.warnings()))
+}
+
+/// Runs the clients for as long as `disasters` takes, and fails unless the auditor is satisfied.
+async fn audit(
+    endpoints: Vec<Endpoint>,
+    rounds: u32,
+    disaster: Disaster,
+    disasters: impl AsyncFnOnce(&World) -> Result<()>,
+) -> Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let seed = number("TIDEMILL_CRASH_SEED", now)?;
     let this = format!("TIDEMILL_CRASH_SEED={seed}, {rounds} rounds, {disaster:?}");
     println!("{this}");
-    let verdict = run(folder.path(), scene, Plan { seed, rounds, disaster }).await;
-    let Verdict { acknowledged, due, arrived, repeated, violations, violations_more } =
-        verdict.with_context(|| this.clone())?;
-    println!("{acknowledged} acknowledged, {due} due, {arrived} arrived, {repeated} of them again");
-    ensure!(violations.is_empty(), "{this}: {violations:#?} and {violations_more} more");
-    ensure!(due > 0, "{this}: nothing was acknowledged");
-    Ok(())
-}
-
-/// Runs `plan` on a broker in `folder` and returns the auditor's verdict. At the end all clients come online and
-/// receive everything. Two more disasters follow, because a broker that has forgotten what was completed would repeat
-/// it.
-async fn run(folder: &Path, scene: Scene<'_>, plan: Plan) -> Result<Verdict> {
-    let mut broker = Broker::start(folder, scene.config, &[]).await?;
-    let world = Arc::new(World::new(broker.mqtt().clone(), plan.clone()));
+    let world = Arc::new(World::new(endpoints, Plan { seed, rounds, disaster }));
     let mut clients = JoinSet::new();
-    for number in 0..plan.publishers() {
+    for number in 0..world.plan.publishers() {
         clients.spawn(publisher::run(Arc::clone(&world), number));
     }
-    for number in 0..plan.subscribers() {
+    for number in 0..world.plan.subscribers() {
         clients.spawn(subscriber::run(Arc::clone(&world), number));
     }
 
-    for round in 0..plan.rounds {
-        wait_for(&world, plan.moment(round)).await;
-        strike(&mut broker, scene.kafka, &world).await.with_context(|| format!("round {round}"))?;
-    }
-    for last in [false, false, true] {
-        broker.wait_until_ready().await?;
-        let is_complete = drain(&world).await;
-        // What has not arrived by now never will, whatever happens to the broker.
-        if last || !is_complete {
-            break;
-        }
-        strike(&mut broker, scene.kafka, &world).await.context("after the last round")?;
-    }
+    disasters(&world).await.with_context(|| this.clone())?;
     world.set_stage(Stage::Over);
     while let Some(ended) = clients.join_next().await {
         ended.context("a client's task")?;
     }
-    let verdict = world.verdict();
-    if !verdict.violations.is_empty() {
+
+    let Verdict { acknowledged, due, arrived, repeated, violations, violations_more } = world.verdict();
+    println!("{acknowledged} acknowledged, {due} due, {arrived} arrived, {repeated} of them again");
+    if !violations.is_empty() {
         println!("the last errors of the clients: {:#?}", world.last_errors());
-        println!("the last warnings of the broker, newest first:\n{}", broker.warnings());
+        let lines: Vec<_> = violations.iter().map(|violation| format!("{violation:?}")).collect();
+        bail!("{this}:\n{}\nand {violations_more} more", lines.join("\n"));
     }
-    Ok(verdict)
+    ensure!(due > 0, "{this}: nothing was acknowledged");
+    Ok(())
+}
+
+/// Plays the rounds on one broker. At the end all clients come online and receive everything. Two more disasters
+/// follow, because a broker that has forgotten what was completed would repeat it.
+async fn run(broker: &mut Broker, kafka: Option<&KafkaCluster>, world: &World) -> Result<()> {
+    for round in 0..world.plan.rounds {
+        wait_for(world, world.plan.moment(round)).await;
+        strike(broker, kafka, world).await.with_context(|| format!("round {round}"))?;
+    }
+    for last in [false, false, true] {
+        broker.wait_until_ready().await?;
+        let is_complete = drain(world).await;
+        // What has not arrived by now never will, whatever happens to the broker.
+        if last || !is_complete {
+            break;
+        }
+        strike(broker, kafka, world).await.context("after the last round")?;
+    }
+    Ok(())
 }
 
 /// Ends a round with its disaster.
@@ -114,6 +126,7 @@ async fn strike(broker: &mut Broker, kafka: Option<&KafkaCluster>, world: &World
             world.begin_next_round();
             Ok(())
         }
+        Disaster::BrokersLost(_) => bail!("this disaster needs a cluster"),
         Disaster::KafkaAway => {
             let kafka = kafka.context("a disaster of Kafka needs one")?;
             let outage = world.plan.outage(world.begin_next_round());

@@ -5,12 +5,36 @@ use crate::certificates::Authority;
 use crate::environment::{binary, kafka, kubeconfig};
 use crate::mosquitto::Endpoint;
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
-use tidemill_contract::config::{Config, Coordination, Kafka, Membership, Peers};
+use tidemill_contract::config::{Config, Coordination, Kafka, Membership, Peers, SharedStrategy};
+use tidemill_core::partition::Partitioning;
 use tokio::process::Command;
 
+const PARTITIONS: u16 = 8;
 const GROUPS: u16 = 6;
+
+/// The ShareName whose groups have the strategy `hashTopic`.
+pub const SHARE_BY_TOPIC: &str = "by-topic";
+
+/// A new cluster name that begins with `name`, because leases and topics must not be shared.
+#[must_use]
+pub fn unique(name: &str) -> String {
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    format!("{name}-{}-{}", std::process::id(), GIVEN.fetch_add(1, Ordering::Relaxed))
+}
+
+/// One client id in each partition group; all begin with `name`.
+#[must_use]
+pub fn client_of_each_group(name: &str) -> Vec<String> {
+    let partitioning = Partitioning::new(PARTITIONS, GROUPS).expect("more partitions than groups");
+    let mut groups = BTreeSet::new();
+    let ids = (0..1_000).map(|number| format!("{name}-{number}"));
+    ids.filter(|id| groups.insert(partitioning.group_of_client(id))).collect()
+}
 
 /// What the brokers of one cluster live on.
 pub struct Surroundings {
@@ -94,6 +118,18 @@ impl Processes {
         self.brokers.iter().map(|broker| broker.mqtt().clone()).collect()
     }
 
+    /// Waits until every partition group is served. Some move 10 to 20 s after the start, until the shares are equal.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::owner_of`].
+    pub async fn wait_for_owners(&self) -> Result<()> {
+        for group in 0..GROUPS {
+            self.owner_of(group).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until every broker serves its share of the partition groups.
     ///
     /// # Errors
@@ -109,6 +145,41 @@ impl Processes {
             Ok(Some(()))
         })
         .await
+    }
+
+    /// Waits until the lease of broker `lost` has expired: the others do not count it as a member, and serve all groups.
+    ///
+    /// # Errors
+    ///
+    /// When they do not within the time that a broker may take to become ready.
+    pub async fn wait_until_replaced(&self, lost: usize) -> Result<()> {
+        crate::wait::until("all groups at the other brokers", crate::broker::READY_LIMIT, || async {
+            let mut served = 0;
+            for (_, broker) in self.brokers.iter().enumerate().filter(|(number, _)| *number != lost) {
+                let status = broker.status().await?;
+                ensure!(status.members.len() < self.brokers.len(), "{:?}", status.members);
+                served += status.partition_groups.iter().filter(|group| group.serving).count();
+            }
+            Ok((served == usize::from(GROUPS)).then_some(()))
+        })
+        .await
+    }
+
+    /// The sum of a metric without labels over all brokers.
+    ///
+    /// # Errors
+    ///
+    /// When a broker does not answer or has no such metric.
+    pub async fn metric(&self, name: &str) -> Result<f64> {
+        let values = try_join_all(self.brokers.iter().map(|broker| broker.metric(name))).await?;
+        Ok(values.iter().sum())
+    }
+
+    /// The last warnings and errors of each broker, newest first.
+    #[must_use]
+    pub fn warnings(&self) -> String {
+        let brokers = self.brokers.iter().enumerate();
+        brokers.map(|(number, broker)| format!("broker {number}:\n{}\n", broker.warnings())).collect()
     }
 
     /// The number of the broker that owns partition group `group`.
@@ -131,15 +202,26 @@ impl Processes {
     }
 }
 
+impl Drop for Processes {
+    /// The logs go away with the folder, so a test that fails shows what matters of them.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("the last warnings, newest first:\n{}", self.warnings());
+        }
+    }
+}
+
 fn config(cluster: &str, member: &str, authority: &Authority, kafka: &str) -> Result<Config> {
     let peers = format!("127.0.0.1:{}", crate::broker::free_port()?);
+    let shared =
+        serde_json::json!({ "groups": [{ "name": SHARE_BY_TOPIC, "strategy": SharedStrategy::HashTopic }] });
     Ok(Config {
         member: Some(member.to_owned()),
         cluster: tidemill_contract::config::ClusterName(cluster.to_owned()),
         coordination: Coordination::Kubernetes,
         kafka: Some(Kafka {
             topic_prefix: Some(format!("e2e.{cluster}")),
-            partitions: 8,
+            partitions: PARTITIONS,
             partition_groups: Some(GROUPS),
             replication_factor: 1,
             min_in_sync_replicas: 1,
@@ -151,6 +233,7 @@ fn config(cluster: &str, member: &str, authority: &Authority, kafka: &str) -> Re
             advertised: Some(peers),
             tls: authority.member(member)?,
         }),
+        shared_subscriptions: serde_json::from_value(shared)?,
         ..Config::default()
     })
 }

@@ -8,14 +8,9 @@ use tidemill_core::partition::{Partitioning, QueueKind};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::{Subscriber, publish};
-use tidemill_e2e::processes::Processes;
+use tidemill_e2e::processes::{Processes, unique};
 
 const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
-
-/// A cluster name for one test, because leases and topics must not be shared.
-fn unique(name: &str) -> String {
-    format!("{name}-{}", std::process::id())
-}
 
 /// The partition group of a session in the clusters of `Processes`.
 fn group_of(client_id: &str) -> u16 {

@@ -1,10 +1,12 @@
 //! Compares what was sent, acknowledged and delivered, and reports what a broker must not do.
 
+use super::plan::Group;
 use super::stream::Stream;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem::discriminant;
 
-/// Further violations are only counted.
-const VIOLATIONS_MAX: usize = 50;
+/// Of each kind, so that a flood of one hides no other. Further violations are only counted.
+const VIOLATIONS_MAX: usize = 20;
 
 /// Something that a broker must not do, and who saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +17,12 @@ pub enum Violation {
     Duplicate { subscriber: u32, stream: Stream, sequence: u64, arrivals: u32 },
     /// The message first arrived after a later one of its stream.
     Reordered { subscriber: u32, stream: Stream, sequence: u64, after: u64 },
+    /// A subscription got this retained message, although a later one was acknowledged before its SUBSCRIBE.
+    StaleRetained { subscriber: u32, stream: Stream, sequence: u64, acknowledged: u64 },
+    /// All messages of the stream are acknowledged, and `broker` retains another than the last one, or none.
+    WrongRetained { broker: usize, stream: Stream, retained: Option<u64>, last: u64 },
+    /// A subscription was not granted, however often the client asked.
+    NeverGranted { subscriber: u32, publisher: u32 },
     /// Nobody published the message.
     NeverSent { subscriber: u32, stream: Stream, sequence: u64 },
     /// No subscription of the receiver matches the message.
@@ -66,8 +74,8 @@ pub struct Auditor {
 #[derive(Debug, Default)]
 struct Subscriber {
     qos: u8,
-    /// Publishers in a SUBSCRIBE that was sent.
-    asked: BTreeSet<u32>,
+    /// Publishers in a SUBSCRIBE that was sent. For each stream, the last message that was acknowledged before that.
+    asked: BTreeMap<u32, BTreeMap<Stream, u64>>,
     /// Publishers whose subscription was acknowledged. For each stream, the first message that was sent after that.
     due_from: BTreeMap<u32, BTreeMap<Stream, usize>>,
     arrivals: BTreeMap<Stream, Arrivals>,
@@ -106,9 +114,11 @@ impl Auditor {
 
     /// Call this before writing a SUBSCRIBE at `qos` to all streams of `publisher`.
     pub fn record_asked(&mut self, subscriber: u32, qos: u8, publisher: u32) {
+        let acknowledged =
+            self.last_acknowledged().filter(|(stream, _)| stream.publisher == publisher).collect();
         let subscriber = self.subscribers.entry(subscriber).or_default();
         subscriber.qos = qos;
-        subscriber.asked.insert(publisher);
+        subscriber.asked.entry(publisher).or_insert(acknowledged);
     }
 
     /// Call this on the SUBACK: whatever is sent later must arrive.
@@ -121,7 +131,7 @@ impl Auditor {
 
     pub fn record_arrived(&mut self, arrived: Arrived) {
         let Arrived { subscriber: number, stream, sequence, qos } = arrived;
-        let is_sent = self.sent.get(&stream).is_some_and(|sent| index(sequence) < sent.len());
+        let is_sent = self.is_sent(stream, sequence);
         let subscriber = self.subscribers.entry(number).or_default();
         let arrivals = subscriber.arrivals.entry(stream).or_default();
         if !is_sent {
@@ -144,12 +154,13 @@ impl Auditor {
         let first_due = subscriber.due_from.get(&stream.publisher);
         let is_due =
             first_due.is_some_and(|first| index(sequence) >= first.get(&stream).copied().unwrap_or(0));
-        let later = arrivals.highest.filter(|highest| is_due && *highest > sequence);
+        let is_ordered = is_due && number != Group::InTurn as u32;
+        let later = arrivals.highest.filter(|highest| is_ordered && *highest > sequence);
         if let (1, Some(after)) = (*count, later) {
             found.push(Violation::Reordered { subscriber: number, stream, sequence, after });
         }
         arrivals.highest = arrivals.highest.max(Some(sequence));
-        if !subscriber.asked.contains(&stream.publisher) {
+        if !subscriber.asked.contains_key(&stream.publisher) {
             found.push(Violation::NotSubscribed { subscriber: number, stream });
         }
         if qos != stream.qos.min(subscriber.qos) {
@@ -158,18 +169,51 @@ impl Auditor {
         found.into_iter().for_each(|violation| self.record_violation(violation));
     }
 
+    /// Call this instead of [`Self::record_arrived`] for a message that came with the retain flag.
+    pub fn record_retained(&mut self, subscriber: u32, stream: Stream, sequence: u64) {
+        let asked = self.subscribers.get(&subscriber).and_then(|known| known.asked.get(&stream.publisher));
+        let Some(asked) = asked else {
+            return self.record_violation(Violation::NotSubscribed { subscriber, stream });
+        };
+        if !stream.is_retained() || !self.is_sent(stream, sequence) {
+            self.record_violation(Violation::NeverSent { subscriber, stream, sequence });
+        } else if let Some(acknowledged) = asked.get(&stream).copied().filter(|last| *last > sequence) {
+            self.record_violation(Violation::StaleRetained { subscriber, stream, sequence, acknowledged });
+        }
+    }
+
+    /// Call this with all that `broker` retains while no publish is in flight.
+    pub fn record_all_retained(&mut self, broker: usize, found: &BTreeMap<Stream, u64>) {
+        for (stream, last) in self.retained() {
+            let retained = found.get(&stream).copied();
+            if retained != Some(last) {
+                self.record_violation(Violation::WrongRetained { broker, stream, retained, last });
+            }
+        }
+    }
+
+    /// The last acknowledged message of each retained stream.
+    #[must_use]
+    pub fn retained(&self) -> BTreeMap<Stream, u64> {
+        self.last_acknowledged().filter(|(stream, _)| stream.is_retained()).collect()
+    }
+
     pub fn record_violation(&mut self, violation: Violation) {
-        if self.violations.len() < VIOLATIONS_MAX {
+        let of_its_kind =
+            self.violations.iter().filter(|known| discriminant(*known) == discriminant(&violation));
+        if of_its_kind.count() < VIOLATIONS_MAX {
+            // At once, to show after which disaster it came, also if the run ends without a verdict.
+            println!("{violation:?}");
             self.violations.push(violation);
         } else {
             self.violations_more += 1;
         }
     }
 
-    /// Number of acknowledged messages that some receiver does not have yet.
+    /// Number of acknowledged messages that some receiver does not have yet, and of subscriptions that are not granted yet.
     #[must_use]
     pub fn missing(&self) -> usize {
-        self.due().filter(|due| due.arrivals == 0).count()
+        self.due().filter(|due| due.arrivals == 0).count() + self.never_granted().count()
     }
 
     /// Compares. Every message that is missing counts as lost.
@@ -196,9 +240,26 @@ impl Auditor {
             due: self.due().count(),
             arrived: counts().sum(),
             repeated: counts().map(|count| count.saturating_sub(1)).sum(),
-            violations: self.violations.iter().cloned().chain(lost).collect(),
+            violations: self.violations.iter().cloned().chain(self.never_granted()).chain(lost).collect(),
             violations_more: self.violations_more,
         }
+    }
+
+    fn is_sent(&self, stream: Stream, sequence: u64) -> bool {
+        self.sent.get(&stream).is_some_and(|sent| index(sequence) < sent.len())
+    }
+
+    fn last_acknowledged(&self) -> impl Iterator<Item = (Stream, u64)> {
+        self.sent.iter().filter_map(|(stream, sent)| {
+            Some((*stream, sent.iter().rposition(|is_acknowledged| *is_acknowledged)? as u64))
+        })
+    }
+
+    fn never_granted(&self) -> impl Iterator<Item = Violation> {
+        self.subscribers.iter().flat_map(|(number, subscriber)| {
+            let open = subscriber.asked.keys().filter(|asked| !subscriber.due_from.contains_key(asked));
+            open.map(|publisher| Violation::NeverGranted { subscriber: *number, publisher: *publisher })
+        })
     }
 
     /// Each acknowledged message, once for each of its receivers.

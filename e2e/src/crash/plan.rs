@@ -1,9 +1,14 @@
 //! The random decisions: who takes part, what each client does in each round, and when the broker is killed.
 
 use super::stream::Stream;
+use crate::processes::SHARE_BY_TOPIC;
 use crate::random::Numbers;
 use std::time::Duration;
 
+/// Of a cluster.
+pub const BROKERS: usize = 3;
+/// One round ends with the loss, the next one when the cluster is whole again. So there is new load for both.
+pub const ROUNDS_PER_LOSS: u32 = 2;
 const PUBLISHERS: u32 = 10;
 const SUBSCRIBERS: u32 = 14;
 /// Most messages that one publisher sends in a round.
@@ -29,6 +34,24 @@ pub enum Disaster {
     ConnectionsBroken,
     /// Kafka is away for a while, in one of the ways of [`Outage`].
     KafkaAway,
+    /// A cluster loses brokers, each time in one of these ways. Its clients also use retained messages and shared
+    /// subscriptions.
+    BrokersLost(&'static [Loss]),
+}
+
+/// How a cluster loses brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// One is killed and started again at once.
+    Restarted,
+    /// One is killed and stays away until the others have its groups.
+    Replaced,
+    /// A second one is killed while the clients of the first one connect again.
+    SecondDuringReconnects,
+    /// A second one is killed when the lease of the first one has expired, and what waited for that goes on.
+    SecondDuringRecovery,
+    /// One stands still until its lease has expired, then goes on with what it was doing.
+    Frozen,
 }
 
 /// How Kafka is away.
@@ -61,8 +84,38 @@ pub struct Subscriber {
     pub qos: u8,
     /// Sent in CONNECT, only in 5.0.
     pub receive_maximum: Option<u16>,
-    /// Publishers whose messages it wants, each with the round in which it subscribes.
-    pub filters: Vec<(u32, u32)>,
+    /// At most one for each publisher.
+    pub subscriptions: Vec<Subscription>,
+}
+
+/// To all streams of one publisher.
+#[derive(Debug, Clone, Copy)]
+pub struct Subscription {
+    pub publisher: u32,
+    /// The round in which it is made.
+    pub round: u32,
+    pub group: Option<Group>,
+}
+
+/// A ShareName. The auditor counts all its members as one subscriber with this number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Group {
+    /// Keeps no order.
+    InTurn = 100,
+    /// Keeps the order of each topic.
+    ByTopic = 101,
+}
+
+impl Subscription {
+    #[must_use]
+    pub fn filter(&self) -> String {
+        let filter = Stream::filter(self.publisher);
+        match self.group {
+            None => filter,
+            Some(Group::InTurn) => format!("$share/in-turn/{filter}"),
+            Some(Group::ByTopic) => format!("$share/{SHARE_BY_TOPIC}/{filter}"),
+        }
+    }
 }
 
 /// What a subscriber does in one round.
@@ -111,6 +164,8 @@ enum About {
     Moment,
     Payload,
     Outage,
+    Loss,
+    Victims,
 }
 
 impl Plan {
@@ -129,7 +184,9 @@ impl Plan {
         let mut numbers = self.numbers(About::Publisher, number, 0);
         let is_kept = !numbers.once_in(5);
         let qos: &[u8] = if is_kept { &[1, 2, 2] } else { &[1] };
-        let streams = (0..2).map(|topic| Stream { publisher: number, qos: numbers.one_of(qos), topic });
+        let topics = [0, if self.is_for_cluster() { Stream::RETAINED_TOPIC } else { 1 }];
+        let streams =
+            topics.into_iter().map(|topic| Stream { publisher: number, qos: numbers.one_of(qos), topic });
         let streams = streams.collect();
         let (level, window) = (numbers.one_of(&[4, 5]), 1 + numbers.below(20));
         Publisher { level, is_kept, window, streams }
@@ -161,15 +218,22 @@ impl Plan {
         let (level, qos) = (numbers.one_of(&[4, 5]), numbers.one_of(&[1, 2, 2]));
         let small = (level == 5).then(|| numbers.one_of(&[1, 2, 5, 20, 1_000]));
         let receive_maximum = small.filter(|maximum| *maximum < 1_000);
-        let mut filters = Vec::new();
+        let mut subscriptions = Vec::new();
         for publisher in 0..PUBLISHERS {
-            if numbers.below(10) < 4 {
+            let choice = numbers.below(10);
+            let group = if publisher.is_multiple_of(2) { Group::InTurn } else { Group::ByTopic };
+            let group = (self.is_for_cluster() && choice >= 8).then_some(group);
+            if choice < 4 || group.is_some() {
                 let later = numbers.once_in(3);
                 let round = if later { numbers.below(self.rounds.max(1) as usize) } else { 0 };
-                filters.push((publisher, u32::try_from(round).unwrap_or(0)));
+                subscriptions.push(Subscription {
+                    publisher,
+                    round: u32::try_from(round).unwrap_or(0),
+                    group,
+                });
             }
         }
-        Subscriber { level, qos, receive_maximum, filters }
+        Subscriber { level, qos, receive_maximum, subscriptions }
     }
 
     /// What subscriber `number` does in `round`.
@@ -194,6 +258,8 @@ impl Plan {
     pub fn moment(&self, round: u32) -> Moment {
         let mut numbers = self.numbers(About::Moment, 0, round);
         let (event, most) = match numbers.below(10) {
+            // A loss takes seconds and a run has few, so each comes while publishes are in flight.
+            _ if self.is_for_cluster() => (Event::Acknowledged, PUBLISHERS * 40),
             0 | 1 => return Moment::AfterStart(Duration::from_millis(numbers.below(500) as u64)),
             2 => (Event::Connected, PUBLISHERS + SUBSCRIBERS),
             3 => (Event::Subscribed, 8),
@@ -210,6 +276,25 @@ impl Plan {
         // Kafka's controller takes a broker for dead after 9 s.
         let duration = Duration::from_secs(numbers.one_of(&[1, 4, 12]));
         numbers.one_of(&[Outage::Killed, Outage::Frozen(duration), Outage::OutOfReach(duration)])
+    }
+
+    /// The way of a cluster's loss `number`. They take turns, so that a short run has each of them.
+    #[must_use]
+    pub fn loss(&self, ways: &[Loss], number: u32) -> Loss {
+        let first = self.numbers(About::Loss, 0, 0).below(ways.len());
+        ways[(first + number as usize) % ways.len()]
+    }
+
+    /// Two different brokers for a cluster's loss `number`.
+    #[must_use]
+    pub fn victims(&self, number: u32) -> [usize; 2] {
+        let mut numbers = self.numbers(About::Victims, number, 0);
+        let first = numbers.below(BROKERS);
+        [first, (first + 1 + numbers.below(BROKERS - 1)) % BROKERS]
+    }
+
+    fn is_for_cluster(&self) -> bool {
+        matches!(self.disaster, Disaster::BrokersLost(_))
     }
 
     fn numbers(&self, about: About, number: u32, round: u32) -> Numbers {
@@ -246,6 +331,19 @@ mod tests {
     }
 
     #[test]
+    fn the_clients_of_a_cluster_retain_messages_and_are_members_of_both_groups() {
+        let plan = Plan { disaster: Disaster::BrokersLost(&[Loss::Restarted]), ..plan() };
+
+        let made: Vec<_> =
+            (0..SUBSCRIBERS).flat_map(|number| plan.subscriber(number).subscriptions).collect();
+
+        assert!(plan.publisher(0).streams.iter().any(Stream::is_retained));
+        for wanted in [None, Some(Group::InTurn), Some(Group::ByTopic)] {
+            assert!(made.iter().any(|subscription| subscription.group == wanted), "{wanted:?}");
+        }
+    }
+
+    #[test]
     fn every_kind_of_client_behaviour_and_moment_takes_part_in_a_few_runs() {
         let plans: Vec<_> = (1..=8).map(|seed| Plan { seed, ..plan() }).collect();
         let (mut publishers, mut subscribers, mut behaviours, mut moments) =
@@ -271,7 +369,9 @@ mod tests {
             assert!(subscribers.iter().any(|subscriber| subscriber.qos == qos));
         }
         assert!(subscribers.iter().any(|subscriber| subscriber.receive_maximum.is_some_and(|max| max <= 5)));
-        assert!(subscribers.iter().flat_map(|subscriber| &subscriber.filters).any(|(_, round)| *round > 0));
+        assert!(
+            subscribers.iter().flat_map(|subscriber| &subscriber.subscriptions).any(|made| made.round > 0)
+        );
         assert!(moments.iter().any(|moment| matches!(moment, Moment::AfterStart(_))));
         for wanted in [Event::Connected, Event::Subscribed, Event::Acknowledged, Event::Delivered] {
             let is_wanted = |moment: &Moment| matches!(moment, Moment::At { event, .. } if *event == wanted);

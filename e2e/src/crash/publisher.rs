@@ -22,6 +22,7 @@ pub(super) async fn run(world: Arc<World>, number: u32) {
         world,
         number,
         name,
+        broker: number as usize,
         plan,
         sender: Sender::default(),
         sequences,
@@ -42,6 +43,8 @@ struct Publisher {
     world: Arc<World>,
     number: u32,
     name: String,
+    /// The one that it has tried last.
+    broker: usize,
     plan: plan::Publisher,
     sender: Sender,
     /// The next sequence number of each stream.
@@ -60,7 +63,9 @@ impl Publisher {
         let properties: &[u8] = if self.plan.level == 5 && self.plan.is_kept { &KEPT } else { &[] };
         let (level, clean) = (self.plan.level, !self.plan.is_kept);
         let hello = Hello { level, client_id: &self.name, clean, properties };
-        let (mut connection, session_present) = Connection::open_as(&self.world.endpoint, hello).await?;
+        self.broker = self.world.next_broker(self.broker);
+        let endpoint = &self.world.endpoints[self.broker];
+        let (mut connection, session_present) = Connection::open_as(endpoint, hello).await?;
         self.world.count(Event::Connected);
         let again = self.judge_session(session_present);
         let is_v5 = level == 5;
@@ -76,7 +81,7 @@ impl Publisher {
                 self.handle_packet(packet, &mut connection.output)?;
             }
             let now = *phase.borrow_and_update();
-            if now.stage == Stage::Over || self.world.is_broken(begun) {
+            if now.stage == Stage::Over || self.world.is_broken(self.number, self.broker, begun) {
                 return Ok(());
             }
             if now.round != self.round {

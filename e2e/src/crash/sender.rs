@@ -132,7 +132,7 @@ fn put_message(message: Message, packet_id: u16, again: Again, is_v5: bool, outp
     let payload = payload(sequence, filling_bytes);
     let topic = stream.to_string();
     let dup = again == Again::Yes;
-    let publish = Publish { topic: &topic, qos: stream.qos, retain: false, dup, packet_id };
+    let publish = Publish { topic: &topic, qos: stream.qos, retain: stream.is_retained(), dup, packet_id };
     put_publish(output, publish, is_v5, payload.len());
     output.put_slice(&payload);
 }

@@ -25,6 +25,14 @@ impl fmt::Display for Stream {
 }
 
 impl Stream {
+    /// The messages of streams with this `topic` are retained.
+    pub const RETAINED_TOPIC: u32 = 2;
+
+    #[must_use]
+    pub fn is_retained(&self) -> bool {
+        self.topic == Self::RETAINED_TOPIC
+    }
+
     /// Reads the topic name.
     ///
     /// # Errors

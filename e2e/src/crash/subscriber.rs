@@ -1,7 +1,7 @@
 //! A subscriber of the harness.
 
 use super::auditor::{Arrived, Violation};
-use super::plan::{self, Behaviour, Event};
+use super::plan::{self, Behaviour, Event, Subscription};
 use super::receiver::{Received, Receiver};
 use super::stream::{self, Stream};
 use super::world::{Phase, RECONNECT_PAUSE, Stage, World};
@@ -23,7 +23,8 @@ pub(super) async fn run(world: Arc<World>, number: u32) {
         world,
         number,
         name,
-        wanted: plan.filters.clone(),
+        broker: number as usize,
+        wanted: plan.subscriptions.clone(),
         plan,
         asked: BTreeMap::new(),
         last_packet_id: 0,
@@ -53,9 +54,11 @@ struct Subscriber {
     world: Arc<World>,
     number: u32,
     name: String,
+    /// The one that it has tried last.
+    broker: usize,
     plan: plan::Subscriber,
-    /// Publishers without a SUBACK yet, and the round from which each is wanted.
-    wanted: Vec<(u32, u32)>,
+    /// Those without a SUBACK yet.
+    wanted: Vec<Subscription>,
     /// Publishers by the packet id of their SUBSCRIBE on this connection.
     asked: BTreeMap<u16, u32>,
     last_packet_id: u16,
@@ -66,7 +69,23 @@ struct Subscriber {
     packets: u32,
 }
 
+/// How the auditor knows a subscription.
+struct Audited {
+    /// The number of the client, or of its group.
+    subscriber: u32,
+    /// What SUBACK must grant.
+    qos: u8,
+}
+
 impl Subscriber {
+    fn audited(&self, publisher: u32) -> Audited {
+        let subscription = self.plan.subscriptions.iter().find(|made| made.publisher == publisher);
+        match subscription.and_then(|made| made.group) {
+            Some(group) => Audited { subscriber: group as u32, qos: 1 },
+            None => Audited { subscriber: self.number, qos: self.plan.qos },
+        }
+    }
+
     fn behaviour(&self, now: Phase) -> Behaviour {
         match now.stage {
             Stage::Storm => self.world.plan.behaviour(self.number, now.round),
@@ -79,7 +98,9 @@ impl Subscriber {
         let properties = self.properties();
         let hello =
             Hello { level: self.plan.level, client_id: &self.name, clean: false, properties: &properties };
-        let (mut connection, session_present) = Connection::open_as(&self.world.endpoint, hello).await?;
+        self.broker = self.world.next_broker(self.broker);
+        let endpoint = &self.world.endpoints[self.broker];
+        let (mut connection, session_present) = Connection::open_as(endpoint, hello).await?;
         self.world.count(Event::Connected);
         if std::mem::replace(&mut self.has_session, true) && !session_present {
             self.world.record_violation(Violation::SessionLost { client: self.name.clone() });
@@ -100,7 +121,7 @@ impl Subscriber {
             let behaviour = self.behaviour(now);
             let is_broken = matches!(behaviour, Behaviour::Flaky(packets) if self.packets >= packets);
             if is_broken
-                || self.world.is_broken(begun)
+                || self.world.is_broken(self.number, self.broker, begun)
                 || now.stage == Stage::Over
                 || behaviour == Behaviour::Offline
             {
@@ -130,14 +151,15 @@ impl Subscriber {
 
     /// Subscribes to what is wanted in `round`, if it was not requested on this connection.
     fn put_subscribes(&mut self, round: u32, output: &mut BytesMut) {
-        for (publisher, from) in &self.wanted {
-            if *from > round || self.asked.values().any(|asked| asked == publisher) {
+        for wanted in &self.wanted {
+            if wanted.round > round || self.asked.values().any(|asked| *asked == wanted.publisher) {
                 continue;
             }
             self.last_packet_id += 1;
-            self.asked.insert(self.last_packet_id, *publisher);
-            self.world.auditor.lock().record_asked(self.number, self.plan.qos, *publisher);
-            let filter = Stream::filter(*publisher);
+            self.asked.insert(self.last_packet_id, wanted.publisher);
+            let Audited { subscriber, qos } = self.audited(wanted.publisher);
+            self.world.auditor.lock().record_asked(subscriber, qos, wanted.publisher);
+            let filter = wanted.filter();
             put_subscribe(output, self.plan.level == 5, self.last_packet_id, &[(&filter, self.plan.qos)]);
         }
     }
@@ -153,11 +175,12 @@ impl Subscriber {
                 ensure!(packet.body.len() >= 3, "SUBACK without reason");
                 let publisher = self.asked.get(&packet.body.get_u16()).copied();
                 let publisher = publisher.context("a SUBACK that was not asked for")?;
+                let Audited { subscriber, qos } = self.audited(publisher);
                 let granted = packet.body.last().copied();
                 // The broker refuses a subscription while it cannot confirm it everywhere; the client then asks again.
-                ensure!(granted == Some(self.plan.qos), "SUBACK says {granted:?}");
-                self.wanted.retain(|(wanted, _)| *wanted != publisher);
-                self.world.auditor.lock().record_subscribed(self.number, publisher);
+                ensure!(granted == Some(qos), "SUBACK says {granted:?}");
+                self.wanted.retain(|wanted| wanted.publisher != publisher);
+                self.world.auditor.lock().record_subscribed(subscriber, publisher);
                 self.world.count(Event::Subscribed);
             }
             _ => bail!("the broker sent {packet:?}"),
@@ -180,7 +203,9 @@ impl Subscriber {
         let received = self.receiver.handle_publish(&arrival, stream, sequence);
         let mut auditor = self.world.auditor.lock();
         match received {
+            Received::New if arrival.retain => auditor.record_retained(subscriber, stream, sequence),
             Received::New => {
+                let subscriber = self.audited(stream.publisher).subscriber;
                 auditor.record_arrived(Arrived { subscriber, stream, sequence, qos: arrival.qos });
             }
             Received::Repeat => {}

@@ -1,7 +1,7 @@
 //! State that all clients of one run share.
 
 use super::auditor::{Auditor, Verdict, Violation};
-use super::plan::{Disaster, Event, Plan};
+use super::plan::{Disaster, Event, Plan, ROUNDS_PER_LOSS};
 use crate::mosquitto::Endpoint;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,7 +12,8 @@ use tokio::sync::watch;
 pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) struct World {
-    pub(super) endpoint: Endpoint,
+    /// Of each broker.
+    pub(super) endpoints: Vec<Endpoint>,
     pub(super) plan: Plan,
     pub(super) auditor: Mutex<Auditor>,
     pub(super) counts: watch::Sender<Counts>,
@@ -27,6 +28,8 @@ pub(super) struct World {
 pub(super) struct Phase {
     pub(super) round: u32,
     pub(super) stage: Stage,
+    /// A broker that stands still. Its clients leave it, as their keep alive would make them.
+    frozen: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,13 +66,13 @@ impl Counts {
 }
 
 impl World {
-    pub(super) fn new(endpoint: Endpoint, plan: Plan) -> Self {
+    pub(super) fn new(endpoints: Vec<Endpoint>, plan: Plan) -> Self {
         Self {
-            endpoint,
+            endpoints,
             plan,
             auditor: Mutex::default(),
             counts: watch::Sender::default(),
-            phase: watch::Sender::new(Phase { round: 0, stage: Stage::Storm }),
+            phase: watch::Sender::new(Phase { round: 0, stage: Stage::Storm, frozen: None }),
             finished: Mutex::default(),
             errors: Mutex::default(),
         }
@@ -77,13 +80,34 @@ impl World {
 
     /// Returns the new round.
     pub(super) fn begin_next_round(&self) -> u32 {
-        self.phase.send_modify(|phase| *phase = Phase { round: phase.round + 1, stage: Stage::Storm });
+        self.phase
+            .send_modify(|phase| *phase = Phase { round: phase.round + 1, stage: Stage::Storm, ..*phase });
         self.phase.borrow().round
     }
 
-    /// Whether a connection from `round` must be broken now.
-    pub(super) fn is_broken(&self, round: u32) -> bool {
-        self.plan.disaster == Disaster::ConnectionsBroken && self.phase.borrow().round != round
+    /// The broker that a client tries after `last`.
+    pub(super) fn next_broker(&self, last: usize) -> usize {
+        let after = |broker| (broker + 1) % self.endpoints.len();
+        let next = after(last);
+        if self.phase.borrow().frozen == Some(next) { after(next) } else { next }
+    }
+
+    /// Whether the connection of client `number` to `broker` from `round` must be broken now.
+    pub(super) fn is_broken(&self, number: u32, broker: usize, round: u32) -> bool {
+        let now = *self.phase.borrow();
+        match self.plan.disaster {
+            Disaster::BrokerKilled | Disaster::KafkaAway => false,
+            Disaster::ConnectionsBroken => now.round != round,
+            // Clients gather at the survivors. They spread again before each loss, so that every victim has some.
+            Disaster::BrokersLost(_) => {
+                let is_whole = now.round.is_multiple_of(ROUNDS_PER_LOSS);
+                now.frozen == Some(broker) || (is_whole && broker != number as usize % self.endpoints.len())
+            }
+        }
+    }
+
+    pub(super) fn set_frozen(&self, broker: Option<usize>) {
+        self.phase.send_modify(|phase| phase.frozen = broker);
     }
 
     pub(super) fn set_stage(&self, stage: Stage) {

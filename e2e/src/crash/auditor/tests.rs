@@ -127,3 +127,61 @@ fn what_nobody_sent_or_asked_for_and_a_wrong_qos_are_found() {
         ]
     );
 }
+
+#[test]
+fn a_subscription_without_suback_is_missing() {
+    let mut auditor = Auditor::default();
+
+    auditor.record_asked(0, 1, 7);
+
+    assert_eq!(auditor.missing(), 1);
+    assert_eq!(auditor.verdict().violations, [Violation::NeverGranted { subscriber: 0, publisher: 7 }]);
+}
+
+#[test]
+fn a_retained_message_is_no_older_than_what_was_acknowledged_and_the_last_one_in_the_end() {
+    let stream = Stream { topic: Stream::RETAINED_TOPIC, ..QOS_1 };
+    let mut auditor = Auditor::default();
+    auditor.record_sent(stream, 2);
+    auditor.record_acknowledged(stream, 1);
+    auditor.record_asked(0, 1, 7);
+    auditor.record_subscribed(0, 7);
+    auditor.record_acknowledged(stream, 2);
+
+    (0..4).for_each(|sequence| auditor.record_retained(0, stream, sequence));
+    auditor.record_all_retained(0, &[(stream, 2)].into());
+    auditor.record_all_retained(1, &[(stream, 1)].into());
+    auditor.record_all_retained(2, &BTreeMap::new());
+
+    assert_eq!(
+        auditor.verdict().violations,
+        [
+            Violation::StaleRetained { subscriber: 0, stream, sequence: 0, acknowledged: 1 },
+            Violation::NeverSent { subscriber: 0, stream, sequence: 3 },
+            Violation::WrongRetained { broker: 1, stream, retained: Some(1), last: 2 },
+            Violation::WrongRetained { broker: 2, stream, retained: None, last: 2 },
+        ]
+    );
+}
+
+#[test]
+fn of_the_groups_only_the_one_by_topic_must_keep_the_order() {
+    let mut auditor = Auditor::default();
+    let groups = [Group::InTurn as u32, Group::ByTopic as u32];
+    for group in groups {
+        auditor.record_asked(group, 1, 7);
+        auditor.record_subscribed(group, 7);
+    }
+    auditor.record_sent(QOS_2, 1);
+
+    for subscriber in groups {
+        for sequence in [1, 0, 0] {
+            auditor.record_arrived(Arrived { subscriber, stream: QOS_2, sequence, qos: 1 });
+        }
+    }
+
+    assert_eq!(
+        auditor.verdict().violations,
+        [Violation::Reordered { subscriber: groups[1], stream: QOS_2, sequence: 0, after: 1 }]
+    );
+}
