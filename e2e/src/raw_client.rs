@@ -2,8 +2,8 @@
 
 use crate::mosquitto::Endpoint;
 use crate::wire::{
-    Arrival, Input, PINGREQ, Publish, RawPacket, kind, put_ack, put_connect, put_publish, put_subscribe,
-    put_unsubscribe,
+    Arrival, Input, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect, put_connect_with_will,
+    put_publish, put_subscribe, put_unsubscribe,
 };
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut, BytesMut};
@@ -49,19 +49,39 @@ impl RawClient {
         client_id: &str,
         clean: bool,
     ) -> Result<(Self, bool)> {
+        let mut connect = BytesMut::new();
+        put_connect(&mut connect, level, client_id, clean, expiry(clean));
+        Self::open(endpoint, level, connect).await
+    }
+
+    /// Like [`Self::connect`], in MQTT 5.0, with a will and without keep alive.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::connect`].
+    pub async fn connect_with_will(
+        endpoint: &Endpoint,
+        client_id: &str,
+        clean: bool,
+        will: Will<'_>,
+    ) -> Result<(Self, bool)> {
+        let mut connect = BytesMut::new();
+        put_connect_with_will(&mut connect, client_id, clean, expiry(clean), will);
+        Self::open(endpoint, 5, connect).await
+    }
+
+    async fn open(endpoint: &Endpoint, level: u8, connect: BytesMut) -> Result<(Self, bool)> {
         let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.set_nodelay(true)?;
         let mut client = Self {
             stream,
             input: Input::default(),
-            output: BytesMut::new(),
+            output: connect,
             is_v5: level == 5,
             last_packet_id: 0,
             patience: PATIENCE,
             deliveries: Vec::new(),
         };
-        let expiry: &[u8] = if clean { &[] } else { &[0x11, 0, 0, 2, 88] };
-        put_connect(&mut client.output, level, client_id, clean, expiry);
         let connack = client.answer(kind::CONNACK).await?;
         ensure!(connack.body.get(1) == Some(&0), "CONNACK {connack:?}");
         Ok((client, connack.body.first() == Some(&1)))
@@ -102,18 +122,33 @@ impl RawClient {
     /// When it does not come within 30 s.
     pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: u8, retain: bool) -> Result<()> {
         let packet_id = self.next_packet_id();
-        let publish = Publish { topic, qos, retain, dup: false, packet_id };
+        self.send(Publish { topic, qos, retain, dup: false, packet_id }, payload).await?;
+        if qos == 2 { self.release(packet_id).await } else { Ok(()) }
+    }
+
+    /// Sends a PUBLISH and waits for PUBACK or PUBREC; at QoS 0 for a round trip.
+    ///
+    /// # Errors
+    ///
+    /// When it does not come within 30 s.
+    pub async fn send(&mut self, publish: Publish<'_>, payload: &[u8]) -> Result<()> {
         put_publish(&mut self.output, publish, self.is_v5, payload.len());
         self.output.put_slice(payload);
-        match qos {
+        match publish.qos {
             0 => self.round_trip().await,
             1 => self.answer(kind::PUBACK).await.map(drop),
-            _ => {
-                self.answer(kind::PUBREC).await?;
-                put_ack(&mut self.output, 0x62, packet_id);
-                self.answer(kind::PUBCOMP).await.map(drop)
-            }
+            _ => self.answer(kind::PUBREC).await.map(drop),
         }
+    }
+
+    /// Sends PUBREL and waits for PUBCOMP.
+    ///
+    /// # Errors
+    ///
+    /// When it does not come within 30 s.
+    pub async fn release(&mut self, packet_id: u16) -> Result<()> {
+        put_ack(&mut self.output, 0x62, packet_id);
+        self.answer(kind::PUBCOMP).await.map(drop)
     }
 
     /// Sends PINGREQ and waits for PINGRESP: what the broker wrote before has arrived and is acknowledged.
@@ -234,4 +269,9 @@ impl RawClient {
         }
         Ok(())
     }
+}
+
+/// The properties of a 5.0 CONNECT: a persistent session expires after ten minutes.
+fn expiry(clean: bool) -> &'static [u8] {
+    if clean { &[] } else { &[0x11, 0, 0, 2, 88] }
 }

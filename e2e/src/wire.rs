@@ -168,6 +168,40 @@ pub fn put_connect(output: &mut BytesMut, level: u8, client_id: &str, clean: boo
     output.put_slice(&body);
 }
 
+/// A will whose payload is the client id.
+#[derive(Debug, Clone, Copy)]
+pub struct Will<'a> {
+    pub topic: &'a str,
+    pub qos: u8,
+    pub retain: bool,
+    pub delay_secs: u32,
+}
+
+/// Writes a CONNECT of MQTT 5.0 with a will and without keep alive.
+pub fn put_connect_with_will(
+    output: &mut BytesMut,
+    client_id: &str,
+    clean: bool,
+    properties: &[u8],
+    will: Will<'_>,
+) {
+    let flags = u8::from(will.retain) << 5 | will.qos << 3 | 1 << 2 | u8::from(clean) << 1;
+    let mut body = BytesMut::new();
+    put_text(&mut body, "MQTT");
+    body.put_slice(&[5, flags, 0, 0]);
+    put_length(&mut body, properties.len());
+    body.put_slice(properties);
+    put_text(&mut body, client_id);
+    // Five bytes of properties: the Will Delay Interval.
+    body.put_slice(&[5, 0x18]);
+    body.put_u32(will.delay_secs);
+    put_text(&mut body, will.topic);
+    put_text(&mut body, client_id);
+    output.put_u8(0x10);
+    put_length(output, body.len());
+    output.put_slice(&body);
+}
+
 /// Writes a SUBSCRIBE with entries `(filter, options)`. In 3.x the options are the QoS.
 pub fn put_subscribe(output: &mut BytesMut, is_v5: bool, packet_id: u16, entries: &[(&str, u8)]) {
     let entry_bytes: usize = entries.iter().map(|(filter, _)| 3 + filter.len()).sum();
