@@ -101,6 +101,7 @@ needs_kafka() {
   $cluster kafka 1
 }
 needs_processes() {
+  needs_interop
   needs_kafka
   deploy/local/packages.sh clocks
   deploy/local/tools.sh etcd kubernetes

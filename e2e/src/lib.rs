@@ -5,6 +5,7 @@
 //! whose service is missing fails; it is never skipped.
 
 pub mod audit;
+pub mod balancer;
 pub mod bench;
 pub mod broker;
 pub mod certificates;

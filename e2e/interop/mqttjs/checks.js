@@ -2,6 +2,7 @@
 // What a MQTT.js client may expect. Each check is `[name, versions, function]`; version 3 is 3.1, 4 is 3.1.1.
 
 const assert = require('node:assert/strict')
+const { within } = require('./session')
 
 const EVERY = [3, 4, 5]
 const checks = []
@@ -92,25 +93,25 @@ check('a client with a keep alive of one second stays', EVERY, async names => {
 })
 
 check('a shared subscription gives each message to one member', EVERY, async names => {
-  const [topic, end] = [names.topic('shared'), names.topic('end')]
+  const topic = names.topic('shared')
   const members = [await names.open('a'), await names.open('b')]
   const writer = await names.open('w')
   for (const member of members) {
     assert.deepEqual(await member.subscribe(`$share/js-${names.number}/${topic}`), [1])
-    await member.subscribe(end)
   }
   const expected = Array.from({ length: 40 }, (_, number) => String(number))
-  for (const payload of expected) await writer.publish(topic, payload)
-  await writer.publish(end, 'sentinel')
+  // A message to another topic cannot mark the end: it may overtake those that pass through the queue of a group.
+  const got = members.map(() => [])
+  const all = new Promise(resolve => members.forEach((member, index) => member.client.on('message', (_, payload) => {
+    got[index].push(payload.toString())
+    if (got.flat().length === expected.length) resolve()
+  })))
 
-  const got = []
-  for (const member of members) {
-    const own = []
-    for (let message; (message = await member.next()).topic !== end;) own.push(message.payload.toString())
-    assert.ok(own.length > 0, 'a member got nothing')
-    got.push(...own)
-  }
-  assert.deepEqual(got.sort((a, b) => a - b), expected)
+  for (const payload of expected) await writer.publish(topic, payload)
+
+  await within(all, 'the messages of the group')
+  assert.ok(got.every(own => own.length > 0), 'a member got nothing')
+  assert.deepEqual(got.flat().sort((a, b) => a - b), expected)
 })
 
 check('topics in every script', EVERY, async names => {

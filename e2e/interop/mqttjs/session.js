@@ -104,4 +104,4 @@ class Session {
   }
 }
 
-module.exports = { Session }
+module.exports = { Session, within }
