@@ -43,6 +43,12 @@ bench: ## the benchmarks; prints figures
 	@deploy/local/packages.sh build mosquitto kafka
 	@deploy/local/tools.sh kafka
 	cargo build --release --locked -p tidemill-broker
+# The rows of a cluster need leases. The API server stays until `make down`.
+ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS)),all),)
+	cargo build --release --locked -p tidemill-operator
+	@deploy/local/tools.sh etcd kubernetes
+	@deploy/local/cluster.sh api
+endif
 	eval "$$(deploy/local/cluster.sh env)" && cargo run --release --locked -p tidemill-e2e --bin bench -- $(ARGS)
 
 soak: ## the long forms of the crash, fault, race and fuzz tests (root)

@@ -3,10 +3,12 @@
 
 pub mod backlog;
 pub mod boot;
+pub mod cluster;
 pub mod drain;
 pub mod fan_in;
 pub mod fan_out;
 pub mod idle;
+pub mod live_routes;
 pub mod many;
 pub mod offline;
 pub mod on_kafka;

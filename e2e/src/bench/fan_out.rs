@@ -12,7 +12,8 @@ use tokio::time::MissedTickBehavior;
 /// QoS 0, MQTT 3.1.1.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    pub endpoint: Endpoint,
+    /// Subscribers take them in turn; publishers are at the first one.
+    pub endpoints: Vec<Endpoint>,
     /// Each publisher has its own topic.
     pub publishers: u32,
     /// Subscribers of each topic.
@@ -35,9 +36,9 @@ pub async fn run(plan: Plan, used: impl Fn() -> Result<f64>) -> Result<f64> {
     let mut subscribers = JoinSet::new();
     let mut publishers = JoinSet::new();
     for topic in 0..plan.publishers {
-        for number in 0..plan.subscribers {
+        for (number, endpoint) in (0..plan.subscribers).zip(plan.endpoints.iter().cycle()) {
             let client_id = format!("bench-f{topic}-{number}");
-            let mut connection = Connection::open(&plan.endpoint, &client_id, true).await?;
+            let mut connection = Connection::open(endpoint, &client_id, true).await?;
             connection.subscribe(&[&format!("bench/fan/{topic}")], 0).await?;
             subscribers.spawn(receive(connection, plan.messages));
         }
@@ -69,7 +70,7 @@ async fn receive(mut connection: Connection, messages: u32) -> Result<u32> {
 }
 
 async fn publish(plan: Plan, number: u32) -> Result<()> {
-    let mut connection = Connection::open(&plan.endpoint, &format!("bench-fp{number}"), true).await?;
+    let mut connection = Connection::open(&plan.endpoints[0], &format!("bench-fp{number}"), true).await?;
     let topic = format!("bench/fan/{number}");
     let offset = plan.interval * number / plan.publishers;
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + offset, plan.interval);

@@ -8,8 +8,8 @@ use bytes::BufMut;
 use std::time::{Duration, Instant};
 
 /// Subscriptions of one client: the broker's default limit.
-const FILTERS_PER_CLIENT: u32 = 10_000;
-const FILTERS_PER_SUBSCRIBE: usize = 500;
+pub(super) const FILTERS_PER_CLIENT: u32 = 10_000;
+pub(super) const FILTERS_PER_SUBSCRIBE: usize = 500;
 /// PUBLISH packets between two round trips.
 const BATCH: u32 = 500;
 const RETAINED_PAYLOAD_BYTES: usize = 16;

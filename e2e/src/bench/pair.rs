@@ -49,18 +49,19 @@ pub struct Tally {
     pub ack_micros: Vec<u32>,
 }
 
-/// Runs pair `number`: connects, subscribes, publishes for the planned time and waits for what is in flight.
+/// Runs pair `number`: connects, subscribes, publishes for the planned time and waits for what is in flight. The
+/// subscriber is at the endpoint of the plan.
 ///
 /// # Errors
 ///
 /// When a message is missing, repeated or out of order, or the broker does not answer for 20 s.
-pub async fn run(plan: Plan, number: u32) -> Result<Tally> {
+pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tally> {
     ensure!(plan.payload_bytes >= PAYLOAD_BYTES_MIN, "a payload has at least {PAYLOAD_BYTES_MIN} bytes");
     let topic = format!("bench/{number}");
     let mut subscriber =
         Connection::open(&plan.endpoint, &format!("bench-s{number}"), !plan.persistent).await?;
     subscriber.subscribe(&[&topic], plan.qos).await?;
-    let publisher = Connection::open(&plan.endpoint, &format!("bench-p{number}"), true).await?;
+    let publisher = Connection::open(&publisher_at, &format!("bench-p{number}"), true).await?;
     let ticks = match plan.pace {
         Pace::Window(_) => None,
         Pace::Every(interval) => Some(spread(interval, number)),
@@ -71,7 +72,7 @@ pub async fn run(plan: Plan, number: u32) -> Result<Tally> {
 }
 
 /// Spreads the ticks of many pairs, so that they do not coincide.
-fn spread(interval: Duration, number: u32) -> Interval {
+pub(super) fn spread(interval: Duration, number: u32) -> Interval {
     let offset = interval * (number % 50) / 50;
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + offset, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);

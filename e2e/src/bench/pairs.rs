@@ -1,6 +1,6 @@
 //! Many pairs at the same time, and what they cost the broker.
 
-use super::pair::{self, Pace, Plan};
+use super::pair::{self, Pace, Plan, Tally};
 use super::subject::Subject;
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
@@ -52,11 +52,17 @@ pub fn pace(per_second: u32) -> Pace {
 ///
 /// When a message is missing, repeated or out of order.
 pub async fn run(subject: &Subject, plan: Plan) -> Result<Outcome> {
-    let before = subject.cpu_micros()?;
-    let mut running = JoinSet::new();
-    for number in 0..PAIRS {
-        running.spawn(pair::run(plan.clone(), number));
-    }
+    let pairs = (0..PAIRS).map(|number| pair::run(plan.clone(), plan.endpoint.clone(), number));
+    measure(pairs, || subject.cpu_micros()).await
+}
+
+/// Runs `pairs` at the same time. `cpu_micros` tells what the brokers have used so far.
+pub(super) async fn measure(
+    pairs: impl Iterator<Item = impl Future<Output = Result<Tally>> + Send + 'static>,
+    cpu_micros: impl Fn() -> Result<f64>,
+) -> Result<Outcome> {
+    let before = cpu_micros()?;
+    let mut running: JoinSet<_> = pairs.collect();
     let (mut received, mut latencies, mut acks) = (0, Vec::new(), Vec::new());
     while let Some(tally) = running.join_next().await {
         let mut tally = tally??;
@@ -64,7 +70,7 @@ pub async fn run(subject: &Subject, plan: Plan) -> Result<Outcome> {
         latencies.append(&mut tally.latencies_micros);
         acks.append(&mut tally.ack_micros);
     }
-    let used = subject.cpu_micros()? - before;
+    let used = cpu_micros()? - before;
     ensure!(received > 0, "nothing was sent");
     let received = f64::from(u32::try_from(received).context("fewer messages than that in seconds")?);
     let (latencies, acks) = (Latencies::new(latencies), Latencies::new(acks));

@@ -18,11 +18,16 @@ impl Figure {
 
 /// The head of the table: a column for each broker, and the other's figure as a multiple of Tidemill's.
 #[must_use]
-pub fn head(other: &str) -> String {
-    format!(
-        "| row | figure | tidemill | {other} | {other} / tidemill |
-|---|---|---|---|---|"
-    )
+pub fn head(other: Option<&str>) -> String {
+    let columns = other.map_or_else(|| " | ".to_owned(), |other| format!("{other} | {other} / tidemill"));
+    format!("| row | figure | tidemill | {columns} |\n|---|---|---|---|---|")
+}
+
+/// The order in which run number `run` measures two things. It alternates, because the second one finds the machine and
+/// Kafka warm.
+#[must_use]
+pub fn order(run: u32) -> [usize; 2] {
+    if run.is_multiple_of(2) { [0, 1] } else { [1, 0] }
 }
 
 /// The lines of one row. All runs of both brokers have the same figures in the same order.

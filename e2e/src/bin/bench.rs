@@ -8,8 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tidemill_e2e::bench::pair::{Pace, Plan};
 use tidemill_e2e::bench::subject::{BrokerKind, Subject};
-use tidemill_e2e::bench::table::{Figure, head, lines};
-use tidemill_e2e::bench::{boot, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie};
+use tidemill_e2e::bench::table::{Figure, head, lines, order};
+use tidemill_e2e::bench::{
+    boot, cluster, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie,
+};
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
 /// The broker's allocator, so that the rows without a broker are comparable.
@@ -19,10 +21,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Measures Tidemill and mosquitto in the same run and prints a table in Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// Only rows whose name contains this; with `$` at its end, whose name ends with it.
+    /// Only rows whose name contains this; with `$` at its end, whose name ends with it. Rows of a cluster need a
+    /// Kubernetes API, and are chosen only by a text that begins with "cluster".
     #[arg(long, default_value = "")]
     only: String,
-    /// Runs of each row; each is on a new process, with the brokers in turn [default: 3, fewer of the long rows].
+    /// Runs of each row; each is on a new process, with the brokers in turn, but those of a cluster share theirs
+    /// [default: 3, fewer of the long rows].
     #[arg(long)]
     runs: Option<u32>,
     /// How long a run of traffic lasts.
@@ -37,17 +41,45 @@ struct Arguments {
     /// Another build of the broker, to be measured instead of mosquitto.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
-    /// The Kafka of the rows "on Kafka", instead of one that is started for each of them.
+    /// The Kafka of the rows "on Kafka" and "cluster", instead of one that is started for each of them.
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
 }
 
 impl Arguments {
-    /// Both brokers, in the order in which they are measured.
+    /// Both brokers, in the order of their columns.
     fn brokers(&self) -> [BrokerKind; 2] {
         let other = self.beside.clone().map_or(BrokerKind::Mosquitto, BrokerKind::OtherBuild);
         [BrokerKind::Tidemill, other]
     }
+
+    /// What is measured beside this build under `load`.
+    fn other(&self, load: &Load) -> &'static str {
+        match self.beside {
+            Some(_) => "other build",
+            None if load.is_on_kafka() => "librdkafka alone",
+            None => "mosquitto",
+        }
+    }
+
+    fn chooses(&self, row: &str) -> bool {
+        let may_be_cluster = self.only.is_empty() || self.only.starts_with("cluster");
+        format!("{row}$").contains(&self.only) && (may_be_cluster || !row.starts_with("cluster"))
+    }
+
+    async fn kafka(&self) -> Result<Kafka> {
+        if let Some(servers) = self.kafka.clone() {
+            return Ok(Kafka { servers, _own: None });
+        }
+        let own = KafkaCluster::start(Settings { reach: Reach::Direct, ..Settings::default() }).await?;
+        Ok(Kafka { servers: own.bootstrap_servers(), _own: Some(own) })
+    }
+}
+
+/// The Kafka of one row.
+struct Kafka {
+    servers: String,
+    _own: Option<KafkaCluster>,
 }
 
 const SESSIONS_AWAY: u32 = 100_000;
@@ -101,6 +133,12 @@ enum Load {
     Match,
 }
 
+impl Load {
+    fn is_on_kafka(&self) -> bool {
+        matches!(self, Self::OnKafka { .. } | Self::Takeover)
+    }
+}
+
 const ROWS: [Row; 22] = [
     Row { name: "50 pairs, QoS 0", load: Load::Saturated { qos: 0, persistent: false, window: 100 } },
     Row { name: "50 pairs, QoS 1", load: Load::Saturated { qos: 1, persistent: false, window: 20 } },
@@ -116,10 +154,6 @@ const ROWS: [Row; 22] = [
         name: "1,000/s, QoS 1, persistent",
         load: Load::Paced { qos: 1, persistent: true, per_second: 1_000 },
     },
-    Row { name: "50 pairs, QoS 1, on Kafka", load: Load::OnKafka { per_second: None } },
-    Row { name: "5,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(5_000) } },
-    Row { name: "1,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(1_000) } },
-    Row { name: "takeover of 100,000 sessions on Kafka", load: Load::Takeover },
     Row { name: "fan-in 20,000/s to one persistent session", load: Load::FanIn { per_second: 20_000 } },
     Row { name: "drain of a persistent session", load: Load::Drain },
     Row { name: "start with a short backlog", load: Load::Boot { divisor: 100 } },
@@ -130,6 +164,10 @@ const ROWS: [Row; 22] = [
     Row { name: "1,000,000 subscriptions", load: Load::Subscriptions },
     Row { name: "1,000,000 retained messages", load: Load::Retained },
     Row { name: "trie of 1,000,000 filters", load: Load::Match },
+    Row { name: "50 pairs, QoS 1, on Kafka", load: Load::OnKafka { per_second: None } },
+    Row { name: "5,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(5_000) } },
+    Row { name: "1,000/s, QoS 1, on Kafka", load: Load::OnKafka { per_second: Some(1_000) } },
+    Row { name: "takeover of 100,000 sessions on Kafka", load: Load::Takeover },
 ];
 
 #[tokio::main]
@@ -137,9 +175,22 @@ async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure!((0.5..=600.0).contains(&arguments.seconds), "--seconds is between 0.5 and 600");
     raise_descriptor_limit()?;
-    println!("{}", head(if arguments.beside.is_some() { "other build" } else { "mosquitto" }));
-    for row in ROWS.iter().filter(|row| format!("{}$", row.name).contains(&arguments.only)) {
+    let mut last_head = String::new();
+    let mut begin_table = |head: String| {
+        if head != last_head {
+            println!("\n{head}");
+            last_head = head;
+        }
+    };
+    for row in ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(Some(arguments.other(&row.load))));
         println!("{}", measure(row, &arguments).await.with_context(|| row.name)?);
+    }
+    for row in cluster::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(None));
+        let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));
+        let runs = row.measure(&kafka.servers, arguments.runs, duration).await.with_context(|| row.name)?;
+        println!("{}", lines(row.name, &runs, &[]));
     }
     Ok(())
 }
@@ -158,15 +209,8 @@ async fn measure(row: &Row, arguments: &Arguments) -> Result<String> {
     if let Load::Match = row.load {
         return Ok(lines(row.name, &[matches()?], &[]));
     }
-    let is_on_kafka = matches!(row.load, Load::OnKafka { .. } | Load::Takeover);
-    let own_kafka = match arguments.kafka {
-        None if is_on_kafka => {
-            Some(KafkaCluster::start(Settings { reach: Reach::Direct, ..Settings::default() }).await?)
-        }
-        _ => None,
-    };
-    let kafka = own_kafka.as_ref().map(KafkaCluster::bootstrap_servers).or_else(|| arguments.kafka.clone());
-    let kafka = kafka.as_deref().filter(|_| is_on_kafka);
+    let kafka = if row.load.is_on_kafka() { Some(arguments.kafka().await?) } else { None };
+    let servers = kafka.as_ref().map(|kafka| kafka.servers.as_str());
     let runs = arguments.runs.unwrap_or(match row.load {
         Load::Saturated { .. }
         | Load::Paced { .. }
@@ -183,13 +227,15 @@ async fn measure(row: &Row, arguments: &Arguments) -> Result<String> {
         | Load::Match => 1,
     });
     let mut figures = [const { Vec::new() }; 2];
-    for _ in 0..runs {
-        for (kind, figures) in arguments.brokers().iter().zip(&mut figures) {
+    let brokers = arguments.brokers();
+    for number in 0..runs {
+        for column in order(number) {
+            let kind = &brokers[column];
             // mosquitto keeps messages in memory, so it has no backlog to start with.
             if matches!(row.load, Load::Boot { .. } | Load::Takeover) && *kind == BrokerKind::Mosquitto {
                 continue;
             }
-            let figure = match (&row.load, kafka) {
+            let figure = match (&row.load, servers) {
                 (Load::OnKafka { per_second }, Some(servers)) => {
                     on_kafka::pairs(kind, servers, *per_second, Duration::from_secs_f64(arguments.seconds))
                         .await
@@ -199,7 +245,7 @@ async fn measure(row: &Row, arguments: &Arguments) -> Result<String> {
                 }
                 (load, _) => run(load, &mut Subject::start(kind, &[]).await?, arguments).await,
             };
-            figures.push(figure.with_context(|| format!("{kind:?}"))?);
+            figures[column].push(figure.with_context(|| format!("{kind:?}"))?);
         }
     }
     let [tidemill, other] = figures;
@@ -334,9 +380,9 @@ async fn boot_of(subject: &mut Subject, messages: u64) -> Result<Vec<Figure>> {
 async fn fan_out_of(subject: &Subject, duration: Duration) -> Result<Vec<Figure>> {
     let interval = Duration::from_millis(10);
     let messages = u32::try_from(duration.as_millis() / interval.as_millis())?.max(1);
-    let endpoint = subject.endpoint().clone();
+    let endpoints = vec![subject.endpoint().clone()];
     let plan =
-        fan_out::Plan { endpoint, publishers: 2, subscribers: 100, interval, messages, payload_bytes: 64 };
+        fan_out::Plan { endpoints, publishers: 2, subscribers: 100, interval, messages, payload_bytes: 64 };
     let cost = fan_out::run(plan, || subject.cpu_micros()).await?;
     Ok(vec![Figure::new("broker CPU µs per delivery", cost)])
 }
