@@ -239,6 +239,12 @@ pub trait Forwarder: Send + Sync + 'static {
     /// Sends what was queued. Never waits.
     fn flush(&self);
 
+    /// Whether some peer is far behind with forwards above QoS 0.
+    fn is_crowded(&self) -> bool;
+
+    /// If this one is: completes when it has caught up, or its link has ended.
+    fn relief(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>>;
+
     /// Whether a forward can reach the peer now.
     fn is_linked(&self, peer: &MemberId) -> bool;
 }

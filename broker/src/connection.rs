@@ -337,6 +337,10 @@ impl Connection {
                 Poll::Pending => return Poll::Pending,
             }
         };
+        // A broker that wakes up after its lease must not publish what lies in its sockets: the clients have gone on elsewhere.
+        if !self.services.validity.is_valid() {
+            return Poll::Ready(ControlFlow::Break(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN)));
+        }
         let mut batch = WriteBatch::begin(&self.services.metrics);
         batch.count_read(count);
         self.mailbox.handle_received(batch.now_us() / 1_000);

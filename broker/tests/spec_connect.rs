@@ -129,10 +129,12 @@ async fn nobody_is_let_in_or_acknowledged_without_a_valid_membership() {
     let broker = Broker::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
 
+    client.subscribe(&[("t", QoS::AtMostOnce)]).await;
+
     broker.validity.set(0);
 
     client.publish("t", b"x", Some(1)).await;
-    assert_eq!(client.farewell().await, 0x8B, "no PUBACK comes before");
+    assert_eq!(client.farewell().await, 0x8B, "neither the message nor a PUBACK comes before");
     let (mut refused, connack) = Client::connect_with(broker.address(), connect(Version::V5, "d")).await;
     assert_eq!(connack.body[1], 0x88);
     assert_eq!(refused.receive_or_end().await, None);

@@ -142,6 +142,7 @@ fn delivery(offset: u64, redelivery: bool) -> Delivery {
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     };
     let identifiers = Vec::new();
     Delivery {

@@ -19,8 +19,10 @@ pub struct Message {
     /// Properties that are passed on unchanged. Subscription identifiers are not among them: they belong to a delivery.
     pub properties: Option<Box<PublishProperties>>,
     pub publisher: ByteString,
-    /// When the broker received it, milliseconds since the Unix epoch. For message expiry only, never for ordering.
+    /// When the broker received it, milliseconds since the Unix epoch. It does not order messages.
     pub publish_time_ms: u64,
+    /// Shared subscriptions have got it from memory, at QoS 2, so their queues do not take it. Only a record keeps this.
+    pub skips_group_queues: bool,
 }
 
 impl Message {
@@ -35,6 +37,7 @@ impl Message {
             properties: None,
             publisher: ByteString::new(),
             publish_time_ms: now_ms,
+            skips_group_queues: false,
         }
     }
 
@@ -42,7 +45,16 @@ impl Message {
     #[must_use]
     pub fn of_will(will: Will, client_id: ByteString, now_ms: u64) -> Self {
         let Will { topic, payload, qos, retain, properties, delay_secs: _ } = will;
-        Self { topic, payload, qos, retain, properties, publisher: client_id, publish_time_ms: now_ms }
+        Self {
+            topic,
+            payload,
+            qos,
+            retain,
+            properties,
+            publisher: client_id,
+            publish_time_ms: now_ms,
+            skips_group_queues: false,
+        }
     }
 
     /// Bytes of topic, payload and the texts of its properties.
@@ -91,6 +103,7 @@ impl Message {
             // It may share memory with the publisher's CONNECT.
             publisher: text(&self.publisher),
             publish_time_ms: self.publish_time_ms,
+            skips_group_queues: self.skips_group_queues,
         }
     }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | version | 1, value 1 or 2 |
 //! | kind | 1, value 1 |
-//! | flags | 1: bits 0-1 QoS, 2 retain, 3 retry, 4 unique id follows, 5 properties follow, 6 (version 2 only) the unique id begins with the incarnation |
+//! | flags | 1: bits 0-1 QoS, 2 retain, 3 retry, 4 unique id follows, 5 properties follow, 6 (version 2 only) the unique id begins with the incarnation, 7 not for queues of groups |
 //! | origin: member (version 1 only; else it is empty) | length, text |
 //! | origin: incarnation | 8 |
 //! | origin: producer, sequence | numbers |
@@ -60,7 +60,9 @@ const FLAG_RETRY: u8 = 1 << 3;
 const FLAG_UNIQUE_ID: u8 = 1 << 4;
 const FLAG_PROPERTIES: u8 = 1 << 5;
 const FLAG_OWN_UNIQUE_ID: u8 = 1 << 6;
-const FLAGS_KNOWN: u8 = 0b11 | FLAG_RETAIN | FLAG_RETRY | FLAG_UNIQUE_ID | FLAG_PROPERTIES;
+const FLAG_SKIPS_GROUP_QUEUES: u8 = 1 << 7;
+const FLAGS_KNOWN: u8 =
+    0b11 | FLAG_SKIPS_GROUP_QUEUES | FLAG_RETAIN | FLAG_RETRY | FLAG_UNIQUE_ID | FLAG_PROPERTIES;
 /// The only kind of record: a message with its payload.
 const KIND_MESSAGE: u8 = 1;
 
@@ -98,6 +100,7 @@ impl Record {
         writer.u8(message.qos as u8
             | flag(message.retain, FLAG_RETAIN)
             | flag(self.retry, FLAG_RETRY)
+            | flag(message.skips_group_queues, FLAG_SKIPS_GROUP_QUEUES)
             | flag(self.unique_id.is_some(), FLAG_UNIQUE_ID)
             | flag(message.properties.is_some(), FLAG_PROPERTIES)
             | flag(is_own_id, FLAG_OWN_UNIQUE_ID));
@@ -125,8 +128,8 @@ impl Record {
     /// partition rather than skip it.
     pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
         let mut reader = Reader::new(bytes);
-        let Head { retry, origin, unique_id, message } = Head::read(&mut reader)?;
-        let message = Arc::new(read_message(&mut reader, message)?);
+        let Head { retry, skips_group_queues, origin, unique_id, message } = Head::read(&mut reader)?;
+        let message = Arc::new(Message { skips_group_queues, ..read_message(&mut reader, message)? });
         reader.finish()?;
         Ok(Self { retry, origin, unique_id, message })
     }
@@ -142,6 +145,7 @@ impl Record {
             properties: None,
             publisher: ByteString::new(),
             publish_time_ms: now_ms,
+            skips_group_queues: false,
         };
         Self { retry: false, origin, unique_id: None, message: Arc::new(message) }
     }
@@ -179,6 +183,7 @@ pub fn is_of_newer_release(error: &FormatError) -> bool {
 /// The fields before the message.
 struct Head {
     retry: bool,
+    skips_group_queues: bool,
     origin: Origin,
     unique_id: Option<u128>,
     message: MessageHead,
@@ -216,7 +221,8 @@ impl Head {
         let origin = Origin { member: Member { id: member, incarnation }, producer, sequence };
         let (retain, has_properties) = (flags & FLAG_RETAIN != 0, flags & FLAG_PROPERTIES != 0);
         let message = MessageHead { qos, retain, has_properties, publish_time_ms };
-        Ok(Self { retry: flags & FLAG_RETRY != 0, origin, unique_id, message })
+        let skips_group_queues = flags & FLAG_SKIPS_GROUP_QUEUES != 0;
+        Ok(Self { retry: flags & FLAG_RETRY != 0, skips_group_queues, origin, unique_id, message })
     }
 }
 
@@ -252,6 +258,7 @@ mod tests {
                 properties,
                 publisher: "pub".into(),
                 publish_time_ms: 1_700_000_000_000,
+                skips_group_queues: false,
             }),
         }
     }

@@ -34,6 +34,7 @@ fn message(topic: &str) -> Arc<Message> {
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 1,
+        skips_group_queues: false,
     })
 }
 

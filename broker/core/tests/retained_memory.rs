@@ -37,6 +37,7 @@ fn messages_cost_what_the_store_says_and_few_are_found_among_many_at_once() {
                 properties: None,
                 publisher: publisher.clone(),
                 publish_time_ms: 0,
+                skips_group_queues: false,
             };
             store.set(Arc::new(message.to_compact()), usize::MAX, 0).unwrap();
         }

@@ -47,10 +47,10 @@ pub enum Fetch {
 impl Fetch {
     /// Bytes that one answer brings of a partition; one batch may be larger. Then KiB that the queue of a partition holds
     /// before fetching it pauses.
-    fn limits(self) -> [&'static str; 2] {
+    fn limits(self) -> [usize; 2] {
         match self {
-            Self::Little => ["262144", "1024"],
-            Self::Much => ["1048576", "4096"],
+            Self::Little => [262_144, 1_024],
+            Self::Much => [1_048_576, 4_096],
         }
     }
 }
@@ -104,13 +104,15 @@ fn consumer<'a>(
 pub fn assigned_consumer(settings: &ClientSettings, options: ReaderOptions<'_>) -> KafkaResult<Consumer> {
     let ReaderOptions { role, group, isolation, message_bytes_max, fetch_wait, fetch } = options;
     let [fetch_bytes, ahead_kib] = fetch.limits();
+    // A partition that pauses is left out of the next fetch, which may take `fetch_wait`. Large records must not do that each time.
+    let ahead_kib = ahead_kib + 2 * message_bytes_max / 1_024;
     let mut config = consumer(settings, role, isolation, message_bytes_max);
     config
         .set("group.id", group)
         .set("enable.partition.eof", "true")
         .set("fetch.wait.max.ms", fetch_wait.as_millis().to_string())
-        .set("fetch.message.max.bytes", fetch_bytes)
-        .set("queued.max.messages.kbytes", ahead_kib)
+        .set("fetch.message.max.bytes", fetch_bytes.to_string())
+        .set("queued.max.messages.kbytes", ahead_kib.to_string())
         .set("fetch.queue.backoff.ms", FETCH_PAUSE_MS);
     start(config, settings.context())
 }

@@ -15,12 +15,13 @@ use super::wire::deliver::{Forward, ForwardAck, Resume};
 use super::wire::{Body, WireError};
 use super::{ForwardDone, Forwarded, Forwarder, LocalBroker};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use incoming::Incoming;
 use outgoing::Outgoing;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tidemill_core::member::{Member, MemberId};
 use tidemill_core::record::Record;
 
@@ -40,6 +41,7 @@ pub struct ForwardCounts {
 pub struct Forwards {
     outgoing: RwLock<BTreeMap<MemberId, Arc<Mutex<Outgoing>>>>,
     incoming: Mutex<BTreeMap<MemberId, Arc<Mutex<Incoming>>>>,
+    crowded_peers: Arc<AtomicUsize>,
     counts: ForwardCounts,
 }
 
@@ -56,7 +58,8 @@ impl Forwards {
         if let Some(former) = lost {
             self.report_gap(&former, broker);
         }
-        let entry = Arc::clone(self.outgoing.write().entry(link.peer().id.clone()).or_default());
+        let new = || Arc::new(Mutex::new(Outgoing::new(Arc::clone(&self.crowded_peers))));
+        let entry = Arc::clone(self.outgoing.write().entry(link.peer().id.clone()).or_insert_with(new));
         let mut outgoing = entry.lock();
         let stale = outgoing.start(link);
         let resume = Resume { last_forward_sent: outgoing.last_sent() };
@@ -213,6 +216,14 @@ impl Forwarder for Forwards {
             let link = entry.lock().take_unflushed();
             link.inspect(|link| link.flush());
         }
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.crowded_peers.load(Ordering::Relaxed) > 0
+    }
+
+    fn relief(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>> {
+        self.outgoing.read().get(peer)?.lock().relief()
     }
 
     fn is_linked(&self, peer: &MemberId) -> bool {

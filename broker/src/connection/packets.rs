@@ -111,7 +111,7 @@ impl Connection {
     }
 
     /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those
-    /// that need a congested log or store wait for it; a retained message at any QoS.
+    /// that need a congested log, store or peer wait for it; a retained message at any QoS.
     fn must_wait(&mut self, publish: &PublishPacket) -> bool {
         let router = &self.services.router;
         if let Some(relief) = router.retained_relief(publish.retain, &self.cache) {
@@ -126,6 +126,11 @@ impl Connection {
             && router.needs_log(&topic, &mut self.cache)
         {
             self.relief = Some(router.log().relieved());
+            return true;
+        }
+        if let Some(relief) = router.peer_relief(|| self.inbound.resolve_topic(publish).ok(), &mut self.cache)
+        {
+            self.relief = Some(relief);
             return true;
         }
         !self.registered.request.version.is_v5() && self.mailbox.is_window_full()

@@ -189,6 +189,7 @@ mod tests {
                 properties: None,
                 publisher: "p".into(),
                 publish_time_ms: 0,
+                skips_group_queues: false,
             }),
         };
         let (done, is_done) = oneshot::channel();

@@ -64,6 +64,7 @@ impl RouterProbe {
             properties: None,
             publisher: "health".into(),
             publish_time_ms: 0,
+            skips_group_queues: false,
         };
         let mut batch = WriteBatch::begin(self.router.metrics());
         let mut cache = RouteCache::new(Publisher::Other);

@@ -4,12 +4,13 @@
 use super::countdown::{Countdown, PublishDone};
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
-use super::shared::GroupsOfPeers;
+use super::shared::{GroupsOfPeers, past_queues};
 use super::unsettled::Joined;
 use super::{Router, partitions_of};
 use crate::log::{AppendDone, Sequence};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
 use crate::metrics::DropReason;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::message::Message;
@@ -103,6 +104,19 @@ impl Router {
         (cache.look_up(&self.tables, topic).durable | unknown) != 0
     }
 
+    /// What a publish above QoS 0 has to wait for, because a peer that wants it is far behind.
+    pub fn peer_relief(
+        &self,
+        topic: impl FnOnce() -> Option<TopicName>,
+        cache: &mut RouteCache,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let forwarder = &self.links.get().filter(|links| links.forwarder.is_crowded())?.forwarder;
+        cache
+            .look_up(&self.tables, &topic()?)
+            .peers_of(QoS::AtLeastOnce)
+            .find_map(|peer| forwarder.relief(&peer.member))
+    }
+
     pub(super) fn route(
         &self,
         publication: Publication<'_>,
@@ -118,6 +132,8 @@ impl Router {
         if self.is_first_delivery(stored.map(|stored| stored.unique_id), &matches) {
             self.deliver_local(message, &matches, batch);
         }
+        let marked = past_queues(message, &matches.groups);
+        let message = marked.as_ref().unwrap_or(message);
         let groups_of_peers = if matches.groups.is_empty() {
             Vec::new()
         } else {

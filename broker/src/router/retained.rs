@@ -220,6 +220,7 @@ impl Router {
             properties: None,
             publisher: self.own.id.to_string().into(),
             publish_time_ms: unix_ms(),
+            skips_group_queues: false,
         });
         let mut batch = WriteBatch::begin(&self.metrics);
         let retained = self.retained.get();

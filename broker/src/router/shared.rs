@@ -5,7 +5,7 @@
 //!
 //! | | QoS 0 | QoS 1 | QoS 2 |
 //! |---|---|---|---|
-//! | one broker | here | here, unless the group has a queue | here |
+//! | one broker | here | here, unless the group has a queue | the same; but here if a member takes QoS 2 |
 //! | cluster | here, or at the broker that is chosen here | the queue | the queue |
 
 mod group;
@@ -68,6 +68,7 @@ impl Router {
         let mut index = self.shared.index.lock();
         let group = self.find_or_add(&mut index, &target, strategy, mailbox.limits());
         index.note_return(&client_id, &target);
+        group.takes_qos_2.fetch_or(options.qos == QoS::ExactlyOnce, Ordering::AcqRel);
         if group.join(client_id, ConnectedMember::new(mailbox, options, identifier)) {
             self.metrics.add_subscriptions(1);
         }
@@ -141,7 +142,8 @@ impl Router {
         };
         for group in groups {
             match (self.is_in_cluster(), message.qos) {
-                (false, QoS::AtLeastOnce) if group.has_queue.load(Ordering::Acquire) => {}
+                (false, QoS::AtLeastOnce | QoS::ExactlyOnce)
+                    if group.has_queue.load(Ordering::Acquire) && !message.skips_group_queues => {}
                 (false, _) => group.deliver(message, batch),
                 (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => {}
                 (true, QoS::AtMostOnce) => match group.choose_broker(message, is_reachable) {
@@ -283,4 +285,13 @@ pub fn strategy_of(config: &SharedSubscriptions, target: &SharedFilter) -> Strat
         SharedStrategy::HashPublisher => Strategy::HashPublisher,
         SharedStrategy::HashTopic => Strategy::HashTopic,
     }
+}
+
+/// The message with a mark, if it has to pass the queues of `groups`: they deliver at QoS 1 at most.
+pub(super) fn past_queues(message: &Message, groups: &[Arc<ShareGroup>]) -> Option<Arc<Message>> {
+    let needs_memory = |group: &Arc<ShareGroup>| {
+        group.takes_qos_2.load(Ordering::Acquire) && group.has_queue.load(Ordering::Acquire)
+    };
+    (message.qos == QoS::ExactlyOnce && groups.iter().any(needs_memory))
+        .then(|| Arc::new(Message { skips_group_queues: true, ..message.clone() }))
 }

@@ -140,3 +140,22 @@ async fn the_will_of_a_connection_that_ends_while_its_group_has_no_owner_is_publ
 
     assert_eq!(payload(&watcher.receive().await), "offline");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_waits_for_the_log_beyond_its_connection_does_not_replace_the_will() {
+    let cluster = Cluster::start("").await;
+    let mut watcher = subscriber(&cluster, 0, clean(0, "watcher"), "t").await;
+    let mut device = at(&cluster, 2, device(0)).await;
+    cluster.nodes[2].retained.hold_appends();
+    device.send(message("online", QoS::AtLeastOnce, true)).await;
+    device.finish().await;
+    assert_eq!(payload(&watcher.receive().await), "offline");
+
+    cluster.nodes[2].retained.release_appends();
+
+    for node in 0..3 {
+        assert_eq!(value_at(&cluster, node).await, "offline");
+    }
+    set(&mut at(&cluster, 2, clean(0, "switch")).await, "end").await;
+    assert_eq!(payload(&watcher.receive().await), "end");
+}

@@ -174,3 +174,19 @@ async fn a_forward_to_a_member_that_was_never_linked_is_done_at_once() {
 
     done(receiver).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_that_is_far_behind_holds_back_its_publishers_until_it_has_caught_up() {
+    let [a, b, c] = three(LONG).await;
+    let (forwards, payload) = (a.node.forwards(), "y".repeat(1 << 20));
+    b.proxy.set(Wire::DataStalled);
+
+    (0..16).for_each(|_| drop(forward(&a, &b, &payload)));
+
+    assert!(forwards.is_crowded() && forwards.relief(&c.member.id).is_none());
+    let relief = forwards.relief(&b.member.id).expect("b is behind");
+    b.proxy.set(Wire::Open);
+    timeout(LONG, relief).await.expect("b has caught up");
+    done(forward(&a, &b, "after")).await;
+    assert!(!forwards.is_crowded());
+}

@@ -182,6 +182,7 @@ pub(crate) fn record(payload: impl Into<Bytes>, qos: QoS) -> Record {
             properties: None,
             publisher: "p".into(),
             publish_time_ms: 0,
+            skips_group_queues: false,
         }),
     }
 }

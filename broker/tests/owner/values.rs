@@ -53,6 +53,7 @@ pub(crate) fn message(topic: &str, payload: &str) -> Message {
         properties: None,
         publisher: "publisher".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     }
 }
 

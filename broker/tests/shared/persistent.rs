@@ -201,12 +201,28 @@ async fn what_a_declared_group_has_no_room_for_becomes_a_dead_letter() {
     assert_eq!(take_all(&mut member(&broker, Version::V5, "two", "$share/g/t").await, 2).await, [1, 2]);
 }
 
+/// One broker only: a cluster grants no QoS 2.
+#[tokio::test]
+async fn a_member_at_qos_2_gets_no_second_copy_from_the_queue() {
+    let broker = World::start().await;
+    let mut one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::ExactlyOnce).await;
+    let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
+
+    publish_at_2(&mut publisher, "t", [0]).await;
+    publish(&mut publisher, "t", [1]).await;
+
+    assert_eq!(one.receive().await.first_byte, 0x34);
+    assert_eq!(take(&mut one).await, 1);
+}
+
 /// One broker only: in a cluster the group has other brokers.
 #[tokio::test]
 async fn the_queue_of_a_group_outlives_the_broker() {
     let broker = World::start().await;
     let mut one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::AtLeastOnce).await;
-    publish(&mut Client::connect(broker.address(), Version::V3_1_1, "p").await, "t", 0..3).await;
+    let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
+    publish(&mut publisher, "t", 0..2).await;
+    publish_at_2(&mut publisher, "t", [2]).await;
     assert_eq!(take(&mut one).await, 0);
     one.ping().await;
     drop(one);

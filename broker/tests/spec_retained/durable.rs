@@ -189,6 +189,7 @@ fn aged(topic: &str, age_secs: u64, expiry_secs: u32) -> Message {
         properties: Some(Box::new(properties)),
         publisher: "p".into(),
         publish_time_ms: unix_ms() - age_secs * 1_000,
+        skips_group_queues: false,
     }
 }
 

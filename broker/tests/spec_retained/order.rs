@@ -85,6 +85,7 @@ fn publish_retained(router: &Router, cache: &mut RouteCache, payload: String) {
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     };
     let mut batch = WriteBatch::begin(router.metrics());
     router.publish(&Arc::new(message), cache, PublishDone::Nobody, &mut batch);

@@ -128,7 +128,16 @@ fn read_content(
     let MessageHead { qos, retain, has_properties, publish_time_ms } = head;
     let properties = read_properties(reader, has_properties)?;
     let payload = reader.bytes("payload")?;
-    Ok(Message { topic, payload, qos, retain, properties, publisher, publish_time_ms })
+    Ok(Message {
+        topic,
+        payload,
+        qos,
+        retain,
+        properties,
+        publisher,
+        publish_time_ms,
+        skips_group_queues: false,
+    })
 }
 
 /// Writes properties with their length, in a fixed order; nothing if there are none, which the head has to say.
@@ -243,6 +252,7 @@ mod tests {
             properties: Some(Box::new(properties)),
             publisher: "pub".into(),
             publish_time_ms: 1_700_000_000_000,
+            skips_group_queues: false,
         }
     }
 

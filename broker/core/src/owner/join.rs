@@ -265,9 +265,6 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Takes the stored groups. Members that they had may have left at this moment.
     pub(super) fn restore_groups(&mut self, stored: Vec<(QueueId, GroupLifetime)>, now: Now) {
-        if !self.limits.has_peers {
-            self.partitions().for_each(|owned| owned.queues.limit_groups_to(QoS::AtLeastOnce));
-        }
         for (queue, mut lifetime) in stored {
             let Some(target) = SharedFilter::parse(&queue.name) else { continue };
             let group = self.groups.get_or_add(&target, partition_of(&target, self.partitioning));

@@ -112,6 +112,7 @@ fn message() -> Arc<Message> {
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     })
 }
 

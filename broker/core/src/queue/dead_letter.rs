@@ -61,6 +61,7 @@ pub fn build(
         properties: Some(properties),
         publisher: message.publisher.clone(),
         publish_time_ms: now_ms,
+        skips_group_queues: false,
     })
 }
 

@@ -26,7 +26,6 @@ use super::subscription::{Interest, Subscriptions};
 use crate::attach::{QueueId, ReceiverId};
 use crate::claims::{Claim, Holder};
 use crate::message::Message;
-use crate::packet::QoS;
 use crate::partition::Offset;
 use crate::state::cursor::StoredCursor;
 use crate::topic::TopicFilter;
@@ -112,8 +111,6 @@ pub struct PartitionQueues<S> {
     log_start: Offset,
     head: Offset,
     limits: QueueLimits,
-    /// Queues of groups ignore what was published above this.
-    group_qos_max: QoS,
     queues: Vec<Option<Queue>>,
     free: Vec<QueueSlot>,
     by_id: BTreeMap<QueueId, QueueSlot>,
@@ -154,7 +151,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             log_start: 0,
             head,
             limits: QueueLimits::NONE,
-            group_qos_max: QoS::ExactlyOnce,
             queues: Vec::new(),
             free: Vec::new(),
             by_id: BTreeMap::new(),

@@ -4,13 +4,18 @@
 //! A record that a replaced producer repeats, or that stands behind a [fence](crate::fence), counts for nobody. But compaction
 //! would keep it instead of the value before. So whoever reads one appends that value again, as a record with the flag `retry`
 //! whose unique id says how far its writer had read. It counts unless the topic has changed since.
+//!
+//! The same goes for a change that was on its way for so long that its publisher has left, and has changed the topic at another
+//! broker or by its will.
 
 use crate::fence::{Fence, Fences};
 use crate::member::Incarnation;
+use crate::message::Message;
 use crate::partition::Offset;
 use crate::record::Record;
 use crate::topic::TopicName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Topics that are ahead of the reader; changes of others wait for it.
@@ -19,6 +24,19 @@ const AHEAD_MAX: usize = 1 << 18;
 const CHANGES_MAX: usize = 1 << 16;
 /// Producers whose sequence is followed; beyond that the one that was silent for longest is forgotten.
 const PRODUCERS_MAX: usize = 1_024;
+
+/// A change is overtaken by one that its publisher made so much later. A connection waits longer than that for its appends before
+/// it ends, and the brokers' times differ by less. Beyond the end, a clock that was set back is the likelier cause.
+pub const OVERTAKEN_MS: Range<u64> = 2_500..600_000;
+
+/// The last change of a topic.
+#[derive(Debug)]
+struct Last {
+    offset: Offset,
+    publisher_hash: u64,
+    broker: Incarnation,
+    publish_time_ms: u64,
+}
 
 /// How far a copy is.
 #[derive(Debug, Default)]
@@ -33,6 +51,10 @@ pub struct Versions {
     /// Offset and hashed topic of the changes from `changes_from` on.
     changes: VecDeque<(Offset, u64)>,
     changes_from: Offset,
+    /// By hashed topic, of those changes.
+    last: BTreeMap<u64, Last>,
+    /// The latest changes that were overtaken.
+    overtaken: BTreeSet<Offset>,
     /// Topics whose last record does not count.
     hidden: BTreeSet<TopicName>,
 }
@@ -77,7 +99,11 @@ impl Versions {
         }
         let is_late = record.retry
             && self.has_changed(hash, record.unique_id.and_then(|id| id.try_into().ok()).unwrap_or(0));
-        if !self.is_first_copy(offset, record) || !is_unfenced || is_late {
+        if !self.is_first_copy(offset, record)
+            || !is_unfenced
+            || is_late
+            || !self.is_in_turn(offset, hash, record)
+        {
             self.hidden.insert(topic.to_compact());
             return false;
         }
@@ -85,8 +111,11 @@ impl Versions {
         if !record.retry {
             self.changes.push_back((offset, hash));
             if self.changes.len() > CHANGES_MAX
-                && let Some((oldest, _)) = self.changes.pop_front()
+                && let Some((oldest, hash)) = self.changes.pop_front()
             {
+                if self.last.get(&hash).is_some_and(|last| last.offset == oldest) {
+                    self.last.remove(&hash);
+                }
                 self.changes_from = oldest + 1;
             }
         }
@@ -102,6 +131,37 @@ impl Versions {
     pub fn take_hidden(&mut self) -> Vec<TopicName> {
         let hidden = std::mem::take(&mut self.hidden).into_iter();
         hidden.filter(|topic| !self.ahead.contains_key(topic)).collect()
+    }
+
+    /// Whether the change that was read at `version` came behind a later one of its publisher.
+    #[must_use]
+    pub fn is_overtaken(&self, version: Offset) -> bool {
+        self.overtaken.contains(&version)
+    }
+
+    /// Notes a change as the last one of its topic, or as overtaken.
+    fn is_in_turn(&mut self, offset: Offset, hash: u64, record: &Record) -> bool {
+        if record.retry {
+            return true;
+        }
+        let Message { publisher, publish_time_ms, .. } = &*record.message;
+        let new = Last {
+            offset,
+            publisher_hash: xxh3_64(publisher.as_bytes()),
+            broker: record.origin.member.incarnation,
+            publish_time_ms: *publish_time_ms,
+        };
+        let is_overtaken = self.last.get(&hash).is_some_and(|last| {
+            last.publisher_hash == new.publisher_hash
+                && last.broker != new.broker
+                && OVERTAKEN_MS.contains(&last.publish_time_ms.saturating_sub(new.publish_time_ms))
+        });
+        if !is_overtaken {
+            self.last.insert(hash, new);
+        } else if self.overtaken.insert(offset) && self.overtaken.len() > CHANGES_MAX {
+            self.overtaken.pop_first();
+        }
+        !is_overtaken
     }
 
     fn has_changed(&self, hash: u64, since: Offset) -> bool {
@@ -157,6 +217,15 @@ mod tests {
 
         assert_eq!(read(&[fence, change(2, 1), change(1, 0)]), (vec![false, true, false], true));
         assert_eq!(read(&[change(1, 0), change(1, 1), change(1, 0)]), (vec![true, true, false], true));
+    }
+
+    #[test]
+    fn a_change_does_not_count_behind_a_clearly_later_one_of_its_publisher_at_another_broker() {
+        let at = |broker, sequence, now_ms| Record::filler(change(broker, sequence).origin, now_ms);
+
+        assert_eq!(read(&[at(1, 0, 4_000), at(2, 0, 0)]), (vec![true, false], true));
+        assert_eq!(read(&[at(1, 0, 2_000), at(2, 0, 0)]), (vec![true, true], false));
+        assert_eq!(read(&[at(1, 0, 4_000), at(1, 1, 0)]), (vec![true, true], false));
     }
 
     #[test]

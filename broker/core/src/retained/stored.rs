@@ -77,6 +77,7 @@ mod tests {
             properties,
             publisher: "pub".into(),
             publish_time_ms: 1_700_000_000_000,
+            skips_group_queues: false,
         }
     }
 

@@ -26,6 +26,7 @@ fn message(topic: &str, payload: &str, expiry_secs: Option<u32>, now_ms: u64) ->
         properties: expiry_secs.map(|_| Box::new(properties)),
         publisher: "p".into(),
         publish_time_ms: now_ms,
+        skips_group_queues: false,
     })
 }
 

@@ -67,6 +67,7 @@ impl Inbound {
             properties: publish.properties,
             publisher: publisher.clone(),
             publish_time_ms: now_ms,
+            skips_group_queues: false,
         })
     }
 

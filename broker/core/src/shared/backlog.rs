@@ -94,6 +94,7 @@ mod tests {
             properties: None,
             publisher: "p".into(),
             publish_time_ms: 0,
+            skips_group_queues: false,
         })
     }
 

@@ -3,6 +3,10 @@
 use crate::cluster::ForwardDone;
 use crate::cluster::peer::lane::PushError;
 use crate::cluster::peer::link::Link;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::watch;
 
 use crate::cluster::wire::WireError;
 
@@ -14,8 +18,12 @@ use tidemill_core::member::Member;
 /// must not count as silence of the peer.
 const TICKS_MAX: u64 = 8;
 
+/// While a peer has not taken so much, publishers of more for it are not read. Far below what breaks the link.
+const CROWDED_BYTES: usize = 16 << 20;
+
 struct Unacknowledged {
     sequence: u64,
+    bytes: usize,
     tick: u64,
     done: ForwardDone,
 }
@@ -29,9 +37,32 @@ pub(super) struct Outgoing {
     ticks: u64,
     is_unflushed: bool,
     unacknowledged: VecDeque<Unacknowledged>,
+    unacknowledged_bytes: usize,
+    /// Present while the peer is crowded; its end is the relief.
+    crowd: Option<watch::Sender<()>>,
+    /// Counts all peers that are.
+    crowded: Arc<AtomicUsize>,
 }
 
 impl Outgoing {
+    pub(super) fn new(crowded: Arc<AtomicUsize>) -> Self {
+        Self { crowded, ..Self::default() }
+    }
+
+    pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
+        let mut crowd = self.crowd.as_ref()?.subscribe();
+        Some(async move { drop(crowd.changed().await) }.boxed())
+    }
+
+    fn take_oldest(&mut self, count: usize) -> Vec<ForwardDone> {
+        self.unacknowledged_bytes -=
+            self.unacknowledged.iter().take(count).map(|waiting| waiting.bytes).sum::<usize>();
+        if self.unacknowledged_bytes < CROWDED_BYTES / 2 && self.crowd.take().is_some() {
+            self.crowded.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.unacknowledged.drain(..count).map(|waiting| waiting.done).collect()
+    }
+
     /// Begins with a new link; for another incarnation, the numbering restarts. Returns the forwards that nobody will
     /// answer any more.
     pub(super) fn start(&mut self, link: &Arc<Link>) -> Vec<ForwardDone> {
@@ -54,7 +85,7 @@ impl Outgoing {
     }
 
     pub(super) fn give_up_all(&mut self) -> Vec<ForwardDone> {
-        self.unacknowledged.drain(..).map(|waiting| waiting.done).collect()
+        self.take_oldest(self.unacknowledged.len())
     }
 
     pub(super) fn last_sent(&self) -> u64 {
@@ -93,7 +124,17 @@ impl Outgoing {
         if let Err(PushError::TooLarge { .. }) = link.queue_forward(self.last_sent, record) {
             return Some(done);
         }
-        self.unacknowledged.push_back(Unacknowledged { sequence: self.last_sent, tick: self.ticks, done });
+        self.unacknowledged.push_back(Unacknowledged {
+            sequence: self.last_sent,
+            bytes: record.len(),
+            tick: self.ticks,
+            done,
+        });
+        self.unacknowledged_bytes += record.len();
+        if self.unacknowledged_bytes >= CROWDED_BYTES && self.crowd.is_none() {
+            self.crowd = Some(watch::Sender::default());
+            self.crowded.fetch_add(1, Ordering::Relaxed);
+        }
         None
     }
 
@@ -106,7 +147,7 @@ impl Outgoing {
             return Err(WireError::Value { field: "up_to", value: up_to });
         }
         let count = self.unacknowledged.partition_point(|waiting| waiting.sequence <= up_to);
-        Ok(self.unacknowledged.drain(..count).map(|waiting| waiting.done).collect())
+        Ok(self.take_oldest(count))
     }
 
     /// Counts a tick; returns whether the oldest forward has waited too long.

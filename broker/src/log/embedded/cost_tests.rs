@@ -29,6 +29,7 @@ fn record(sequence: u64, unique_id: Option<u128>) -> Record {
             properties: None,
             publisher: "sensor-4711".into(),
             publish_time_ms: 1_796_000_000_000,
+            skips_group_queues: false,
         }),
     }
 }

@@ -60,6 +60,7 @@ mod tests {
             properties: None,
             publisher: "p".repeat(publisher_bytes).into(),
             publish_time_ms: 0,
+            skips_group_queues: false,
         })
     }
 

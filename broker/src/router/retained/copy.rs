@@ -63,6 +63,14 @@ impl SharedLog {
         self.log.append(RETAINED_PARTITION, &mut |place| record(place).encode(), done);
     }
 
+    pub(super) fn is_overtaken(&self, version: Offset) -> bool {
+        self.versions.lock().is_overtaken(version)
+    }
+
+    pub(super) fn has_read(&self, version: Offset) -> bool {
+        self.versions.lock().read_to() > version
+    }
+
     /// Asks until the log answers; the log itself reports that it is away.
     async fn bounds(&self) -> Bounds {
         loop {
@@ -144,7 +152,7 @@ impl Router {
         let Some((retained, shared)) = self.shared_retained() else { return std::future::pending().await };
         tokio::select! {
             () = self.keep_copy(retained, shared) => {}
-            () = self.route_line(&shared.line) => {}
+            () = self.route_line(shared) => {}
             () = self.fence_former_members(shared, view, &validity) => {}
         }
         if validity.is_valid() {

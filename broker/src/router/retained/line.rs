@@ -3,7 +3,9 @@
 
 use super::super::countdown::{Countdown, PublishDone};
 use super::super::publish::{Publication, Waiting};
+use super::copy::SharedLog;
 use super::{Publisher, RouteCache, Router};
+use crate::clock::unix_ms;
 use crate::log::AppendError;
 use crate::mailbox::WriteBatch;
 use crate::metrics::DropReason;
@@ -15,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use tidemill_core::message::Message;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::Offset;
+use tidemill_core::retained::copy::OVERTAKEN_MS;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tokio::sync::{Notify, watch};
 
@@ -46,6 +49,12 @@ struct Entry {
     countdown: Option<Arc<Countdown>>,
     /// Its version, if it has one. Not set while it is being appended.
     outcome: Arc<OnceLock<Result<Option<Offset>, AppendError>>>,
+}
+
+impl Entry {
+    fn version(&self) -> Option<Offset> {
+        *self.outcome.get()?.as_ref().ok()?
+    }
 }
 
 impl Line {
@@ -139,7 +148,8 @@ impl Router {
     }
 
     /// Routes what the log has taken. Runs until it is dropped.
-    pub(super) async fn route_line(&self, line: &Line) {
+    pub(super) async fn route_line(&self, shared: &SharedLog) {
+        let line = &shared.line;
         loop {
             let ready = line.take_ready();
             if ready.is_empty() {
@@ -147,16 +157,30 @@ impl Router {
                 continue;
             }
             let count = ready.len() as u64;
-            self.route_entries(ready);
+            // Only the reader knows whether a change that took long still counts.
+            if self.is_in_cluster() && ready[0].message.publish_time_ms + OVERTAKEN_MS.start <= unix_ms() {
+                let last = ready.iter().filter_map(Entry::version).max();
+                if last.is_some_and(|last| !shared.has_read(last)) {
+                    self.catch_up_retained().await;
+                }
+            }
+            self.route_entries(ready, shared);
             line.routed.send_modify(|routed| *routed += count);
             tokio::task::yield_now().await;
         }
     }
 
-    fn route_entries(&self, entries: Vec<Entry>) {
+    fn route_entries(&self, entries: Vec<Entry>, shared: &SharedLog) {
         let (mut batch, mut cache) = (WriteBatch::begin(&self.metrics), RouteCache::new(Publisher::Other));
         for Entry { message, publisher, stored, countdown, outcome } in entries {
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
+                (Ok(Some(version)), _) if shared.is_overtaken(version) => {
+                    let error = AppendError::ProducerFailed {
+                        reason: "its publisher has set the topic since".into(),
+                    };
+                    countdown.inspect(|countdown| countdown.fail(&error));
+                    continue;
+                }
                 (Ok(version), _) => version,
                 (Err(error), Some(countdown)) => {
                     countdown.fail(&error);

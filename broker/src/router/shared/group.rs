@@ -26,6 +26,8 @@ pub(in crate::router) struct ShareGroup {
     /// `target` as a text, for peers.
     name: String,
     pub(super) has_queue: AtomicBool,
+    /// A member has been granted QoS 2.
+    pub(super) takes_qos_2: AtomicBool,
     metrics: Metrics,
     /// Number of groups of the broker with a backlog.
     backlogs: Arc<AtomicUsize>,
@@ -85,6 +87,7 @@ impl ShareGroup {
             id,
             name: target.to_string(),
             has_queue: AtomicBool::new(false),
+            takes_qos_2: AtomicBool::new(false),
             target,
             metrics,
             backlogs,

@@ -65,6 +65,7 @@ pub(super) fn message_of(topic: &str, payload_bytes: usize) -> Arc<Message> {
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     })
 }
 

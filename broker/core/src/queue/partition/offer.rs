@@ -78,7 +78,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(slot) = matching.first().map(|(slot, _)| *slot) else { return };
         let filters = matching.iter().map(|(_, filter)| filter);
         let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return };
-        if queue.id.kind == QueueKind::SharedGroup && message.qos > self.group_qos_max {
+        if queue.id.kind == QueueKind::SharedGroup && message.skips_group_queues {
             return;
         }
         if queue.progress.mode() == Mode::Behind {
@@ -156,7 +156,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
         let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
         let interest =
-            interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || message.qos <= self.group_qos_max);
+            interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
         let bytes = message.queue_bytes();
         match (queue.progress.fate(offset, message, interest.is_some(), &limits, now_ms), interest) {
             (Fate::Due, Some(interest)) => {

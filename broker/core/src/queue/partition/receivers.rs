@@ -2,7 +2,6 @@
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::ReceiverId;
-use crate::packet::QoS;
 use crate::partition::Offset;
 use crate::queue::progress::ReceiverStart;
 use crate::shared::strategy::Strategy;
@@ -21,11 +20,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if let Some(queue) = self.queue_mut(slot) {
             queue.progress.receivers_mut().note_other_load(id, messages);
         }
-    }
-
-    /// Groups get what is published above `qos` in another way than from their queues.
-    pub fn limit_groups_to(&mut self, qos: QoS) {
-        self.group_qos_max = qos;
     }
 
     /// Adds a receiver to a queue, in the place of an earlier connection of the same client; see

@@ -21,6 +21,7 @@ pub(super) fn outgoing(number: u64, qos: QoS, source: Source) -> OutgoingDeliver
         properties: None,
         publisher: "p".into(),
         publish_time_ms: 0,
+        skips_group_queues: false,
     };
     let message = Arc::new(message);
     OutgoingDelivery {

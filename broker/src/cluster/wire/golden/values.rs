@@ -166,6 +166,7 @@ pub(super) fn record() -> Record {
             properties: None,
             publisher: "p".into(),
             publish_time_ms: 1,
+            skips_group_queues: false,
         }),
     }
 }
