@@ -244,6 +244,8 @@ fn failed(
         // Locked as long as the broker runs.
         let _directory = directory;
         tokio::select! {
+            // The end of the membership also ends its task.
+            biased;
             reason = coordination.ended() => reason,
             Some(ended) = tasks.join_next() => match ended {
                 Ok(()) => "a task of the cluster ended".to_owned(),

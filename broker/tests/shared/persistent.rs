@@ -7,6 +7,7 @@ use crate::world::{
 };
 use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{AckKind, QoS, Version};
+use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 
 async fn a_persistent_member_gets_messages_like_any_other() {
     for version in VERSIONS {
@@ -169,7 +170,8 @@ async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
         publish_at_2(&mut publisher, "t", 0..4).await;
         assert_eq!(numbers(&mut away).await, [0, 1], "two are sent, two wait");
-        away.ack(AckKind::PubRec, 1).await;
+        let (first, second) = (UNSTORED_IDS_FROM, UNSTORED_IDS_FROM + 1);
+        away.ack(AckKind::PubRec, first).await;
         assert_eq!(away.receive().await.first_byte, 0x62, "PUBREL");
         let mut heir = member_with(&broker, connect(version, "heir"), "$share/g/t", QoS::ExactlyOnce).await;
 
@@ -179,10 +181,13 @@ async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_
         let (mut away, _) = Client::connect_with(broker.address(), session(version, "away")).await;
         let again = away.ping().await;
         assert_eq!(again.iter().map(|one| one.first_byte).collect::<Vec<_>>(), [0x62, 0x3C], "PUBREL, DUP");
-        assert_eq!((&again[0].body[..2], again[1].message().1, number(&again[1])), (&[0, 1][..], Some(2), 1));
-        away.ack(AckKind::PubComp, 1).await;
-        away.ack(AckKind::PubRec, 2).await;
-        away.ack(AckKind::PubComp, 2).await;
+        assert_eq!(
+            (&again[0].body[..2], again[1].message().1, number(&again[1])),
+            (&first.to_be_bytes()[..], Some(second), 1)
+        );
+        away.ack(AckKind::PubComp, first).await;
+        away.ack(AckKind::PubRec, second).await;
+        away.ack(AckKind::PubComp, second).await;
         assert_eq!(away.ping().await.len(), 1, "PUBREL of the second");
         assert_eq!(dropped(&broker, "shared_member_lost"), 0);
     }

@@ -14,6 +14,7 @@ use tidemill_broker::mailbox::{LiveDelivery, WriteBatch};
 use tidemill_core::packet::{AckKind, Connect, Disconnect, Packet, PublishPacket, QoS, ReasonCode, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
+use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 use tidemill_core::topic::TopicFilter;
 
 fn persistent(version: Version, client_id: &str) -> Connect {
@@ -289,23 +290,24 @@ async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_
             batch.finish();
         }
         drop(registered);
-        assert_eq!(client.receive_message().await, delivered(2, 1, "1"));
+        let (first, third) = (UNSTORED_IDS_FROM, UNSTORED_IDS_FROM + 2);
+        assert_eq!(client.receive_message().await, delivered(2, first, "1"));
         assert_eq!(client.receive_message().await, delivered(1, 2, "2"));
         drop(client);
 
         let mut client = attach(broker.address(), connect.clone(), true).await;
 
-        assert_eq!(client.receive_message().await, delivered_again(2, 1, "1"));
+        assert_eq!(client.receive_message().await, delivered_again(2, first, "1"));
         assert_eq!(client.receive_message().await, delivered_again(1, 2, "2"));
         client.puback(2).await;
-        assert_eq!(client.receive_message().await, delivered(2, 3, "3"), "it has been waiting");
-        client.ack(AckKind::PubRec, 3).await;
-        assert_eq!(client.receive_ack().await, (PUBREL, 3, 0));
+        assert_eq!(client.receive_message().await, delivered(2, third, "3"), "it has been waiting");
+        client.ack(AckKind::PubRec, third).await;
+        assert_eq!(client.receive_ack().await, (PUBREL, third, 0));
         drop(client);
 
         let mut client = attach(broker.address(), connect, true).await;
-        assert_eq!(client.receive_ack().await, (PUBREL, 3, 0));
-        assert_eq!(client.receive_message().await, delivered_again(2, 1, "1"));
+        assert_eq!(client.receive_ack().await, (PUBREL, third, 0));
+        assert_eq!(client.receive_message().await, delivered_again(2, first, "1"));
         assert_eq!(client.ping().await, []);
     }
 }

@@ -18,6 +18,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+/// QoS 2 deliveries from memory to a persistent session get the ids from here up to the owner's. If the host dies, the client holds
+/// such an id for good, so no other delivery gets one while there are others.
+pub const UNSTORED_IDS_FROM: u16 = 0x6000;
+
 /// The outbound half of a session.
 ///
 /// Invariants: at most `window` deliveries are between PUBLISH and PUBACK or PUBCOMP, not counting PUBRELs of a former
@@ -179,9 +183,10 @@ impl Outbound {
                 Held::Kept(Box::new((self.next_order(), delivery)))
             }
         };
+        let is_unstored = self.is_persistent && qos == QoS::ExactlyOnce && matches!(held, Held::Kept(_));
         let exchange =
             if qos == QoS::ExactlyOnce { Exchange::ExactlyOnce(held) } else { Exchange::AtLeastOnce(held) };
-        let packet_id = sent_as.unwrap_or_else(|| self.free_id());
+        let packet_id = sent_as.unwrap_or_else(|| self.free_id(is_unstored));
         if let Some(Exchange::Reserved) = self.in_use.insert(packet_id, exchange) {
             self.reserved -= 1;
         }
@@ -348,15 +353,15 @@ impl Outbound {
         self.in_use_count() < usize::from(self.window.get()) && has_id
     }
 
-    fn free_id(&mut self) -> PacketId {
-        debug_assert!(self.in_use.len() < usize::from(self.ids_max()), "there is a free id");
-        let following = |id: PacketId| PacketId::new(id.get() % self.ids_max() + 1).unwrap_or(PacketId::MIN);
-        let mut id = self.next_id;
-        // Terminates, because there is a free id.
-        while self.in_use.contains_key(&id) {
-            id = following(id);
-        }
-        self.next_id = following(id);
+    fn free_id(&mut self, is_unstored: bool) -> PacketId {
+        let usual_max = if self.is_persistent { UNSTORED_IDS_FROM - 1 } else { u16::MAX };
+        let (first, last) = if is_unstored { (UNSTORED_IDS_FROM, self.ids_max()) } else { (1, usual_max) };
+        let start = first + (self.next_id.get() - 1) % (last - first + 1);
+        let mut ids = (start..=last).chain(first..start).chain(1..=self.ids_max()).filter_map(PacketId::new);
+        let id =
+            ids.find(|id| !self.in_use.contains_key(id)).expect("the caller has seen that there is room");
+        let used = if is_unstored { self.next_id } else { id };
+        self.next_id = PacketId::new(used.get() % usual_max + 1).unwrap_or(PacketId::MIN);
         id
     }
 

@@ -93,13 +93,13 @@ fn a_missed_delta_is_found_and_a_snapshot_repairs_it() {
 }
 
 #[test]
-fn what_goes_and_comes_in_one_change_is_told_as_coming_only() {
+fn what_goes_and_comes_in_one_change_is_not_told() {
     let mut own = OwnRoutes::default();
     own.change_live(added(1..2));
 
     let delta = own.change_live(LiveChanges { added: live(1..2), removed: live(1..2) }).delta;
 
-    assert_eq!(delta.live, added(1..2));
+    assert_eq!(delta.live, LiveChanges::default());
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn one_change_of_very_many_routes_is_told_whole() {
     let changes = LiveChanges { added: live(5_000..25_000), removed: live(0..10_000) };
     let delta = own.change_live(changes).delta;
 
-    assert_eq!((delta.live.added.len(), delta.live.removed.len()), (20_000, 5_000));
+    assert_eq!((delta.live.added.len(), delta.live.removed.len()), (15_000, 5_000));
     assert!(matches!(tell(&own, &delta, &mut mirror), Outcome::Changed(_)));
 }
 

@@ -167,3 +167,17 @@ fn what_is_too_large_when_it_is_sent_again_is_released_and_else_ends() {
     assert_eq!(outbound.handle_not_written(sending), Some(Received::Refused(Some(1))));
     assert_eq!(outbound.in_use_count(), 1);
 }
+
+#[test]
+fn an_id_that_a_dead_host_has_left_open_at_qos_2_is_never_used_at_qos_1() {
+    let host = || Outbound::resume(window(10), OutgoingInFlight::default());
+    let id_of = |admission| if let Admission::Send(sending) = admission { sending.packet_id } else { None };
+    let open = id_of(admit(&mut host(), QoS::ExactlyOnce, Source::Live)).unwrap();
+
+    let mut next = host();
+    for _ in 0..=u16::MAX {
+        let used = id_of(admit(&mut next, QoS::AtLeastOnce, Source::Live)).unwrap();
+        assert_ne!(used, open);
+        next.handle_puback(used).unwrap();
+    }
+}
