@@ -181,11 +181,11 @@ impl Pump {
         self.former.push(last.end.clone());
         // Before the next one gets anything: the last one still sends what it has.
         drop(last);
+        self.shared.metrics.producers_replaced.inc();
         self.attach();
         self.cause = None;
         self.watch.restart(now);
         self.shared.findings.lock().leaderless.clear();
-        self.shared.metrics.producers_replaced.inc();
     }
 
     /// Gives all partitions to the client.
