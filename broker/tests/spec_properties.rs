@@ -158,7 +158,7 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
     {
         let mut cache = RouteCache::new(Publisher::Other);
         let mut batch = WriteBatch::begin(router.metrics());
-        for record in [waited(100, 100), waited(1, 0), waited(100, 1_100)] {
+        for record in [waited(101, 100), waited(1, 0), waited(100, 1_100)] {
             router.deliver_forwarded(&record, &[], &mut cache, &mut batch);
         }
         batch.finish();

@@ -132,21 +132,20 @@ async fn pass(
                    mut state: watch::Receiver<Wire>,
                    stalls: Option<Arc<Mutex<Connections>>>| async move {
         let mut buffer = vec![0; 64 * 1024];
+        let is_concerned =
+            || stalls.as_ref().is_some_and(|connections| number >= connections.lock().stalled_from);
         loop {
-            let wire = *state.borrow_and_update();
-            let is_concerned =
-                stalls.as_ref().is_some_and(|connections| number >= connections.lock().stalled_from);
-            let stalled = wire == Wire::DataStalled && is_concerned;
-            if wire == Wire::Cut {
+            let count = tokio::select! {
+                read = from.read(&mut buffer) => read.unwrap_or(0),
+                _ = state.wait_for(|wire| *wire == Wire::Cut) => return,
+            };
+            // Asked after the read, so that nothing passes that was sent after a change.
+            let wire = state
+                .wait_for(|wire| *wire != Wire::DataStalled || !is_concerned())
+                .await
+                .map_or(Wire::Cut, |wire| *wire);
+            if count == 0 || wire == Wire::Cut || to.write_all(&buffer[..count]).await.is_err() {
                 return;
-            }
-            tokio::select! {
-                read = from.read(&mut buffer), if !stalled => match read {
-                    Ok(0) | Err(_) => return,
-                    Ok(_) if *state.borrow() == Wire::Cut => return,
-                    Ok(count) => if to.write_all(&buffer[..count]).await.is_err() { return },
-                },
-                changed = state.changed() => if changed.is_err() { return },
             }
         }
     };

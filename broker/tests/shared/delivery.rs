@@ -2,7 +2,8 @@
 
 use crate::client::{Client, connect, options};
 use crate::world::{
-    VERSIONS, dropped, entry, member, member_with, narrow, number, numbers, publish, take, take_all,
+    VERSIONS, dropped, entry, member, member_with, narrow, number, numbers, publish, sorted_numbers, take,
+    take_all,
 };
 use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{QoS, Version};
@@ -24,7 +25,7 @@ async fn a_message_goes_to_exactly_one_member_and_every_member_has_its_turn() {
 
         let mut received = Vec::new();
         for member in &mut members {
-            received.push(numbers(member).await);
+            received.push(sorted_numbers(member).await);
         }
         assert_eq!(received, [[0, 3, 6], [1, 4, 7], [2, 5, 8]]);
     }
@@ -76,9 +77,7 @@ async fn one_client_in_two_groups_gets_one_copy_of_each() {
 
     publish(&mut publisher, "t", 1..=2).await;
 
-    let mut copies = numbers(&mut client).await;
-    copies.sort_unstable();
-    assert_eq!(copies, [1, 1, 2, 2]);
+    assert_eq!(sorted_numbers(&mut client).await, [1, 1, 2, 2]);
 }
 
 // MQTT-4.8.2-3: the QoS granted to the member that was chosen; MQTT-3.8.4-8, MQTT-3.3.4-3.

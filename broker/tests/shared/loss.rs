@@ -3,7 +3,7 @@
 use crate::client::{Client, connect};
 use crate::world::{
     VERSIONS, dropped, lose, member, member_with, narrow, number, numbers, publish, publish_at_2,
-    redistributed, take_all,
+    redistributed, sorted_numbers, take_all,
 };
 use crate::worlds::{World, in_both_worlds};
 use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Version};
@@ -61,7 +61,7 @@ async fn each_group_takes_back_its_own() {
     lost.subscribe(&[("$share/h/t", QoS::AtLeastOnce), ("t", QoS::AtLeastOnce)]).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     publish(&mut publisher, "t", 0..3).await;
-    assert_eq!(numbers(&mut lost).await, [0, 0, 0, 1, 1, 1, 2, 2, 2]);
+    assert_eq!(sorted_numbers(&mut lost).await, [0, 0, 0, 1, 1, 1, 2, 2, 2]);
     let mut of_g = member(&broker, Version::V5, "g", "$share/g/t").await;
     let mut of_h = member(&broker, Version::V5, "h", "$share/h/t").await;
 

@@ -70,6 +70,13 @@ pub(crate) async fn numbers(client: &mut Client) -> Vec<u8> {
     client.ping().await.iter().map(number).collect()
 }
 
+/// For messages of several groups or QoS, between which there is no order.
+pub(crate) async fn sorted_numbers(client: &mut Client) -> Vec<u8> {
+    let mut all = numbers(client).await;
+    all.sort_unstable();
+    all
+}
+
 /// Receives and acknowledges the next number.
 pub(crate) async fn take(client: &mut Client) -> u8 {
     let received = client.receive().await;
