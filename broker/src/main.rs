@@ -167,13 +167,12 @@ fn run(serve: Serve) -> anyhow::Result<()> {
     };
     let environment = Environment::read();
     let config = config_file::load(serve.config.as_deref(), &overrides, &environment)?;
-    // Owners that load or catch up are always ready, and their turns are long. Leases and pings must not wait for 61 of them.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .event_interval(3)
-        .global_queue_interval(3)
-        .enable_all()
-        .build()
-        .context("the system gives no threads")?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if config.peers.is_some() {
+        // Owners that load or catch up are always ready, and their turns are long. Leases and pings must not wait for 61 of them.
+        runtime.event_interval(3).global_queue_interval(3);
+    }
+    let runtime = runtime.enable_all().build().context("the system gives no threads")?;
     let outcome = runtime.block_on(serve_until_signal(&config, &environment));
     // Whatever still runs ends with the process; it must not hold it up.
     runtime.shutdown_background();
