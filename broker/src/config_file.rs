@@ -185,7 +185,7 @@ fn parse_listen(number: usize, url: &str) -> Result<Listener, ConfigFileError> {
         }
     };
     let name = if number == 0 { "mqtt".to_owned() } else { format!("mqtt-{}", number + 1) };
-    Ok(Listener { name, protocol: Protocol::Mqtt, address: address.to_string() })
+    Ok(Listener { name, protocol: Protocol::Mqtt, address: address.to_string(), ..Listener::default() })
 }
 
 /// Sets one dotted key. The value is YAML, so that numbers, booleans, lists and maps can be given.

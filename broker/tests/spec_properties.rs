@@ -149,7 +149,7 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
         let message = std::sync::Arc::make_mut(&mut record.message);
         // Half a second more: the cluster's time may be a millisecond behind the system's.
-message.publish_time_ms = u64::try_from(now.as_millis()).unwrap() - secs * 1_000 - 500;
+        message.publish_time_ms = u64::try_from(now.as_millis()).unwrap() - secs * 1_000 - 500;
         let properties =
             PublishProperties { message_expiry_secs: Some(expiry_secs), ..PublishProperties::default() };
         message.properties = Some(Box::new(properties));

@@ -1,17 +1,24 @@
 //! The config file of the broker, in YAML. Unknown keys are errors. Keys have the same names as in the `MqttCluster`
 //! spec.
 
+mod auth;
 mod check;
 mod kafka;
+mod listeners;
 mod sections;
 mod sessions;
 mod shared;
 
+pub use auth::{
+    Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, Permission,
+    TokenPlace,
+};
 pub use check::ConfigError;
 pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
     default_replication_factor,
 };
+pub use listeners::{CertificateName, ClientCertificates, Listener, ListenerTls, Listeners, Protocol};
 pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
@@ -27,7 +34,7 @@ pub struct Config {
     pub member: Option<String>,
     /// Name of the cluster. The names of its leases begin with it.
     pub cluster: ClusterName,
-    /// Addresses for clients. Default: `mqtt://127.0.0.1:1883`.
+    /// Addresses for clients. Default: `mqtt://localhost:1883` and `ws://localhost:8083/mqtt`.
     pub listeners: Listeners,
     /// Health, readiness, metrics and the admin API.
     pub admin: Admin,
@@ -35,6 +42,8 @@ pub struct Config {
     pub data: Data,
     /// Who may connect.
     pub auth: Auth,
+    /// What clients may publish and receive.
+    pub acl: Acl,
     /// Stores messages and state in Kafka. Without it they are in the embedded log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,

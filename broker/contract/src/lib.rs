@@ -6,5 +6,7 @@
 pub mod admin;
 pub mod config;
 pub mod names;
+pub mod network;
 pub mod ports;
+pub mod rules;
 pub mod topics;

@@ -2,6 +2,12 @@
 
 /// MQTT over TCP.
 pub const MQTT: u16 = 1883;
+/// MQTT over TLS.
+pub const MQTTS: u16 = 8883;
+/// MQTT over WebSocket.
+pub const WS: u16 = 8083;
+/// MQTT over WebSocket over TLS.
+pub const WSS: u16 = 8084;
 /// Health, readiness and metrics; on loopback also the admin API.
 pub const ADMIN: u16 = 8080;
 /// The admin API beyond loopback, for clients with a certificate.

@@ -28,9 +28,10 @@ pub(crate) fn broker_config(namespace: &str, name: &str, spec: &MqttClusterSpec,
         admin: config::Admin {
             address: format!("0.0.0.0:{}", ports::ADMIN),
             tls: admin_port(spec).map(admin_tls),
+            token_file: None,
         },
         data: config::Data { directory: PathBuf::from(DATA_DIRECTORY) },
-        auth: config::Auth { anonymous: auth.anonymous },
+        auth: config::Auth { anonymous: auth.anonymous, ..config::Auth::default() },
         ..Config::default()
     };
     if let Some(kafka) = &spec.kafka {
@@ -71,6 +72,7 @@ fn listener(listener: &tidemill_crds::Listener) -> config::Listener {
             ListenerProtocol::Mqtt => Protocol::Mqtt,
         },
         address: format!("0.0.0.0:{}", listener.port),
+        ..config::Listener::default()
     }
 }
 

@@ -35,17 +35,23 @@ pub enum Affected {
     Partitions,
     /// The clock of the broker's machine. The broker goes by the clocks of the others.
     Clock,
+    /// Certificates, users or rules: a file is broken, or a service that is asked does not answer.
+    Access,
+    /// The process is above its watermark: new clients are refused, publishers are slowed.
+    Memory,
 }
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 6] = [
+    pub const NAMES: [(Self, &str); 8] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
         (Self::PartitionGroups, "partition_groups"),
         (Self::Partitions, "partitions"),
         (Self::Clock, "clock"),
+        (Self::Access, "access"),
+        (Self::Memory, "memory"),
     ];
 }
 
@@ -54,7 +60,7 @@ impl fmt::Display for Trouble {
         let numbers: Vec<_> = self.numbers.iter().map(u16::to_string).collect();
         let numbers = numbers.join(", ");
         match self.affected {
-            Affected::Storage | Affected::Topics | Affected::Clock => {}
+            Affected::Storage | Affected::Topics | Affected::Clock | Affected::Access | Affected::Memory => {}
             Affected::Appends => formatter.write_str("publishes that must be stored wait: ")?,
             Affected::PartitionGroups => write!(formatter, "sessions of partition groups {numbers} wait: ")?,
             Affected::Partitions => write!(formatter, "sessions of partitions {numbers} wait: ")?,

@@ -1,5 +1,6 @@
 //! Checks that the types of the keys do not make.
 
+mod access;
 mod addresses;
 
 use super::{Config, Coordination, Durability, default_partition_groups, default_partitions};
@@ -109,7 +110,8 @@ impl Config {
         }
         self.check_membership()?;
         self.check_paths()?;
-        self.check_addresses()
+        self.check_addresses()?;
+        self.check_access()
     }
 
     /// Partitions of the log, in Kafka or embedded.
@@ -174,9 +176,20 @@ impl Config {
             ("limits.mailboxMessages", limits.mailbox_messages),
             ("limits.mailboxBytes", limits.mailbox_bytes),
             ("limits.subscriptions", limits.subscriptions),
+            ("limits.pendingConnections", limits.pending_connections),
+            ("limits.connectionsPerSecond", limits.connections_per_second.unwrap_or(1)),
+            ("limits.publishesPerSecond", limits.publishes_per_second.unwrap_or(1)),
+            ("limits.publishBytesPerSecond", limits.publish_bytes_per_second.unwrap_or(1)),
         ] {
             range(key, u64::from(value), 1..=u64::from(u32::MAX), "at least 1")?;
         }
+        range("limits.topicLevels", u64::from(limits.topic_levels), 1..=128, "1 to 128")?;
+        range(
+            "limits.memoryBytes",
+            limits.memory_bytes.unwrap_or(u64::MAX),
+            1 << 20..=u64::MAX,
+            "at least 1048576",
+        )?;
         range("limits.retainedBytes", limits.retained_bytes, 1..=u64::MAX, "at least 1")
     }
 
@@ -213,6 +226,9 @@ impl Config {
         if self.data.directory.as_os_str().is_empty() {
             let reason = "what clients must not lose is kept there";
             return Err(ConfigError::Missing { key: "data.directory", reason });
+        }
+        if self.data.directory.starts_with("~") {
+            return Err(conflict("data.directory", "only a shell knows ~; write the whole path"));
         }
         let Some(tls) = self.peers.as_ref().map(|peers| &peers.tls) else { return Ok(()) };
         for (key, file) in [

@@ -16,52 +16,23 @@ impl Default for ClusterName {
     }
 }
 
-/// The listeners, default one `mqtt` on `127.0.0.1:1883`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Listeners(pub Vec<Listener>);
-
-impl Default for Listeners {
-    fn default() -> Self {
-        let address = format!("127.0.0.1:{}", crate::ports::MQTT);
-        Self(vec![Listener { name: "mqtt".into(), protocol: Protocol::Mqtt, address }])
-    }
-}
-
-/// An address for clients.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Listener {
-    /// Unique name, which logs and metrics show.
-    pub name: String,
-    /// Protocol.
-    pub protocol: Protocol,
-    /// `host:port` to listen on.
-    pub address: String,
-}
-
-/// Protocol of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protocol {
-    /// MQTT over TCP.
-    Mqtt,
-}
-
 /// The admin port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Admin {
-    /// `host:port` to listen on. The admin API (`/v1`) is available there only on a loopback address.
+    /// `host:port` to listen on. The admin API (`/v1`) is available there on a loopback address, or with `tokenFile`.
     pub address: String,
     /// A further port that serves the admin API on any address, to clients with a certificate. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<AdminTls>,
+    /// A file with a token. Whoever sends it as `Authorization: Bearer` may use `/v1` at `address`, and nobody else.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<PathBuf>,
 }
 
 impl Default for Admin {
     fn default() -> Self {
-        Self { address: format!("127.0.0.1:{}", crate::ports::ADMIN), tls: None }
+        Self { address: format!("127.0.0.1:{}", crate::ports::ADMIN), tls: None, token_file: None }
     }
 }
 
@@ -96,15 +67,6 @@ impl Default for Data {
     fn default() -> Self {
         Self { directory: PathBuf::from("./tidemill-data") }
     }
-}
-
-/// Who may connect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Auth {
-    /// Allows clients without credentials on all addresses. On loopback addresses they are always allowed.
-    #[serde(deserialize_with = "plain_bool")]
-    pub anonymous: bool,
 }
 
 /// Default of `partitions`.
@@ -276,6 +238,23 @@ pub struct Limits {
     pub subscriptions: u32,
     /// Maximum memory for retained messages, in bytes.
     pub retained_bytes: u64,
+    /// Maximum number of connections that have not logged in yet.
+    pub pending_connections: u32,
+    /// Maximum number of levels of a topic or filter.
+    pub topic_levels: u8,
+    /// Maximum number of new connections in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections_per_second: Option<u32>,
+    /// Messages that are read from one client in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publishes_per_second: Option<u32>,
+    /// Bytes of messages that are read from one client in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publish_bytes_per_second: Option<u32>,
+    /// Memory of the process above which new clients are refused and publishers are slowed. Default: nine tenths of the
+    /// container's limit, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
 }
 
 impl Default for Limits {
@@ -289,6 +268,12 @@ impl Default for Limits {
             mailbox_bytes: 1 << 20,
             subscriptions: 10_000,
             retained_bytes: 256 << 20,
+            pending_connections: 20_000,
+            topic_levels: 128,
+            connections_per_second: None,
+            publishes_per_second: None,
+            publish_bytes_per_second: None,
+            memory_bytes: None,
         }
     }
 }
@@ -310,4 +295,8 @@ pub(super) fn plain_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<b
     }
 
     deserializer.deserialize_any(PlainBool)
+}
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -101,5 +101,6 @@ pub(super) fn limits(spec: &MqttClusterSpec) -> Limits {
         mailbox_bytes: wanted.mailbox_bytes.unwrap_or(default.mailbox_bytes),
         subscriptions: wanted.subscriptions.unwrap_or(default.subscriptions),
         retained_bytes: wanted.retained_bytes.unwrap_or(default.retained_bytes),
+        ..default
     }
 }

@@ -1,6 +1,7 @@
 //! Addresses that the broker listens on or connects to.
 
 use super::{Config, ConfigError};
+use crate::network::socket_address;
 use std::net::SocketAddr;
 
 impl Config {
@@ -37,12 +38,8 @@ impl Config {
                     value: listener.name.clone(),
                 });
             }
-            let address = take(&mut taken, key("address"), &listener.address)?;
-            if !address.ip().is_loopback() && !self.auth.anonymous {
-                return Err(ConfigError::OpenListener {
-                    key: key("address"),
-                    address: listener.address.clone(),
-                });
+            if !listener.is_optional() {
+                take(&mut taken, key("address"), &listener.address)?;
             }
         }
         Ok(())
@@ -60,7 +57,7 @@ fn take(taken: &mut Vec<(String, SocketAddr)>, key: String, value: &str) -> Resu
 }
 
 fn parse_address(key: &str, value: &str) -> Result<SocketAddr, ConfigError> {
-    value.parse().map_err(|_| ConfigError::Address { key: key.to_owned(), value: value.to_owned() })
+    socket_address(value).ok_or_else(|| ConfigError::Address { key: key.to_owned(), value: value.to_owned() })
 }
 
 /// Whether `text` is `host:port` as clients of Kafka take it, also with a protocol in front.

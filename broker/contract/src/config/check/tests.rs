@@ -44,7 +44,12 @@ fn an_interval_of_syncs_is_only_taken_with_the_durability_that_has_one() {
 
 #[test]
 fn a_listener_beyond_loopback_needs_a_decision_about_access() {
-    let listener = Listener { name: "lan".into(), protocol: Protocol::Mqtt, address: "0.0.0.0:1883".into() };
+    let listener = Listener {
+        name: "lan".into(),
+        protocol: Protocol::Mqtt,
+        address: "0.0.0.0:1883".into(),
+        ..Listener::default()
+    };
     let mut config = Config { listeners: Listeners(vec![listener]), ..Config::default() };
 
     assert!(matches!(config.check(), Err(ConfigError::OpenListener { .. })));

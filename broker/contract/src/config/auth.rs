@@ -1,0 +1,293 @@
+//! Who may connect, and where rights come from.
+
+use super::Listener;
+use super::sections::{is_default, plain_bool};
+use crate::rules::one_or_more;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+/// Who may connect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub struct Auth {
+    /// Allows clients without credentials. On loopback they are allowed anyway while there is no source of users.
+    pub anonymous: bool,
+    /// Files with one `user:hash` on each line.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub password_files: Vec<PathBuf>,
+    /// The files of mosquitto.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mosquitto: Option<Mosquitto>,
+    /// JSON Web Tokens.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub jwt: Option<Jwt>,
+    /// A service that is asked.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub http: Option<AuthHttp>,
+    /// The sources to try first. The others follow as they stand in the file.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub order: Vec<AuthSource>,
+}
+
+/// A key of [`Auth`] that users come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AuthSource {
+    /// `auth.passwordFiles`.
+    PasswordFiles,
+    /// `auth.mosquitto.passwordFile`.
+    Mosquitto,
+    /// `auth.jwt`.
+    Jwt,
+    /// `auth.http.login`.
+    Http,
+}
+
+impl Auth {
+    /// The configured sources of users, in the order in which they are tried.
+    #[must_use]
+    pub fn sources(&self) -> Vec<AuthSource> {
+        let all = [
+            (AuthSource::PasswordFiles, !self.password_files.is_empty()),
+            (
+                AuthSource::Mosquitto,
+                self.mosquitto.as_ref().is_some_and(|files| files.password_file.is_some()),
+            ),
+            (AuthSource::Jwt, self.jwt.is_some()),
+            (AuthSource::Http, self.http.as_ref().is_some_and(|http| http.login.is_some())),
+        ];
+        let mut sources: Vec<_> =
+            all.into_iter().filter_map(|(source, is_set)| is_set.then_some(source)).collect();
+        sources
+            .sort_by_key(|source| self.order.iter().position(|named| named == source).unwrap_or(usize::MAX));
+        sources
+    }
+
+    /// Whether clients without credentials get in at `listener`.
+    #[must_use]
+    pub fn admits_anonymous(&self, listener: &Listener) -> bool {
+        listener.anonymous.unwrap_or(self.anonymous) || self.trusts_this_machine(listener)
+    }
+
+    /// Whether they get in only because they are on this machine.
+    #[must_use]
+    pub fn trusts_this_machine(&self, listener: &Listener) -> bool {
+        let has_choice = listener.anonymous.is_some() || self.anonymous || listener.takes_certificates();
+        !has_choice && listener.is_local() && self.sources().is_empty()
+    }
+}
+
+/// By hand, because the order of the keys has a meaning.
+impl<'de> Deserialize<'de> for Auth {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(AuthKeys)
+    }
+}
+
+struct AuthKeys;
+
+impl<'de> Visitor<'de> for AuthKeys {
+    type Value = Auth;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("struct Auth")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Auth, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(field_identifier, rename_all = "camelCase")]
+        enum Key {
+            Anonymous,
+            PasswordFiles,
+            Mosquitto,
+            Jwt,
+            Http,
+            Order,
+        }
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct Plain(#[serde(deserialize_with = "plain_bool")] bool);
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct Files(#[serde(deserialize_with = "one_or_more")] Vec<PathBuf>);
+
+        let (mut auth, mut as_written) = (Auth::default(), Vec::new());
+        while let Some(key) = map.next_key()? {
+            match key {
+                Key::Anonymous => auth.anonymous = map.next_value::<Plain>()?.0,
+                Key::PasswordFiles => auth.password_files = map.next_value::<Files>()?.0,
+                Key::Mosquitto => auth.mosquitto = map.next_value()?,
+                Key::Jwt => auth.jwt = map.next_value()?,
+                Key::Http => auth.http = map.next_value()?,
+                Key::Order => auth.order = map.next_value()?,
+            }
+            as_written.extend(auth.sources());
+        }
+        auth.order.extend(as_written);
+        auth.order = auth.sources();
+        Ok(auth)
+    }
+}
+
+/// The files of mosquitto, as they are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Mosquitto {
+    /// Its `password_file`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub password_file: Option<PathBuf>,
+    /// Its `acl_file`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub acl_file: Option<PathBuf>,
+}
+
+/// JSON Web Tokens. One of `jwksUrl`, `keysFile` and `secretFile` is needed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Jwt {
+    /// Where the issuer publishes its keys.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub jwks_url: Option<String>,
+    /// The authorities of `jwksUrl`. Default: those of the system.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ca_file: Option<PathBuf>,
+    /// Public keys or certificates in PEM format, or a JWKS document.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keys_file: Option<PathBuf>,
+    /// The secret for HS256, HS384 and HS512.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub secret_file: Option<PathBuf>,
+    /// The field of CONNECT that has the token.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub from: TokenPlace,
+    /// What claims must be, such as `iss` and `aud`. Values may have `${username}` and `${clientid}`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub claims: BTreeMap<String, String>,
+    /// The claim that names the user. Default: `sub`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub user_claim: Option<String>,
+    /// The user is whom CONNECT names, as in EMQX: the holder of any token can be any user.
+    #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
+    pub trust_user_name: bool,
+    /// The claim with the client's rights. Default: `acl`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub acl_claim: Option<String>,
+}
+
+/// A field of CONNECT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum TokenPlace {
+    /// The password.
+    #[default]
+    Password,
+    /// The user name.
+    Username,
+}
+
+/// A service that answers as those for EMQX do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AuthHttp {
+    /// Asks whether a client may connect.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub login: Option<HttpCall>,
+    /// Asks whether it may publish or subscribe, where no rule decides.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rights: Option<HttpCall>,
+    /// The authorities of the service. Default: those of the system.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ca_file: Option<PathBuf>,
+    /// Headers whose values are secret: name of the header, file with its value.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub header_files: BTreeMap<String, PathBuf>,
+    /// Time limit of a request. Default: 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout_secs: Option<u16>,
+    /// How long a connection remembers an answer about rights. Default: 60.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cache_secs: Option<u32>,
+}
+
+/// The template of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct HttpCall {
+    /// `http` or `https`. Path and query may have placeholders.
+    pub url: String,
+    /// Method.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub method: HttpMethod,
+    /// How POST sends the fields.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub encoding: HttpEncoding,
+    /// Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub body: BTreeMap<String, String>,
+    /// Headers, with placeholders.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub headers: BTreeMap<String, String>,
+}
+
+/// Method of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum HttpMethod {
+    /// The fields are the body.
+    #[default]
+    #[serde(alias = "POST")]
+    Post,
+    /// The fields are the query.
+    #[serde(alias = "GET")]
+    Get,
+}
+
+/// Form of a body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum HttpEncoding {
+    /// `application/json`.
+    #[default]
+    Json,
+    /// `application/x-www-form-urlencoded`.
+    Form,
+}
+
+/// What clients may publish and receive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Acl {
+    /// Files of [rules](crate::rules), tried in this order.
+    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<PathBuf>,
+    /// What holds where nothing decides. Default: deny if the client came with rules or the config has any, else allow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub otherwise: Option<Permission>,
+    /// Whether rules refuse.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mode: AclMode,
+}
+
+/// Yes or no.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Permission {
+    /// Yes.
+    Allow,
+    /// No.
+    Deny,
+}
+
+/// Whether rules refuse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum AclMode {
+    /// They do.
+    #[default]
+    Enforce,
+    /// What they would refuse is counted, logged and allowed.
+    Report,
+}

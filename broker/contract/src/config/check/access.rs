@@ -1,0 +1,143 @@
+//! Keys of listeners and of `auth` that need or exclude each other.
+
+use super::{Config, ConfigError, conflict, range};
+use crate::config::{AuthHttp, Jwt, Listener, TokenPlace};
+
+impl Config {
+    pub(super) fn check_access(&self) -> Result<(), ConfigError> {
+        for (index, listener) in self.listeners.0.iter().enumerate() {
+            check_listener(&format!("listeners[{index}]"), listener)?;
+            let has_users = listener.takes_certificates() || !self.auth.sources().is_empty();
+            if !has_users && !self.auth.admits_anonymous(listener) {
+                return Err(match listener.anonymous {
+                    Some(_) => conflict(
+                        format!("listeners[{index}].anonymous"),
+                        "nobody could connect: configure auth",
+                    ),
+                    None => ConfigError::OpenListener {
+                        key: format!("listeners[{index}].address"),
+                        address: listener.address.clone(),
+                    },
+                });
+            }
+        }
+        if let Some(files) = &self.auth.mosquitto {
+            let asks_rights = self.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
+            refuse_first(
+                "auth",
+                &[
+                    (
+                        files.password_file.is_none() && files.acl_file.is_none(),
+                        "mosquitto",
+                        "it needs passwordFile or aclFile",
+                    ),
+                    (
+                        files.acl_file.is_some() && asks_rights,
+                        "http.rights",
+                        "auth.mosquitto.aclFile leaves nothing to ask",
+                    ),
+                ],
+            )?;
+        }
+        self.auth.jwt.iter().try_for_each(check_jwt)?;
+        self.auth.http.iter().try_for_each(check_http)
+    }
+}
+
+fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
+    let (has_tls, is_websocket) = (listener.protocol.has_tls(), listener.protocol.is_websocket());
+    let is_origin = |origin: &String| {
+        origin == "*"
+            || origin == "null"
+            || origin.split_once("://").is_some_and(|(_, host)| !host.contains(['/', '*']))
+    };
+    let ignores_proxies = !is_websocket && !listener.proxy_protocol;
+    refuse_first(
+        key,
+        &[
+            (
+                has_tls && listener.tls.is_none(),
+                "tls",
+                "mqtts and wss need tls.certificateFile and tls.keyFile",
+            ),
+            (!has_tls && listener.tls.is_some(), "tls", "it needs the protocol mqtts or wss"),
+            (!is_websocket && listener.path.is_some(), "path", "it needs the protocol ws or wss"),
+            (listener.path.as_ref().is_some_and(|path| !path.starts_with('/')), "path", "it begins with /"),
+            (
+                !is_websocket && !listener.allowed_origins.is_empty(),
+                "allowedOrigins",
+                "it needs the protocol ws or wss",
+            ),
+            (
+                !listener.allowed_origins.iter().all(is_origin),
+                "allowedOrigins",
+                "each is * or SCHEME://HOST[:PORT]",
+            ),
+            (
+                ignores_proxies && !listener.trusted_proxies.is_empty(),
+                "trustedProxies",
+                "it needs proxyProtocol, ws or wss",
+            ),
+        ],
+    )?;
+    let Some(tls) = &listener.tls else { return Ok(()) };
+    let needs_authority =
+        tls.crl_file.is_some() || tls.client_certificates.is_some() || tls.user_name.is_some();
+    refuse_first(
+        key,
+        &[
+            (tls.certificate_file.as_os_str().is_empty(), "tls.certificateFile", "it is missing"),
+            (tls.key_file.as_os_str().is_empty(), "tls.keyFile", "it is missing"),
+            (
+                needs_authority && tls.ca_file.is_none(),
+                "tls.caFile",
+                "crlFile, clientCertificates and userName need it",
+            ),
+        ],
+    )
+}
+
+fn check_jwt(jwt: &Jwt) -> Result<(), ConfigError> {
+    let has_keys = jwt.jwks_url.is_some() || jwt.keys_file.is_some() || jwt.secret_file.is_some();
+    let has_other_user = jwt.user_claim.is_some() || jwt.from == TokenPlace::Username;
+    refuse_first(
+        "auth",
+        &[
+            (!has_keys, "jwt", "it needs jwksUrl, keysFile or secretFile"),
+            (!jwt.jwks_url.as_deref().is_none_or(is_url), "jwt.jwksUrl", URL),
+            (jwt.ca_file.is_some() && jwt.jwks_url.is_none(), "jwt.caFile", "it needs jwksUrl"),
+            (
+                jwt.trust_user_name && has_other_user,
+                "jwt.trustUserName",
+                "not with userClaim or from: username",
+            ),
+        ],
+    )
+}
+
+fn check_http(http: &AuthHttp) -> Result<(), ConfigError> {
+    refuse_first(
+        "auth",
+        &[
+            (http.login.is_none() && http.rights.is_none(), "http", "it needs login or rights"),
+            (http.login.as_ref().is_some_and(|call| !is_url(&call.url)), "http.login.url", URL),
+            (http.rights.as_ref().is_some_and(|call| !is_url(&call.url)), "http.rights.url", URL),
+        ],
+    )?;
+    range("auth.http.timeoutSecs", http.timeout_secs.map_or(1, u64::from), 1..=60, "1 to 60")?;
+    range("auth.http.cacheSecs", http.cache_secs.map_or(1, u64::from), 1..=86_400, "1 to 86400")
+}
+
+const URL: &str = "expected http:// or https:// and a host, without a password or a placeholder in it";
+
+fn is_url(text: &str) -> bool {
+    let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
+    let host = rest.and_then(|rest| rest.split(['/', '?']).next());
+    host.is_some_and(|host| !host.is_empty() && !host.contains(['@', '$'])) && !text.contains([' ', '#'])
+}
+
+/// Each row says whether a key of `section` is wrong, which, and why.
+fn refuse_first(section: &str, rows: &[(bool, &str, &'static str)]) -> Result<(), ConfigError> {
+    let wrong = rows.iter().find(|(is_wrong, ..)| *is_wrong);
+    wrong.map_or(Ok(()), |(_, key, reason)| Err(conflict(format!("{section}.{key}"), reason)))
+}

@@ -1,0 +1,176 @@
+//! Where and how clients connect.
+
+use super::sections::{is_default, plain_bool};
+use crate::network::{Network, socket_address};
+use crate::ports;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// The listeners; by default `mqtt` and `ws` on loopback.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Listeners(pub Vec<Listener>);
+
+impl Default for Listeners {
+    fn default() -> Self {
+        Self(vec![Listener::local(Protocol::Mqtt), Listener::local(Protocol::Ws)])
+    }
+}
+
+/// An address for clients.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Listener {
+    /// Unique name, which rules, logs and metrics use.
+    pub name: String,
+    /// Protocol.
+    pub protocol: Protocol,
+    /// `IP:PORT` to listen on. `localhost` is 127.0.0.1 and `::1`; `[::]` is every address of both families.
+    pub address: String,
+    /// Needed for `mqtts` and `wss`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: Option<ListenerTls>,
+    /// The only path of `ws` and `wss`. Default: any.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub path: Option<String>,
+    /// Web pages that may connect, such as `https://app.example.com`, or `*`. Default: all, unless clients get in by being on
+    /// this machine or by a certificate.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub allowed_origins: Vec<String>,
+    /// Each connection begins with a PROXY header, version 1 or 2.
+    #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
+    pub proxy_protocol: bool,
+    /// Who may send a PROXY header, which is anybody if this is empty, and `X-Forwarded-For`, which is nobody.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trusted_proxies: Vec<Network>,
+    /// Replaces `auth.anonymous` for this listener.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub anonymous: Option<bool>,
+}
+
+impl Listener {
+    fn local(protocol: Protocol) -> Self {
+        let address = format!("localhost:{}", protocol.default_port());
+        Self { name: protocol.as_str().into(), protocol, address, ..Self::default() }
+    }
+
+    /// The default listener for WebSocket is left out if its port is taken: configs that are older than it go on working.
+    #[must_use]
+    pub fn is_optional(&self) -> bool {
+        *self == Self::local(Protocol::Ws)
+    }
+
+    /// Whether only programs of this machine reach it.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        let has_proxy = self.proxy_protocol || !self.trusted_proxies.is_empty();
+        !has_proxy && socket_address(&self.address).is_some_and(|address| address.ip().is_loopback())
+    }
+
+    /// Whether it asks clients for certificates.
+    #[must_use]
+    pub fn takes_certificates(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.ca_file.is_some())
+    }
+}
+
+/// Protocol of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum Protocol {
+    /// MQTT over TCP.
+    #[default]
+    Mqtt,
+    /// MQTT over TLS.
+    Mqtts,
+    /// MQTT over WebSocket.
+    Ws,
+    /// MQTT over WebSocket over TLS.
+    Wss,
+}
+
+impl Protocol {
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::Mqtt, Self::Mqtts, Self::Ws, Self::Wss];
+
+    /// The scheme of its URLs.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Mqtt => "mqtt",
+            Self::Mqtts => "mqtts",
+            Self::Ws => "ws",
+            Self::Wss => "wss",
+        }
+    }
+
+    /// The port of a URL that names none.
+    #[must_use]
+    pub fn default_port(self) -> u16 {
+        match self {
+            Self::Mqtt => ports::MQTT,
+            Self::Mqtts => ports::MQTTS,
+            Self::Ws => ports::WS,
+            Self::Wss => ports::WSS,
+        }
+    }
+
+    /// Whether it is encrypted.
+    #[must_use]
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Mqtts | Self::Wss)
+    }
+
+    /// Whether packets travel in WebSocket frames.
+    #[must_use]
+    pub fn is_websocket(self) -> bool {
+        matches!(self, Self::Ws | Self::Wss)
+    }
+}
+
+/// TLS of a listener. The files are in PEM format and are read again when they change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ListenerTls {
+    /// The broker's certificate, then those of intermediate authorities.
+    #[serde(default)]
+    pub certificate_file: PathBuf,
+    /// Its private key.
+    #[serde(default)]
+    pub key_file: PathBuf,
+    /// The authorities of client certificates. Without it clients are not asked for one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ca_file: Option<PathBuf>,
+    /// Revocation lists of these authorities.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub crl_file: Option<PathBuf>,
+    /// Default with `caFile`: required.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub client_certificates: Option<ClientCertificates>,
+    /// The part of a client's certificate that is its user name; it then needs no password. Default: none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub user_name: Option<CertificateName>,
+    /// At least 32 random bytes. Brokers that have the same resume each other's TLS sessions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ticket_key_file: Option<PathBuf>,
+}
+
+/// Whether a client must show a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ClientCertificates {
+    /// The handshake fails without one.
+    Required,
+    /// A client without one logs in as on any other listener.
+    Optional,
+}
+
+/// A name in a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CertificateName {
+    /// `pump-7`.
+    CommonName,
+    /// `CN=pump-7,O=Plant`, as RFC 4514 writes it.
+    Subject,
+}
