@@ -1,5 +1,6 @@
-//! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback or with a client certificate.
+//! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback, with a token or with a client certificate.
 
+mod callers;
 mod connections;
 pub mod groups;
 mod health;
@@ -11,17 +12,23 @@ mod readiness;
 pub mod refusal;
 mod retained;
 pub mod sessions;
+mod settings;
 mod tls;
+
+pub use callers::Token;
 
 use crate::cluster::{ClusterView, MemberInfo, Validity};
 use crate::metrics::Metrics;
 use crate::router::{Router, RouterProbe};
+use crate::sockets;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::Listener;
+use callers::Proof;
 use connections::AdminListener;
 use groups::GroupDirectory;
 use health::Health;
@@ -34,7 +41,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup, Problem};
-use tidemill_contract::config;
+use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
 use tls::TlsListener;
@@ -58,7 +65,7 @@ pub struct Admin {
     socket: TcpListener,
     address: SocketAddr,
     routes: axum::Router,
-    /// Where `/v1` is served if the admin port can be reached from other machines.
+    /// Where `/v1` is served if the admin port cannot; or `::1` for `localhost`.
     local: Option<(AdminListener, axum::Router)>,
     /// Where `/v1` is served to clients with a certificate.
     tls: Option<(TlsListener, axum::Router)>,
@@ -92,6 +99,7 @@ pub struct AdminParts {
     pub partitions: Arc<dyn PartitionDirectory>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
+    pub token: Option<Token>,
 }
 
 /// What the handlers of the admin port work with.
@@ -108,10 +116,11 @@ impl Admin {
     /// # Errors
     ///
     /// [`AdminError`]: the broker must not start without it.
-    pub async fn bind(config: &config::Admin, parts: AdminParts) -> Result<Self, AdminError> {
+    pub async fn bind(whole: &Config, parts: AdminParts) -> Result<Self, AdminError> {
+        let config = &whole.admin;
         let failed = |source| AdminError { address: config.address.clone(), source };
         let probe = RouterProbe::new(&parts.router).map_err(|error| failed(io::Error::other(error)))?;
-        let socket = TcpListener::bind(&config.address).await.map_err(failed)?;
+        let socket = sockets::bind(&config.address).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
@@ -120,27 +129,40 @@ impl Admin {
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
             .route("/metrics", get(metrics));
-        let all = public
-            .clone()
+        let api = axum::Router::new()
             .route("/v1/status", get(status))
+            .route("/v1/config", get(Json(settings::without_secrets(whole))))
             .merge(retained::routes())
             .merge(sessions::routes())
             .merge(groups::routes())
             .merge(partitions::routes())
             .merge(openapi::routes());
-        let finish = |routes: axum::Router<Arc<AdminState>>| {
-            let routes = routes.fallback(not_found).method_not_allowed_fallback(wrong_method);
-            routes.with_state(Arc::clone(&state))
+        let routes = |proof: Option<Proof>| {
+            let api = proof.map(|proof| api.clone().route_layer(from_fn_with_state(proof, callers::admit)));
+            let routes = public
+                .clone()
+                .merge(api.unwrap_or_default())
+                .fallback(not_found)
+                .method_not_allowed_fallback(wrong_method);
+            routes.layer(map_response(callers::harden)).with_state(Arc::clone(&state))
         };
         let tls = match &config.tls {
-            Some(tls) => Some((TlsListener::bind(tls).await?, finish(all.clone()))),
+            Some(tls) => Some((TlsListener::bind(tls).await?, routes(Some(Proof::Certificate)))),
             None => None,
         };
-        if address.ip().is_loopback() {
-            return Ok(Self { socket, address, routes: finish(all), local: None, tls });
-        }
-        let local = bind_local(address.port()).await.map(|socket| (AdminListener::new(socket), finish(all)));
-        Ok(Self { socket, address, routes: finish(public), local, tls })
+        let proof = state
+            .parts
+            .token
+            .clone()
+            .map(Proof::Token)
+            .or(address.ip().is_loopback().then_some(Proof::LocalName));
+        let local = match proof {
+            Some(_) => sockets::bind_twin(&config.address, address.port()),
+            None => bind_local(address.port()).await,
+        };
+        let local = local
+            .map(|socket| (AdminListener::new(socket), routes(proof.clone().or(Some(Proof::LocalName)))));
+        Ok(Self { socket, address, routes: routes(proof), local, tls })
     }
 
     /// The bound address; its port is the real one if 0 was configured.

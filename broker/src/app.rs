@@ -3,14 +3,18 @@
 
 mod data_path;
 mod descriptors;
+mod watermark;
 
 pub use data_path::{DataPath, Foundation, PeerWiring, Wiring};
 
-use crate::admin::{Admin, AdminError, AdminParts};
-use crate::connection::{ConnectionThreads, Services, default_count};
-use crate::listener::{BindError, ConnectionCount, Listener};
+use crate::access::Gate;
+use crate::admin::{Admin, AdminError, AdminParts, Token};
+use crate::connection::{ConnectionThreads, Lobby, Services, default_count};
+use crate::listener::{BindError, Door, Listener, Reception};
 use crate::log::logs::Logs;
 use crate::log::retained::LoadError;
+use crate::metrics::Metrics;
+use crate::reload::{FileError, Reloads};
 use crate::router::Router;
 use crate::sys::SysPublisher;
 use futures::FutureExt;
@@ -39,6 +43,9 @@ pub enum StartError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Bind(#[from] BindError),
+    /// Certificates, users or rules cannot be used.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// The stored retained messages cannot be read.
     #[error(transparent)]
     Retained(#[from] LoadError),
@@ -64,7 +71,7 @@ pub struct Running {
     addresses: Vec<SocketAddr>,
     admin_address: SocketAddr,
     admin_tls_address: Option<SocketAddr>,
-    connections: Arc<ConnectionCount>,
+    connections: Arc<Lobby>,
     accepting: CancellationToken,
     tasks: JoinSet<()>,
     leave: Option<BoxFuture<'static, ()>>,
@@ -82,13 +89,9 @@ pub async fn start(
     wire: impl FnOnce(&DataPath) -> Result<Wiring, StartError>,
 ) -> Result<Running, StartError> {
     config.check()?;
-    let mut listeners = Vec::new();
-    for listener in &config.listeners.0 {
-        listeners.push(Listener::bind(listener).await?);
-    }
-    let addresses = listeners.iter().map(Listener::address).collect();
     let (logs, retained) = (Arc::clone(&foundation.logs), foundation.retained.clone());
-    let data_path = DataPath::new(foundation)?;
+    let data_path = DataPath::new(config, foundation)?;
+    let listeners = bind_listeners(config, &data_path).await?;
     data_path.prepare(config, retained).await?;
     let wiring = wire(&data_path)?;
     let services = data_path.connect(config, &wiring);
@@ -101,23 +104,12 @@ pub async fn start(
         async move { threads.time_sweeps(&services).await }
     });
     let accepting = CancellationToken::new();
-    let parts = AdminParts {
-        partitioning: data_path.partitioning,
-        validity: Arc::clone(&data_path.validity),
-        router: Arc::clone(&data_path.router),
-        metrics: data_path.metrics.clone(),
-        view: wiring.view.clone(),
-        waiting_for: Arc::clone(&wiring.waiting_for),
-        is_reachable: Arc::clone(&wiring.is_reachable),
-        troubles: Arc::clone(&wiring.troubles),
-        sessions: Arc::clone(&wiring.sessions),
-        groups: Arc::clone(&wiring.groups),
-        partitions: Arc::clone(&wiring.partitions),
-        threads: threads.handles().to_vec(),
-    };
-    let admin = Admin::bind(&config.admin, parts).await?;
+    let admin = Admin::bind(config, admin_parts(config, &data_path, &wiring, &threads)?).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
     tasks.spawn(admin.serve());
+    tasks.spawn(Arc::clone(&data_path.reloads).run());
+    tasks.spawn(Arc::clone(&data_path.gate).run());
+    tasks.spawn(watermark::watch(Arc::clone(&services), Arc::clone(&data_path.troubles)));
     let following =
         Arc::clone(&data_path.router).follow_retained(wiring.view, Arc::clone(&data_path.validity));
     // By a clock that is ahead, the copy would leave out messages as expired.
@@ -127,12 +119,16 @@ pub async fn start(
         let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
         tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, wiring.peer_figures).run());
     }
-    let connections = ConnectionCount::new(descriptors::make_room_for_clients(config.limits.connections));
+    let connections =
+        Lobby::new(Arc::clone(&services), descriptors::make_room_for_clients(config.limits.connections));
+    let reception =
+        Reception::new(&listeners, Arc::clone(&services), Arc::clone(&threads), Arc::clone(&connections));
+    let reception = reception.map_err(StartError::Threads)?;
+    let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
     for listener in listeners {
-        let (services, threads) = (Arc::clone(&services), Arc::clone(&threads));
-        tasks.spawn(listener.accept(services, threads, Arc::clone(&connections), accepting.clone()));
+        tasks.spawn(listener.accept(Arc::clone(&reception), accepting.clone()));
     }
-    tracing::info!(?addresses, admin = %admin_address, "broker started");
+    tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
         logs,
         data_path,
@@ -146,6 +142,60 @@ pub async fn start(
         tasks,
         leave: Some(wiring.leave),
         failed: wiring.failed,
+    })
+}
+
+/// Reads the certificates, users and rules that the config names, as a start would.
+///
+/// # Errors
+///
+/// [`StartError::File`] for the first that cannot be used.
+pub fn check_files(config: &Config) -> Result<(), StartError> {
+    let metrics = Metrics::new()?;
+    let reloads = Reloads::new(metrics.clone(), Arc::default());
+    Gate::open(config, &reloads, &metrics)?;
+    Token::open(&config.admin, &reloads)?;
+    Ok(config
+        .listeners
+        .0
+        .iter()
+        .try_for_each(|one| Door::open(one, &config.auth, &reloads, &metrics).map(drop))?)
+}
+
+async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    for listener in config.listeners.0.iter().filter(|listener| !config.displaces(listener)) {
+        let door = Door::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
+        match Listener::bind(listener, door).await {
+            Err(error) if listener.is_optional() && !listeners.is_empty() => {
+                tracing::warn!(%error, cause = %error.source, "WebSocket is not served")
+            }
+            bound => listeners.push(bound?),
+        }
+    }
+    Ok(listeners)
+}
+
+fn admin_parts(
+    config: &Config,
+    data_path: &DataPath,
+    wiring: &Wiring,
+    threads: &ConnectionThreads,
+) -> Result<AdminParts, FileError> {
+    Ok(AdminParts {
+        partitioning: data_path.partitioning,
+        validity: Arc::clone(&data_path.validity),
+        router: Arc::clone(&data_path.router),
+        metrics: data_path.metrics.clone(),
+        view: wiring.view.clone(),
+        waiting_for: Arc::clone(&wiring.waiting_for),
+        is_reachable: Arc::clone(&wiring.is_reachable),
+        troubles: Arc::clone(&wiring.troubles),
+        sessions: Arc::clone(&wiring.sessions),
+        groups: Arc::clone(&wiring.groups),
+        partitions: Arc::clone(&wiring.partitions),
+        threads: threads.handles().to_vec(),
+        token: Token::open(&config.admin, &data_path.reloads)?,
     })
 }
 
@@ -170,7 +220,7 @@ impl Running {
     /// Open sockets of clients, including those before CONNECT.
     #[must_use]
     pub fn connection_count(&self) -> usize {
-        self.connections.now()
+        self.connections.count()
     }
 
     #[must_use]

@@ -19,7 +19,7 @@ use crate::cluster::peer::releases::OtherReleases;
 use crate::cluster::{Coordination, LocalParts};
 use crate::config_file::Environment;
 use crate::log::embedded::{DataDirectory, LockError};
-use crate::log::health::Troubles;
+
 use crate::owner::metrics::OwnerMetrics;
 use crate::owner::parts::{OwnerParts, Surroundings};
 use crate::owner::service::OwnerService;
@@ -119,7 +119,7 @@ fn wire(
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let view = coordination.view();
     let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone(), &node));
-    let troubles = Arc::<Troubles>::default();
+    let reported = Arc::clone(&data_path.troubles);
     let owner = OwnerService::new(OwnerParts {
         member: view.borrow().own.clone(),
         partitioning: data_path.partitioning,
@@ -137,7 +137,7 @@ fn wire(
         surroundings,
         validity: coordination.validity(),
         metrics: OwnerMetrics::register(data_path.metrics.registry())?,
-        troubles: Arc::clone(&troubles),
+        troubles: Arc::clone(&reported),
     });
     let broker = Arc::new(ClusterBridge::new(data_path));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
@@ -149,7 +149,7 @@ fn wire(
     }
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
     let observed =
-        Observed { logs, groups: troubles, coordination: Arc::clone(&coordination), node: Arc::clone(&node) };
+        Observed { logs, reported, coordination: Arc::clone(&coordination), node: Arc::clone(&node) };
     let (health, troubles) = HealthWatch::new(observed, data_path.metrics.registry())?;
     tasks.spawn(health.run(stop.clone()));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));

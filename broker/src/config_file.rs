@@ -1,14 +1,12 @@
 //! The effective config: file, then environment, then flags.
 
-mod parse;
-
-use parse::{Fault, parse};
+use crate::yaml::parse;
 use serde_json::Value;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protocol};
-use tidemill_contract::{names, ports};
+use tidemill_contract::names;
+use tidemill_contract::network::socket_address;
 use tidemill_kafka::ClientSettings;
 
 /// Most levels of a `--set` key.
@@ -31,8 +29,10 @@ pub enum ConfigFileError {
     /// `--set` without `=`, or with a key that does not exist.
     #[error("--set {setting}: {message}")]
     Setting { setting: String, message: String },
-    /// `--listen` with anything but `mqtt://address:port`.
-    #[error("--listen {url}: expected mqtt://ADDRESS[:PORT] with an IP address or localhost")]
+    /// `--listen` with anything but the URL of a listener.
+    #[error(
+        "--listen {url}: expected mqtt://ADDRESS[:PORT], or mqtts, ws or wss, with an IP address or localhost"
+    )]
     Listen { url: String },
     /// The Kafka client does not know a setting, or does not take its value.
     #[error("kafka.client: {reason} (names and values are those of librdkafka)")]
@@ -91,6 +91,9 @@ impl Environment {
         if config.membership.namespace.is_none() {
             config.membership.namespace.clone_from(&self.namespace);
         }
+        if self.pod_ip.is_some() {
+            listen_on_both_families(config);
+        }
         let member = config.member.clone().unwrap_or_default();
         let name_member = |path: &mut PathBuf| {
             *path = path.to_string_lossy().replace("${TIDEMILL_MEMBER}", &member).into();
@@ -135,8 +138,12 @@ pub fn load(
     let mut config = file.map_or_else(|| Ok(Config::default()), read)?;
     environment.apply(&mut config);
     if !overrides.listen.is_empty() {
-        let listeners = overrides.listen.iter().enumerate();
-        let listeners = listeners.map(|(number, url)| parse_listen(number, url)).collect::<Result<_, _>>()?;
+        let mut listeners = Vec::new();
+        for url in &overrides.listen {
+            listeners.push(
+                parse_listen(url, &listeners).ok_or_else(|| ConfigFileError::Listen { url: url.clone() })?,
+            );
+        }
         config.listeners = Listeners(listeners);
     }
     if let Some(admin) = &overrides.admin {
@@ -159,33 +166,45 @@ pub fn load(
 }
 
 fn read(path: &Path) -> Result<Config, ConfigFileError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|source| ConfigFileError::Read { path: path.to_owned(), source })?;
+    let bytes =
+        std::fs::read(path).map_err(|source| ConfigFileError::Read { path: path.to_owned(), source })?;
+    let invalid = |message| ConfigFileError::Parse { path: path.to_owned(), message };
+    let text = tidemill_access::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     if text.trim().is_empty() {
         return Ok(Config::default());
     }
-    parse(&text).map_err(|Fault { message, place }| {
-        let place = place.map(|(line, column)| format!(", line {line}, column {column}")).unwrap_or_default();
-        ConfigFileError::Parse { path: path.to_owned(), message: format!("{message}{place}") }
-    })
+    parse(&text).map_err(|fault| invalid(fault.to_string()))
 }
 
-fn parse_listen(number: usize, url: &str) -> Result<Listener, ConfigFileError> {
-    let wrong = || ConfigFileError::Listen { url: url.to_owned() };
-    let authority = url.strip_prefix("mqtt://").ok_or_else(wrong)?.trim_end_matches('/');
-    let authority = match authority.strip_prefix("localhost") {
-        Some(port) if port.is_empty() || port.starts_with(':') => format!("127.0.0.1{port}"),
-        Some(_) | None => authority.to_owned(),
-    };
-    let address = match authority.parse::<SocketAddr>() {
-        Ok(address) => address,
-        Err(_) => {
-            let ip: IpAddr = authority.trim_matches(['[', ']']).parse().map_err(|_| wrong())?;
-            SocketAddr::new(ip, ports::MQTT)
+/// The operator writes `0.0.0.0`, as it always has: another text would restart every cluster.
+fn listen_on_both_families(config: &mut Config) {
+    let listeners = config.listeners.0.iter_mut().map(|listener| &mut listener.address);
+    let others = config
+        .peers
+        .iter_mut()
+        .map(|peers| &mut peers.address)
+        .chain(config.admin.tls.iter_mut().map(|tls| &mut tls.address));
+    for address in listeners.chain(others).chain([&mut config.admin.address]) {
+        if let Some(port) = address.strip_prefix("0.0.0.0:") {
+            *address = format!("[::]:{port}");
         }
+    }
+}
+
+/// The listener is named after its protocol, with a number if an `earlier` one is, too.
+fn parse_listen(url: &str, earlier: &[Listener]) -> Option<Listener> {
+    let (scheme, rest) = url.split_once("://")?;
+    let protocol = Protocol::ALL.into_iter().find(|protocol| protocol.as_str() == scheme)?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let port = protocol.default_port();
+    let forms = [authority.to_owned(), format!("{authority}:{port}"), format!("[{authority}]:{port}")];
+    let address = forms.into_iter().find(|form| socket_address(form).is_some())?;
+    let name = match earlier.iter().filter(|other| other.protocol == protocol).count() {
+        0 => scheme.to_owned(),
+        others => format!("{scheme}-{}", others + 1),
     };
-    let name = if number == 0 { "mqtt".to_owned() } else { format!("mqtt-{}", number + 1) };
-    Ok(Listener { name, protocol: Protocol::Mqtt, address: address.to_string(), ..Listener::default() })
+    let path = Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty());
+    Some(Listener { name, protocol, address, path, ..Listener::default() })
 }
 
 /// Sets one dotted key. The value is YAML, so that numbers, booleans, lists and maps can be given.
@@ -263,7 +282,7 @@ mod tests {
         assert_eq!(config.limits.mailbox_messages, 7);
         let addresses: Vec<_> =
             config.listeners.0.iter().map(|listener| (&*listener.name, &*listener.address)).collect();
-        assert_eq!(addresses, [("mqtt", "0.0.0.0:1900"), ("second", "127.0.0.1:1883")]);
+        assert_eq!(addresses, [("mqtt", "0.0.0.0:1900"), ("second", "localhost:1883")]);
         assert_eq!(config.admin.address, "127.0.0.1:9000");
     }
 

@@ -1,33 +1,42 @@
 //! One client's connection: a small task that sleeps until its socket is readable, its mailbox wakes it, or a SUBSCRIBE
 //! completes. The only work per message is `read -> decode -> session -> router`.
 
+mod arrival;
+mod closing;
 mod exactly_once;
 mod handshake;
 mod input;
+mod lobby;
+mod pace;
 mod packets;
 mod retained;
+mod rights;
 mod services;
 mod shared;
+mod stall;
 mod subscriptions;
 mod sweep;
 mod threads;
 
+pub use arrival::{Arrival, Entrance, Origin};
+pub use lobby::Lobby;
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
 
-use crate::mailbox::{CloseReason, Flush, Mailbox, WriteBatch};
-use crate::metrics::ClosedBy;
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch, monotonic_us};
+use crate::metrics::{ClosedBy, Visitor};
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
 use bytestring::ByteString;
+use closing::{close, farewell};
 use exactly_once::ExactlyOnceWork;
 use futures::future::BoxFuture;
 use handshake::Connected;
 use input::Input;
+use lobby::Place;
 use retained::RetainedFeed;
 use std::future::poll_fn;
-use std::net;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -35,19 +44,14 @@ use std::time::Duration;
 use subscriptions::SubscriptionWork;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
-use tidemill_core::packet::{Answer, Disconnect, Packet, PublishPacket, ReasonCode, reason_string};
+use tidemill_core::packet::{Answer, PublishPacket, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
+use tidemill_core::session::pace::Pace;
 use tidemill_core::session::state::Subscriptions;
 
-use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// How long a closing connection may take to write what is queued.
-const FAREWELL_WAIT: Duration = Duration::from_secs(2);
-/// After the last byte the client has this long to close its side.
-const LINGER_WAIT: Duration = Duration::from_secs(1);
-const LINGER_BYTES_MAX: usize = 1 << 20;
 /// How long the end of a connection may wait for its retained messages and for the outcome of its QoS 2 publishes; below the
 /// bound of a takeover.
 const SETTLE_WAIT: Duration = Duration::from_secs(4);
@@ -58,74 +62,10 @@ const TURNS_PER_POLL: usize = 8;
 /// it ends by itself, whatever the client does.
 ///
 /// Handshake and shutdown are boxed, so that their memory is freed and the task of an idle client holds one pointer.
-pub async fn serve(services: Arc<Services>, socket: net::TcpStream) {
-    let Some(mut connection) = Box::pin(begin(services, socket)).await else { return };
+pub async fn serve(services: Arc<Services>, arrival: Box<Arrival>) {
+    let Some(mut connection) = Box::pin(arrival::begin(services, arrival)).await else { return };
     let reason = connection.run().await;
     Box::pin(connection.finish(reason)).await;
-}
-
-/// Performs the handshake; a refused client is told why, and closed.
-async fn begin(services: Arc<Services>, socket: net::TcpStream) -> Option<Box<Connection>> {
-    let ready = TcpStream::from_std(socket).and_then(|socket| socket.set_nodelay(true).map(|()| socket));
-    let socket = match ready {
-        Ok(socket) => socket,
-        Err(error) => {
-            tracing::debug!(%error, "socket closed before it was served");
-            return None;
-        }
-    };
-    let (reader, writer) = socket.into_split();
-    let writer = Arc::new(writer);
-    let mailbox = Mailbox::new(Arc::clone(&services.mailboxes), Flush::PlainTcp(Arc::clone(&writer)));
-    let mut input = Input::new(reader, BytesMut::new());
-
-    match handshake::connect(&services, &mailbox, &mut input).await {
-        Ok(connected) => Some(Box::new(Connection::new(services, mailbox, writer, input, connected))),
-        Err(error) => {
-            services.metrics.connection_refused();
-            tracing::debug!(%error, "connection refused");
-            // Before CONNACK says success there is no DISCONNECT.
-            let reason = mailbox.closing().filter(|_| error.is_after_connack());
-            let farewell = reason.and_then(|reason| farewell(reason, None));
-            close(&services, &mailbox, (writer, input), farewell).await;
-            None
-        }
-    }
-}
-
-/// The DISCONNECT that a 5.0 client gets at the end. `words` replace the usual reason string.
-fn farewell(reason: CloseReason, words: Option<ByteString>) -> Option<Disconnect> {
-    match reason {
-        CloseReason::ConnectionLost | CloseReason::ClientDisconnect(_) => None,
-        CloseReason::Broker(reason) => Some(Disconnect {
-            reason_string: words.or_else(|| reason_string(Answer::Disconnect, reason)),
-            ..Disconnect::new(reason)
-        }),
-    }
-}
-
-/// Tells a 5.0 client why, writes what is queued, then closes.
-async fn close(
-    services: &Services,
-    mailbox: &Arc<Mailbox>,
-    (writer, mut input): (Arc<OwnedWriteHalf>, Input),
-    farewell: Option<Disconnect>,
-) {
-    if let Some(disconnect) = farewell {
-        let mut batch = WriteBatch::begin(&services.metrics);
-        mailbox.send_farewell(&Packet::Disconnect(disconnect), &mut batch);
-        batch.finish();
-    }
-    let drained = async {
-        while !mailbox.is_drained() && writer.writable().await.is_ok() {
-            mailbox.handle_writable();
-        }
-    };
-    let _ = tokio::time::timeout(FAREWELL_WAIT, drained).await;
-    mailbox.end();
-    // Dropping the last handle of the writing half tells the client that nothing more comes.
-    drop(writer);
-    let _ = tokio::time::timeout(LINGER_WAIT, input.discard(LINGER_BYTES_MAX)).await;
 }
 
 /// A client after its CONNACK.
@@ -139,9 +79,9 @@ struct Connection {
     inbound: Inbound,
     cache: RouteCache,
     subscriptions: Subscriptions,
-    /// A PUBLISH that must wait: for an acknowledgement (3.x) or for the log. Nothing is read in the meantime.
+    /// A PUBLISH that must wait: for an acknowledgement (3.x), the log, its rate or its right. Nothing is read meanwhile.
     held: Option<Box<PublishPacket>>,
-    /// Completes when the log accepts publishes again.
+    /// Completes when it can be tried again.
     relief: Option<BoxFuture<'static, ()>>,
     /// Buffered bytes may hold a whole packet.
     has_more: bool,
@@ -155,10 +95,17 @@ struct Connection {
     done: DeliveriesDone,
     /// It may be in shared subscriptions.
     is_member: bool,
-    /// Decode error, sent as the reason string of DISCONNECT. Boxed to keep idle connections small.
+    /// Why it ends, for the log and the reason string of DISCONNECT. Boxed to keep idle connections small.
     words: Option<Box<ByteString>>,
     /// As requested by CONNECT; DISCONNECT may change it.
     session_expiry_secs: Option<u32>,
+    origin: Origin,
+    place: Place,
+    /// Its mailbox has a guard.
+    is_guarded: bool,
+    pace: Pace,
+    /// Monotonic time at which everything from its socket was handled.
+    heard_us: u64,
 }
 
 impl Connection {
@@ -168,12 +115,16 @@ impl Connection {
         writer: Arc<OwnedWriteHalf>,
         input: Input,
         connected: Connected,
+        origin: Origin,
+        place: Place,
     ) -> Self {
         let Connected { codec, connect, registered, grant, resumed } = connected;
         let has_more = input.has_rest();
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
-                .with_payload_format(services.payload_format),
+                .with_payload_format(services.payload_format)
+                .with_levels_max(services.limits.topic_levels),
+            is_guarded: mailbox.with_guard(|_| ()).is_some(),
             cache: RouteCache::new(Publisher::Connection(mailbox.id())),
             subscriptions: Subscriptions::new(services.limits.subscriptions),
             services,
@@ -192,6 +143,10 @@ impl Connection {
             is_member: false,
             words: None,
             session_expiry_secs: None,
+            origin,
+            place,
+            pace: Pace::default(),
+            heard_us: monotonic_us(),
         };
         connection.rejoin(&grant.subscriptions);
         let gate = connection.restore(grant.subscriptions);
@@ -227,9 +182,27 @@ impl Connection {
         }
         self.end(reason);
         let words = self.words.take().filter(|_| self.mailbox.closing() == Some(reason)).map(|words| *words);
+        let words =
+            words.or_else(|| self.mailbox.with_guard(|guard| guard.end())?.map(ByteString::from_static));
+        self.report_end(reason, words.clone());
         let farewell = self.mailbox.closing().and_then(|reason| farewell(reason, words));
-        let Self { services, mailbox, writer, input, .. } = *self;
-        close(&services, &mailbox, (writer, input), farewell).await;
+        let Self { services, mailbox, writer, input, place: _until_closed, .. } = *self;
+        close(&services, &mailbox, writer, input, farewell).await;
+    }
+
+    fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
+        let (kind, usual) = match reason {
+            CloseReason::ClientDisconnect(_) => return,
+            CloseReason::ConnectionLost => ("connection lost", Some("it ended without DISCONNECT".into())),
+            CloseReason::Broker(code) => (code.name(), reason_string(Answer::Disconnect, code)),
+        };
+        let request = &self.registered.request;
+        let visitor = Visitor {
+            client_id: Some(&request.client_id),
+            user: request.user.as_deref(),
+            ..self.origin.visitor()
+        };
+        self.services.metrics.doors().closed(visitor, kind, &words.or(usual).unwrap_or_default());
     }
 
     /// Stops deliveries and publishes, and reports the detach to the owner. Only then may a newer
@@ -321,6 +294,9 @@ impl Connection {
                 return true;
             }
             self.relief = None;
+            if self.mailbox.closing().is_some() {
+                return true;
+            }
         }
         !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
     }
@@ -333,7 +309,10 @@ impl Connection {
         } else {
             match self.input.poll_read(context) {
                 Poll::Ready(Ok(read)) => read,
-                Poll::Ready(Err(_)) => return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost)),
+                Poll::Ready(Err(error)) => {
+                    self.words = error.get_ref().map(|cause| Box::new(cause.to_string().into()));
+                    return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));
+                }
                 Poll::Pending => return Poll::Pending,
             }
         };
@@ -346,6 +325,9 @@ impl Connection {
         self.mailbox.handle_received(batch.now_us() / 1_000);
         let outcome = self.handle_input(&mut buffer, &mut batch);
         self.input.put_back(buffer);
+        if !self.has_more && self.input.is_drained() {
+            self.heard_us = batch.now_us();
+        }
         self.report_acked();
         // Messages that wait for a new member of a shared subscription follow its SUBACK.
         if !self.work.is_under_way() {
@@ -375,7 +357,6 @@ impl Connection {
                     break;
                 }
                 Err(error) => {
-                    tracing::debug!(client_id = %self.registered.request.client_id, %error, "closing connection");
                     self.words = Some(Box::new(error.to_string().into()));
                     return ControlFlow::Break(CloseReason::Broker(error.reason()));
                 }

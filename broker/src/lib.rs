@@ -1,9 +1,12 @@
 //! The broker, as a library for its binary and tests.
 
+pub mod access;
+pub mod access_command;
 pub mod admin;
 pub mod admission;
 pub mod app;
 pub mod assembly;
+mod background;
 mod clock;
 pub mod cluster;
 pub mod config_file;
@@ -15,5 +18,9 @@ pub mod mailbox;
 pub mod metrics;
 pub mod owner;
 pub mod registry;
+pub mod reload;
 pub mod router;
+mod sockets;
 pub mod sys;
+pub mod transport;
+mod yaml;

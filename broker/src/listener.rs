@@ -1,18 +1,29 @@
-//! Accepts clients. The accept loop never waits for one of them: it hands the socket to a connection thread and accepts
-//! the next.
+//! Accepts clients. The accept loop never waits for one of them: a socket goes to a connection thread, if need be by way of
+//! the background threads, which read a PROXY header and shake hands for TLS and WebSocket.
 
-use crate::connection::{ConnectionThreads, Services, serve};
+mod door;
+pub mod proxy;
+mod tls;
+pub mod upgrade;
+
+pub use door::Door;
+
+use crate::background::Background;
+use crate::connection::{Arrival, ConnectionThreads, Lobby, Services, serve};
+use crate::sockets;
+use futures::future::join_all;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tidemill_contract::config;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// Pause after a failed accept (no file descriptors left), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const HANDSHAKE_THREADS_MAX: usize = 8;
 
 /// A listener cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -27,46 +38,40 @@ pub struct BindError {
 
 #[derive(Debug)]
 pub struct Listener {
-    socket: TcpListener,
+    /// Two for `localhost`.
+    sockets: Vec<TcpListener>,
     address: SocketAddr,
-    name: String,
+    door: Arc<Door>,
 }
 
-/// Counts connections of all listeners, including those before CONNECT.
+/// Where all listeners bring their clients.
 #[derive(Debug)]
-pub struct ConnectionCount {
-    count: AtomicUsize,
-    maximum: usize,
+pub struct Reception {
+    services: Arc<Services>,
+    threads: Arc<ConnectionThreads>,
+    lobby: Arc<Lobby>,
+    /// `None` if all listeners are plain.
+    handshakes: Option<Background>,
 }
 
-impl ConnectionCount {
-    /// Room for `maximum` connections.
-    #[must_use]
-    pub fn new(maximum: u32) -> Arc<Self> {
-        Arc::new(Self { count: AtomicUsize::new(0), maximum: usize::try_from(maximum).unwrap_or(usize::MAX) })
+impl Reception {
+    /// # Errors
+    ///
+    /// [`io::Error`] if the system provides no threads.
+    pub fn new(
+        listeners: &[Listener],
+        services: Arc<Services>,
+        threads: Arc<ConnectionThreads>,
+        lobby: Arc<Lobby>,
+    ) -> io::Result<Arc<Self>> {
+        let has_handshakes = listeners.iter().any(|listener| !listener.door.is_plain());
+        let handshakes =
+            has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;
+        Ok(Arc::new(Self { services, threads, lobby, handshakes }))
     }
 
-    #[must_use]
-    pub fn now(&self) -> usize {
-        self.count.load(Ordering::Acquire)
-    }
-
-    fn take(self: &Arc<Self>) -> Option<Place> {
-        if self.count.fetch_add(1, Ordering::AcqRel) >= self.maximum {
-            self.count.fetch_sub(1, Ordering::AcqRel);
-            return None;
-        }
-        Some(Place(Arc::clone(self)))
-    }
-}
-
-/// One counted connection; no longer counted when this is dropped.
-#[derive(Debug)]
-struct Place(Arc<ConnectionCount>);
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.0.count.fetch_sub(1, Ordering::AcqRel);
+    fn serve(&self, arrival: Box<Arrival>) {
+        self.threads.spawn(serve(Arc::clone(&self.services), arrival));
     }
 }
 
@@ -76,12 +81,14 @@ impl Listener {
     /// # Errors
     ///
     /// [`BindError`]: the broker must not start without it.
-    pub async fn bind(listener: &config::Listener) -> Result<Self, BindError> {
+    pub async fn bind(listener: &config::Listener, door: Door) -> Result<Self, BindError> {
         let failed =
             |source| BindError { name: listener.name.clone(), address: listener.address.clone(), source };
-        let socket = TcpListener::bind(&listener.address).await.map_err(failed)?;
+        let socket = sockets::bind(&listener.address).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
-        Ok(Self { socket, address, name: listener.name.clone() })
+        let sockets =
+            [socket].into_iter().chain(sockets::bind_twin(&listener.address, address.port())).collect();
+        Ok(Self { sockets, address, door: Arc::new(door) })
     }
 
     /// The bound address; its port is the real one if 0 was configured.
@@ -90,52 +97,62 @@ impl Listener {
         self.address
     }
 
-    /// Accepts clients until `stop`. A connection beyond the limit is closed at once and counted.
-    pub async fn accept(
-        self,
-        services: Arc<Services>,
-        threads: Arc<ConnectionThreads>,
-        count: Arc<ConnectionCount>,
-        stop: CancellationToken,
-    ) {
-        let mut is_failing = false;
+    /// What clients connect to.
+    #[must_use]
+    pub fn url(&self) -> String {
+        let config::Listener { protocol, path, .. } = &self.door.config;
+        let path = path.as_deref().unwrap_or(if protocol.is_websocket() { "/mqtt" } else { "" });
+        format!("{}://{}{path}", protocol.as_str(), self.address)
+    }
+
+    /// Accepts clients until `stop`.
+    pub async fn accept(self, reception: Arc<Reception>, stop: CancellationToken) {
+        let accepting = join_all(self.sockets.iter().map(|socket| self.accept_from(socket, &reception)));
+        stop.run_until_cancelled(futures::future::join(accepting, self.door.watch_expiry())).await;
+    }
+
+    async fn accept_from(&self, socket: &TcpListener, reception: &Arc<Reception>) {
+        let (mut greetings, mut is_failing) = (JoinSet::new(), false);
         loop {
             let accepted = tokio::select! {
-                accepted = self.socket.accept() => accepted,
-                () = stop.cancelled() => return,
+                accepted = socket.accept() => accepted,
+                Some(_) = greetings.join_next() => continue,
             };
-            let socket = match accepted {
-                Ok((socket, _)) => {
-                    is_failing = false;
-                    socket
+            let outcome =
+                accepted.and_then(|(socket, peer)| self.take_in(socket, peer, reception, &mut greetings));
+            let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
+            if let Err(error) = outcome {
+                if !was_failing {
+                    tracing::warn!(listener = %self.door.config.name, %error, "accept failed");
                 }
-                Err(error) => {
-                    // Logged once for each series of failures.
-                    if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(listener = %self.name, %error, "accept failed");
-                    }
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
-            let Some(place) = count.take() else {
-                tracing::debug!(listener = %self.name, "connection limit reached");
-                services.metrics.connection_refused();
-                continue;
-            };
-            // The socket moves to the reactor of the thread that serves it.
-            let socket = match socket.into_std() {
-                Ok(socket) => socket,
-                Err(error) => {
-                    tracing::warn!(listener = %self.name, %error, "socket cannot be handed over");
-                    continue;
-                }
-            };
-            let services = Arc::clone(&services);
-            threads.spawn(async move {
-                serve(services, socket).await;
-                drop(place);
-            });
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
         }
+    }
+
+    fn take_in(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        reception: &Arc<Reception>,
+        greetings: &mut JoinSet<()>,
+    ) -> io::Result<()> {
+        let origin = self.door.origin(peer);
+        let Some((place, wait)) = reception.lobby.enter(&origin) else { return Ok(()) };
+        // The socket moves to the reactor of the thread that serves it.
+        let socket = socket.into_std()?;
+        let arrival = Box::new(Arrival { socket, origin, layers: None, certificate: None, place, wait });
+        let Some(handshakes) = reception.handshakes.as_ref().filter(|_| !self.door.is_plain()) else {
+            reception.serve(arrival);
+            return Ok(());
+        };
+        let (door, reception) = (Arc::clone(&self.door), Arc::clone(reception));
+        let greeting = async move {
+            if let Some(arrival) = door.greet(arrival).await {
+                reception.serve(arrival);
+            }
+        };
+        greetings.spawn_on(greeting, handshakes.handle());
+        Ok(())
     }
 }

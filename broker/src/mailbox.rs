@@ -11,6 +11,7 @@ mod close;
 mod deliver;
 mod flush;
 mod overtaken;
+mod rights;
 mod shared;
 mod write_batch;
 
@@ -22,6 +23,7 @@ pub use shared::Offer;
 pub(crate) use write_batch::monotonic_us;
 pub use write_batch::{LinkFlush, WriteBatch, begin_rounds, finish_round};
 
+use crate::access::Guard;
 use crate::metrics::Metrics;
 use buffer::OutBuffer;
 use bytestring::ByteString;
@@ -88,6 +90,8 @@ struct Inner {
     aliases: Option<Box<TopicAliases>>,
     /// Present while a persistent session gets retained messages from a copy that may be behind.
     overtaken: Option<Box<Overtaken>>,
+    /// `None` if the client is nobody and may do everything.
+    guard: Option<Box<Guard>>,
     buffer: OutBuffer,
     /// `None` after the connection has ended or its socket has failed.
     flush: Option<Flush>,
@@ -145,6 +149,7 @@ impl Mailbox {
             is_room_awaited: false,
             is_handed_over: false,
             overtaken: None,
+            guard: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self { id, context, load: AtomicUsize::new(0), inner: Mutex::new(inner) })
@@ -260,12 +265,18 @@ impl Mailbox {
         self.inner.lock().keep_alive.handle_paused();
     }
 
-    /// Closes the connection if its keep alive has expired.
-    pub fn sweep(&self, now_ms: u64) {
-        let expired = self.inner.lock().keep_alive.is_expired(now_ms);
-        if expired {
-            self.close(CloseReason::Broker(ReasonCode::KEEP_ALIVE_TIMEOUT));
-        }
+    /// Closes the connection if its keep alive has expired or its login has ended.
+    pub fn sweep(&self, monotonic_ms: u64, unix_ms: u64) {
+        let mut inner = self.inner.lock();
+        let reason = if inner.keep_alive.is_expired(monotonic_ms) {
+            ReasonCode::KEEP_ALIVE_TIMEOUT
+        } else if inner.guard.as_mut().is_some_and(|guard| guard.check_end(unix_ms)) {
+            ReasonCode::NOT_AUTHORIZED
+        } else {
+            return;
+        };
+        inner.closing.get_or_insert(CloseReason::Broker(reason));
+        wake(inner);
     }
 
     /// Returns what the connection's task has to react to, and registers its waker for the next change.
@@ -319,6 +330,7 @@ impl Mailbox {
         inner.outbound = Outbound::new(NonZeroU16::MIN);
         inner.window = AckWindow::new(Version::V3_1_1, 1);
         inner.aliases = None;
+        inner.guard = None;
         inner.buffer = OutBuffer::default();
         inner.closing.get_or_insert(CloseReason::ConnectionLost);
     }

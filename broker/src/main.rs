@@ -5,9 +5,10 @@ use clap::{Args, Parser, Subcommand};
 use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tidemill_broker::assembly;
+use tidemill_broker::access_command::{CheckAcl, Passwd};
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
+use tidemill_broker::{app, assembly};
 use tidemill_contract::config::Config;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -30,7 +31,20 @@ struct CommandLine {
 enum Command {
     /// Run the broker (the default).
     Serve(Serve),
-    /// Check a config file and exit.
+    /// Set the password of a user in a password file. It is asked for, or read from standard input.
+    Passwd(Passwd),
+    /// Say which rule decides. Exits with 0 if it allows, 1 if it denies, 2 if the rules cannot be read.
+    CheckAcl {
+        #[command(flatten)]
+        question: CheckAcl,
+        /// The broker's config file.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// One config key, such as acl.files=rules.yaml. Repeatable.
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
+    },
+    /// Check a config file, and the certificates, users and rules that it names.
     CheckConfig {
         /// The config file.
         file: PathBuf,
@@ -77,7 +91,7 @@ struct Serve {
     /// Config file, YAML. Flags win over it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where clients connect, such as mqtt://127.0.0.1:1883; replaces the listeners of the file. Repeatable.
+    /// Where clients connect, such as mqtt://127.0.0.1:1883 or ws://[::]:8083; replaces the listeners of the file. Repeatable.
     #[arg(long, value_name = "URL")]
     listen: Vec<String>,
     /// Address of the admin port.
@@ -102,6 +116,8 @@ fn main() -> ExitCode {
     let command_line = CommandLine::parse();
     let outcome = match command_line.command {
         Some(Command::CheckConfig { file }) => check_config(&file),
+        Some(Command::Passwd(passwd)) => passwd.run().map_err(Into::into),
+        Some(Command::CheckAcl { question, config, set }) => return check_acl(&question, config, set),
         Some(Command::Log(command)) => return look_at_log(command),
         Some(Command::Serve(serve)) => run(serve),
         None => run(command_line.serve),
@@ -130,8 +146,31 @@ fn end_process_on_panic() {
 }
 
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
-    config_file::load(Some(file), &Overrides::default(), &Environment::read())?;
+    log_warnings();
+    app::check_files(&config_file::load(Some(file), &Overrides::default(), &Environment::read())?)?;
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("standard output")
+}
+
+fn check_acl(question: &CheckAcl, file: Option<PathBuf>, settings: Vec<String>) -> ExitCode {
+    log_warnings();
+    let config = config_file::load(
+        file.as_deref(),
+        &Overrides { settings, ..Overrides::default() },
+        &Environment::read(),
+    );
+    match config.map_err(Into::into).and_then(|config| Ok(question.run(&config, &mut std::io::stdout())?)) {
+        Ok(is_allowed) => ExitCode::from(u8::from(!is_allowed)),
+        Err(error) => {
+            complain(&error);
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// For commands that read what a broker would warn about.
+fn log_warnings() {
+    let lines = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
+    lines.with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).log_internal_errors(false).init();
 }
 
 /// Prints to standard output; what is damaged in a dump goes to standard error.
@@ -183,6 +222,7 @@ fn run(serve: Serve) -> anyhow::Result<()> {
 async fn serve_until_signal(config: &Config, environment: &Environment) -> anyhow::Result<()> {
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
+    let mut hangups = signal(SignalKind::hangup()).context("signals cannot be received")?;
     let mut running = tokio::select! {
         started = assembly::start(config, environment) => started?,
         () = signals.received() => {
@@ -190,9 +230,12 @@ async fn serve_until_signal(config: &Config, environment: &Environment) -> anyho
             return Ok(());
         }
     };
-    let outcome = tokio::select! {
-        () = signals.received() => Ok(()),
-        reason = running.failed() => Err(anyhow::anyhow!(reason)),
+    let outcome = loop {
+        tokio::select! {
+            _ = hangups.recv() => running.data_path().reloads.ask(),
+            () = signals.received() => break Ok(()),
+            reason = running.failed() => break Err(anyhow::anyhow!(reason)),
+        }
     };
     tracing::info!("stopping");
     tokio::select! {

@@ -1,7 +1,9 @@
 //! What this broker counts, in the names that `/metrics` shows. Cheap to clone.
 
+mod doors;
 mod totals;
 
+pub use doors::{DoorMetrics, Visitor, shortened};
 pub use totals::{SessionTotals, Totals};
 
 use prometheus::{
@@ -13,9 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Why a message did not reach a receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DropReason {
-    /// A QoS 0 message for a client that is too slow.
+    /// For a client that is too slow: at QoS 0, and for a 3.x client at any QoS.
     MailboxFull,
-    /// A QoS > 0 message for a client that is too slow; the client was closed with 0x97.
+    /// A QoS > 0 message for a 5.0 client that is too slow; the client was closed with 0x97.
     SlowClientClosed,
     /// Its message expiry had passed.
     Expired,
@@ -33,10 +35,12 @@ pub enum DropReason {
     NoSharedMember,
     /// A QoS 2 message of a shared subscription, sent to a clean session whose connection ended before it was complete.
     SharedMemberLost,
+    /// The client has no right to receive it.
+    NotAuthorized,
 }
 
 impl DropReason {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::MailboxFull,
         Self::SlowClientClosed,
         Self::Expired,
@@ -47,6 +51,7 @@ impl DropReason {
         Self::SharedBacklogFull,
         Self::NoSharedMember,
         Self::SharedMemberLost,
+        Self::NotAuthorized,
     ];
 
     fn label(self) -> &'static str {
@@ -61,6 +66,7 @@ impl DropReason {
             Self::SharedBacklogFull => "shared_backlog_full",
             Self::NoSharedMember => "no_shared_member",
             Self::SharedMemberLost => "shared_member_lost",
+            Self::NotAuthorized => "not_authorized",
         }
     }
 }
@@ -86,7 +92,7 @@ struct Instruments {
     /// Most connections at the same time.
     connections_peak: AtomicU64,
     connections_opened: IntCounter,
-    connections_refused: IntCounter,
+
     connections_closed: [IntCounter; 3],
     received: [IntCounter; 3],
     received_bytes: IntCounter,
@@ -111,6 +117,7 @@ struct Instruments {
     retained_no_room: IntGauge,
     retained_stores: IntCounter,
     redistributed: IntCounter,
+    doors: DoorMetrics,
 }
 
 /// 10 µs to 10 s.
@@ -139,8 +146,9 @@ impl Metrics {
         let instruments = Instruments {
             connections: gauge(&registry, "connections", "Connected clients")?,
             connections_peak: AtomicU64::new(0),
+            doors: DoorMetrics::register(&registry)?,
             connections_opened: counter(&registry, "connections_opened_total", "Connections accepted")?,
-            connections_refused: counter(&registry, "connections_refused_total", "Connections refused")?,
+
             connections_closed: ["client", "network", "broker"].map(|by| closed.with_label_values(&[by])),
             received: by_qos("messages_received_total", "PUBLISH packets from clients")?,
             received_bytes: counter(&registry, "received_payload_bytes_total", "Payload from clients")?,
@@ -211,9 +219,9 @@ impl Metrics {
         self.0.connections_opened.inc();
     }
 
-    /// Counts a connection that was refused: limit reached, bad CONNECT, no owner.
-    pub fn connection_refused(&self) {
-        self.0.connections_refused.inc();
+    #[must_use]
+    pub fn doors(&self) -> &DoorMetrics {
+        &self.0.doors
     }
 
     pub fn connection_closed(&self, by: ClosedBy) {

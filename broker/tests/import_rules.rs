@@ -15,10 +15,11 @@ use std::collections::BTreeSet;
 /// Which modules of the broker each module may import, from the top layer down. `contract`, `codec` and `core` are
 /// separate crates.
 const MODULES: &[(&str, &[&str])] = &[
-    ("main", &["assembly", "config_file", "log_command"]),
+    ("main", &["access_command", "app", "assembly", "config_file", "log_command"]),
     (
         "assembly",
         &[
+            "sockets",
             "admin",
             "app",
             "clock",
@@ -36,6 +37,8 @@ const MODULES: &[(&str, &[&str])] = &[
     (
         "app",
         &[
+            "access",
+            "reload",
             "admin",
             "cluster",
             "connection",
@@ -48,15 +51,22 @@ const MODULES: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
-    ("config_file", &[]),
+    ("config_file", &["yaml"]),
+    ("access_command", &["access", "reload"]),
     ("log_command", &["log"]),
-    ("admin", &["admission", "cluster", "metrics", "router"]),
+    ("admin", &["admission", "cluster", "metrics", "reload", "router", "sockets"]),
     ("sys", &["metrics", "router"]),
-    ("listener", &["connection"]),
-    ("connection", &["cluster", "mailbox", "metrics", "owner", "registry", "router"]),
+    (
+        "listener",
+        &["access", "background", "clock", "connection", "metrics", "reload", "sockets", "transport"],
+    ),
+    ("connection", &["access", "transport", "cluster", "mailbox", "metrics", "owner", "registry", "router"]),
     ("router", &["cluster", "log", "mailbox", "metrics"]),
     ("registry", &["mailbox", "metrics", "owner"]),
-    ("mailbox", &["clock", "metrics"]),
+    ("mailbox", &["access", "clock", "metrics", "transport"]),
+    ("access", &["background", "clock", "metrics", "reload", "transport", "yaml"]),
+    ("transport", &["reload"]),
+    ("reload", &["log", "metrics"]),
     // These two may import each other, but only as CONTRACTS allows.
     ("owner", &["cluster", "log"]),
     ("cluster", &["admission", "clock", "owner"]),
@@ -64,6 +74,9 @@ const MODULES: &[(&str, &[&str])] = &[
     ("metrics", &[]),
     ("admission", &[]),
     ("clock", &[]),
+    ("background", &[]),
+    ("sockets", &[]),
+    ("yaml", &[]),
 ];
 
 /// `(module, other)`: `module` may import the traits and values in the root of `other`, but nothing from its
@@ -105,6 +118,10 @@ const ROOMS: &[(&str, &[&str])] = &[
 const FORBIDDEN: &[(&str, &[&str])] = &[
     // It must use the clients that tidemill-kafka configures.
     ("broker/src/log/kafka", &["ClientConfig", "AdminClient"]),
+    (
+        "broker/access/src/",
+        &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
+    ),
     (
         "broker/core/src/",
         &[

@@ -19,7 +19,7 @@ const KIB: usize = 1_024;
 
 async fn get(broker: &Broker, path: &str) -> String {
     let mut socket = tokio::net::TcpStream::connect(broker.running.admin_address()).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();

@@ -55,7 +55,7 @@ async fn receive(client: &mut Client, count: usize) -> Vec<u16> {
 
 async fn ask(broker: &Standalone, method: &str, path: &str) -> (u16, String) {
     let mut socket = tokio::net::TcpStream::connect(broker.running.admin_address()).await.unwrap();
-    let request = format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    let request = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();

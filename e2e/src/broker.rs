@@ -68,6 +68,7 @@ impl Broker {
     /// When the process cannot be started.
     pub fn spawn(folder: &Path, mut config: Config, environment: &[(&str, &str)]) -> Result<Self> {
         let (mqtt, admin) = (free_port()?, free_port()?);
+        config.listeners.0.retain(|listener| !listener.is_optional());
         config.listeners.0[0].address = format!("127.0.0.1:{mqtt}");
         config.admin.address = format!("127.0.0.1:{admin}");
         config.data.directory = folder.join("data");

@@ -1,3 +1,16 @@
 //! Users and rights: reads password files, tokens and rules, and decides. Text, time and salts come in as arguments.
 
+pub mod call;
+pub mod client;
+mod emqx;
+pub mod expectation;
+mod filter;
 pub mod hash;
+pub mod known;
+pub mod mosquitto;
+pub mod password_file;
+pub mod policy;
+pub mod rules;
+mod template;
+pub mod text;
+pub mod token;

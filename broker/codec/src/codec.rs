@@ -5,6 +5,7 @@ use crate::wire::{FixedHeader, kind};
 use crate::{DecodeError, EncodeError, Encoder};
 use bytes::{Buf, Bytes, BytesMut};
 use tidemill_core::packet::{ConnAck, ConnAckProperties, Disconnect, Packet, Version};
+use tidemill_core::topic::SubscriptionTarget;
 
 /// Payloads of at least this size are slices of the read buffer. Smaller ones are copied, so that they do not keep the
 /// whole buffer in memory.
@@ -24,6 +25,8 @@ pub struct DecodeLimits {
 pub struct Codec {
     limits: DecodeLimits,
     phase: Phase,
+    /// The client is a bridge of 3.x, which has no other way to ask for the options that a bridge needs.
+    is_bridge: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +41,7 @@ enum Phase {
 impl Codec {
     #[must_use]
     pub fn new(limits: DecodeLimits) -> Self {
-        Self { limits, phase: Phase::Waiting }
+        Self { limits, phase: Phase::Waiting, is_bridge: false }
     }
 
     /// The protocol version of the client; `None` before its CONNECT.
@@ -94,6 +97,9 @@ impl Codec {
         }
         match connected {
             None => self.decode_connect(header, input).map(Some),
+            Some(version) if self.is_bridge => {
+                decode_after_connect(version, header, input).map(of_bridge).map(Some)
+            }
             Some(version) => decode_after_connect(version, header, input).map(Some),
         }
     }
@@ -128,14 +134,28 @@ impl Codec {
     }
 
     fn decode_connect(&mut self, header: FixedHeader, input: &mut BytesMut) -> Result<Packet, DecodeError> {
-        let (packet, _) = input.split_at(header.packet_len());
+        let (packet, _) = input.split_at_mut(header.packet_len());
+        let has_sign =
+            decode::connect::take_bridge_sign(packet.get_mut(header.header_len..).unwrap_or_default());
         let version = decode::connect::read_version(packet.get(header.header_len..).unwrap_or_default())?;
         self.phase = Phase::Refused(version); // Until the rest of the packet is checked.
         let connect = decode::connect::decode(version, header, packet)?;
         input.advance(header.packet_len());
         self.phase = Phase::Connected(Encoder::for_client(&connect));
+        self.is_bridge = has_sign && !version.is_v5();
         Ok(Packet::Connect(Box::new(connect)))
     }
+}
+
+/// A bridge must not get its own messages back, and passes the retain flag on.
+fn of_bridge(mut packet: Packet) -> Packet {
+    if let Packet::Subscribe(subscribe) = &mut packet {
+        for entry in &mut subscribe.entries {
+            entry.options.no_local = !SubscriptionTarget::is_shared_text(&entry.filter);
+            entry.options.retain_as_published = true;
+        }
+    }
+    packet
 }
 
 fn check_size(header: FixedHeader, max: u32) -> Result<(), DecodeError> {

@@ -6,7 +6,7 @@ mod v3;
 mod v5;
 
 use crate::DecodeError;
-use crate::wire::{FixedHeader, Reader, kind};
+use crate::wire::{FixedHeader, Reader, kind, property};
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use tidemill_core::packet::{Ack, AckKind, Packet, PacketId, ReasonCode, Version};
@@ -14,6 +14,7 @@ use tidemill_core::topic::{SubscriptionTarget, TopicError};
 
 /// Spare capacity behind a packet. Without it `rmqtt-codec` allocates that much again after reading the packet.
 const RESERVE_BYTES: usize = 5;
+const TLS_HANDSHAKE_FLAGS: u8 = 6;
 
 /// Checks the type and the flags of a packet (MQTT 5.0 section 2.1) by its first byte. `version` is `None` before
 /// CONNECT.
@@ -21,11 +22,17 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
     let (kind, flags) = (first_byte >> 4, first_byte & 0x0F);
     let Some(version) = version else {
         return match (kind, flags) {
-            (kind::CONNECT, 0) => Ok(()),
-            (kind::CONNECT, _) => Err(DecodeError::Malformed("reserved flags of the fixed header")),
+            // No CONNECT has these flags.
+            (kind::CONNECT, TLS_HANDSHAKE_FLAGS) => {
+                Err(DecodeError::Malformed("TLS at a listener without it"))
+            }
+
+            // Its flags depend on the version.
+            (kind::CONNECT, _) => Ok(()),
             _ => Err(DecodeError::Protocol("the first packet is not CONNECT")),
         };
     };
+    let check_flags = |flags, expected| check_flags(version, flags, expected);
     match kind {
         kind::PUBLISH => publish::check_flags(flags),
         kind::PUBREL | kind::SUBSCRIBE | kind::UNSUBSCRIBE => check_flags(flags, 0b0010),
@@ -41,8 +48,13 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
     }
 }
 
-fn check_flags(flags: u8, expected: u8) -> Result<(), DecodeError> {
-    if flags == expected { Ok(()) } else { Err(DecodeError::Malformed("reserved flags of the fixed header")) }
+/// 3.1 reserves none: it repeats packets with DUP, and calls the others unused (sections 2.1 and 3.1).
+fn check_flags(version: Version, flags: u8, expected: u8) -> Result<(), DecodeError> {
+    if flags == expected || version == Version::V3_1 {
+        Ok(())
+    } else {
+        Err(DecodeError::Malformed("reserved flags of the fixed header"))
+    }
 }
 
 /// Decodes a complete `packet` whose first byte was checked, and which is neither CONNECT nor PUBLISH.
@@ -79,6 +91,11 @@ fn ack_kind(kind: u8) -> Option<AckKind> {
 fn frame(packet: &[u8]) -> BytesMut {
     let mut frame = BytesMut::with_capacity(packet.len() + RESERVE_BYTES);
     frame.extend_from_slice(packet);
+    // It takes only the flags of 3.1.1.
+    if let Some(first_byte) = frame.first_mut() {
+        let has_qos = matches!(*first_byte >> 4, kind::PUBREL | kind::SUBSCRIBE | kind::UNSUBSCRIBE);
+        *first_byte = *first_byte & 0xF0 | u8::from(has_qos) << 1;
+    }
     frame
 }
 
@@ -150,8 +167,27 @@ fn pairs(properties: &[(ByteString, ByteString)]) -> impl Iterator<Item = &ByteS
     properties.iter().flat_map(|(name, value)| [name, value])
 }
 
-/// Skips properties and checks their length, which `rmqtt-codec` accepts in any form.
+/// Skips properties. Checks their length, which `rmqtt-codec` accepts in any form, and that none stands twice, for which it
+/// has the wrong code.
 pub(crate) fn skip_properties(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     let len = reader.varint()?;
-    reader.take(len).map(|_properties| ())
+    let (mut properties, mut seen) = (Reader::new(reader.take(len)?), 0_u64);
+    while !properties.is_empty() {
+        let id = properties.u8()?;
+        // By the type of the value (MQTT 5.0 section 2.2.2.2), for those that a client sends.
+        match id {
+            0x01 | 0x17 | 0x19 => properties.u8().map(drop)?,
+            0x21 | 0x22 => properties.u16().map(drop)?,
+            0x02 | 0x11 | 0x18 | 0x27 => properties.u32().map(drop)?,
+            0x03 | 0x08 | 0x09 | 0x15 | 0x16 | 0x1C | 0x1F => properties.field().map(drop)?,
+            property::SUBSCRIPTION_IDENTIFIER => properties.varint().map(drop)?,
+            property::USER => properties.field().and_then(|_| properties.field()).map(drop)?,
+            _ => return Err(DecodeError::Malformed("field or property not allowed here")),
+        }
+        if id != property::USER && seen & 1 << id != 0 {
+            return Err(DecodeError::Protocol("property stands twice"));
+        }
+        seen |= 1 << id;
+    }
+    Ok(())
 }

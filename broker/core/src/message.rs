@@ -44,7 +44,7 @@ impl Message {
     /// The will of a client, published now.
     #[must_use]
     pub fn of_will(will: Will, client_id: ByteString, now_ms: u64) -> Self {
-        let Will { topic, payload, qos, retain, properties, delay_secs: _ } = will;
+        let Will { topic, payload, qos, retain, properties, delay_secs: _, author: _ } = will;
         Self {
             topic,
             payload,

@@ -8,7 +8,7 @@ mod subscribe;
 mod words;
 
 pub use ack::{Ack, AckKind, Disconnect};
-pub use connect::{ConnAck, ConnAckProperties, Connect, Will};
+pub use connect::{ConnAck, ConnAckProperties, Connect, Will, WillAuthor};
 pub use publish::{PublishPacket, PublishProperties};
 pub use reason::ReasonCode;
 pub use subscribe::{

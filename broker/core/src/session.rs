@@ -14,5 +14,6 @@ pub mod in_flight;
 pub mod inbound;
 pub mod offsets;
 pub mod outbound;
+pub mod pace;
 pub mod state;
 pub mod timers;

@@ -84,10 +84,18 @@ impl TopicName {
         Self(ByteString::from(self.as_str()))
     }
 
-    /// Whether only the broker itself publishes to it: `$SYS` and below.
+    /// Whether only the broker itself publishes to it: `$SYS` and below, but for the states of bridges.
     #[must_use]
     pub fn is_of_broker(&self) -> bool {
         self.0.strip_prefix("$SYS").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            && !self.is_state_of_bridge()
+    }
+
+    /// Whether it is `$SYS/broker/connection/NAME/state`, where a bridge of mosquitto says whether it is connected.
+    #[must_use]
+    pub fn is_state_of_bridge(&self) -> bool {
+        let rest = self.0.strip_prefix("$SYS/broker/connection/");
+        rest.and_then(|rest| rest.split_once('/')).is_some_and(|(_, last)| last == "state")
     }
 
     /// Whether it starts with `$`, so that wildcards at the first level do not match it (MQTT-4.7.2-1).
@@ -229,6 +237,12 @@ impl SubscriptionTarget {
     }
 }
 
+/// The number of levels of a name or filter.
+#[must_use]
+pub fn levels(text: &str) -> usize {
+    text.bytes().filter(|byte| *byte == b'/').count() + 1
+}
+
 fn check_text(text: &str) -> Result<(), TopicError> {
     if text.is_empty() {
         return Err(TopicError::Empty);
@@ -239,7 +253,7 @@ fn check_text(text: &str) -> Result<(), TopicError> {
     if text.contains('\0') {
         return Err(TopicError::Null);
     }
-    if text.bytes().filter(|byte| *byte == b'/').count() >= LEVELS_MAX {
+    if levels(text) > LEVELS_MAX {
         return Err(TopicError::TooDeep);
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config;
-use tokio::net::TcpListener;
+
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -33,7 +33,7 @@ impl TlsListener {
         let failed = |source| AdminError { address: address.clone(), source };
         let identity = Arc::new(PeerTls::new(config::PeerTls { ca_file, certificate_file, key_file }));
         identity.configs().await.map_err(|error| failed(io::Error::other(error)))?;
-        let socket = TcpListener::bind(&address).await.map_err(failed)?;
+        let socket = crate::sockets::bind(&address).await.map_err(failed)?;
         Ok(Self { connections: AdminListener::new(socket), identity, handshakes: JoinSet::new() })
     }
 }

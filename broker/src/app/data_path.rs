@@ -1,5 +1,7 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
+use super::StartError;
+use crate::access::Gate;
 use crate::admin::groups::GroupDirectory;
 use crate::admin::partitions::PartitionDirectory;
 use crate::admin::sessions::SessionDirectory;
@@ -7,11 +9,13 @@ use crate::admin::{IsReachable, ListTroubles, WaitingFor};
 use crate::cluster::{ClusterView, Forwarder, RouteExchange, Validity};
 use crate::connection::{ServiceParts, Services};
 use crate::log::Log;
+use crate::log::health::Troubles;
 use crate::log::logs::Logs;
 use crate::log::retained::{LoadError, RetainedStorage};
 use crate::metrics::Metrics;
 use crate::owner::OwnerSide;
 use crate::registry::Registry;
+use crate::reload::Reloads;
 use crate::router::Router;
 use crate::sys::PeerFigures;
 use futures::future::BoxFuture;
@@ -48,6 +52,10 @@ pub struct DataPath {
     pub registry: Arc<Registry>,
 
     pub metrics: Metrics,
+    pub gate: Arc<Gate>,
+    pub reloads: Arc<Reloads>,
+    /// What the status tells, beside the troubles of the log.
+    pub troubles: Arc<Troubles>,
 }
 
 /// What is built around the data path.
@@ -84,18 +92,21 @@ pub struct PeerWiring {
 }
 
 impl DataPath {
-    /// Builds router and registry on `foundation`.
+    /// Builds router, registry and gate on `foundation`.
     ///
     /// # Errors
     ///
-    /// [`prometheus::Error`] if a metric is registered twice, which is a bug.
-    pub fn new(foundation: Foundation) -> Result<Self, prometheus::Error> {
+    /// [`StartError::File`] if users or rules cannot be read.
+    pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
         let Foundation { own, partitioning, validity, log, logs: _, retained: _ } = foundation;
         let metrics = Metrics::new()?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
 
-        Ok(Self { own, validity, partitioning, router, registry, metrics })
+        let troubles = Arc::default();
+        let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
+        let gate = Gate::open(config, &reloads, &metrics)?;
+        Ok(Self { own, validity, partitioning, router, registry, metrics, gate, reloads, troubles })
     }
 
     /// Prepares the router, with the stored retained messages. Must complete before anything is published.
@@ -125,6 +136,7 @@ impl DataPath {
                 registry: Arc::clone(&self.registry),
 
                 owner: Arc::clone(&wiring.owner),
+                gate: Arc::clone(&self.gate),
             },
         )
     }

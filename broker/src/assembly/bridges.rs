@@ -21,6 +21,7 @@ use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Re
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::owner::wills::WillPublished;
+use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::session::in_flight::IncomingPublish;
@@ -175,6 +176,10 @@ impl Surroundings for BrokerSurroundings {
 
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
         self.coordination.raise_epoch(group, epoch);
+    }
+
+    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
+        self.data_path.gate.allows_will(client_id, will)
     }
 
     fn publish_will(

@@ -36,8 +36,8 @@ const LEASE_REASON_MAX: usize = 240;
 /// What is looked at, and who is told.
 pub(super) struct Observed {
     pub(super) logs: Arc<dyn Logs>,
-    /// What the owner reports of its groups.
-    pub(super) groups: Arc<Troubles>,
+    /// What the owner and the data path report.
+    pub(super) reported: Arc<Troubles>,
     pub(super) coordination: Arc<dyn Coordination>,
     pub(super) node: Arc<ClusterNode>,
 }
@@ -74,7 +74,7 @@ impl HealthWatch {
             );
             self.observed.check_clock(&clock);
             let troubles =
-                [self.observed.logs.troubles(), self.observed.groups.all(), absent, clock.all()].concat();
+                [self.observed.logs.troubles(), self.observed.reported.all(), absent, clock.all()].concat();
             self.observed.report_reach(&troubles, &mut reach, now);
             self.observed.send_publishers_away(&troubles, now);
             let told = memory.tell(&troubles, now, unix_ms());
@@ -220,6 +220,8 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Group(group) => (Named::PartitionGroups, Some(group.0)),
         Affected::Partition(partition) => (Named::Partitions, Some(partition.0)),
         Affected::Clock => (Named::Clock, None),
+        Affected::Access => (Named::Access, None),
+        Affected::Memory => (Named::Memory, None),
     }
 }
 

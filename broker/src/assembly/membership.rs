@@ -119,7 +119,7 @@ async fn wait_until_joined(leases: &LeaseCoordination) -> Result<(), MembershipE
 
 async fn bind(peers: &Peers) -> Result<TcpListener, MembershipError> {
     let failed = |source| MembershipError::Bind { address: peers.address.clone(), source };
-    TcpListener::bind(&peers.address).await.map_err(failed)
+    crate::sockets::bind(&peers.address).await.map_err(failed)
 }
 
 /// The address that peers dial: the configured one, else that of `listener`.

@@ -1,11 +1,13 @@
 //! Reads from one socket. The read buffer belongs to the thread; a connection keeps only the beginning of an incomplete
 //! packet.
 
+use crate::transport::Layered;
 use bytes::BytesMut;
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tidemill_codec::Codec;
 use tokio::io::AsyncReadExt;
@@ -18,12 +20,15 @@ const OWN_BUFFER_BYTES_MIN: usize = 16 * 1024;
 
 thread_local! {
     static READ_BUFFER: Cell<BytesMut> = Cell::new(BytesMut::new());
+    /// What TLS or WebSocket has yet to unwrap.
+    static WRAPPED: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
 /// The reading half of a connection.
 #[derive(Debug)]
 pub(super) struct Input {
     socket: OwnedReadHalf,
+    layered: Option<Arc<Layered>>,
     /// The beginning of an incomplete packet.
     rest: BytesMut,
     /// Whether the buffer that was handed out was `rest` itself.
@@ -33,8 +38,24 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn new(socket: OwnedReadHalf, rest: BytesMut) -> Self {
-        Self { socket, rest, is_rest: false, is_drained: false }
+    pub(super) fn new(socket: OwnedReadHalf, layered: Option<Arc<Layered>>) -> Self {
+        let mut rest = BytesMut::new();
+        // TLS may have read beyond its handshake.
+        if let Some(layered) = &layered {
+            layered.unwrap_into(&[], &mut rest);
+        }
+        Self { socket, layered, rest, is_rest: false, is_drained: false }
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.is_drained
+    }
+
+    /// Ends TLS and WebSocket, which have a handle of the writing half.
+    pub(super) fn close_layers(&mut self) {
+        if let Some(layered) = self.layered.take() {
+            layered.close();
+        }
     }
 
     /// Whether there are bytes that were not decoded.
@@ -51,26 +72,49 @@ impl Input {
     /// Reads once; the new bytes follow what was put back. Give the buffer to [`Input::put_back`] after use. Also
     /// returns the number of new bytes.
     pub(super) fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(BytesMut, usize)>> {
+        if let Some(end) = self.layered.as_ref().and_then(|layered| layered.take_end()) {
+            return Poll::Ready(Err(end));
+        }
         if self.is_drained {
             // The usual case: there is nothing to read, and the task is registered to be woken.
             ready!(self.socket.as_ref().poll_read_ready(context))?;
             self.is_drained = false;
         }
         let mut buffer = self.take_buffer();
-        let room = buffer.capacity() - buffer.len();
-        let outcome = pin!(self.socket.read_buf(&mut buffer)).poll(context);
-        match outcome {
-            Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-            Poll::Ready(Ok(count)) => {
-                self.is_drained = count < room;
-                Poll::Ready(Ok((buffer, count)))
-            }
-            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            Poll::Pending => {
-                self.put_back(buffer);
-                Poll::Pending
-            }
+        let before = buffer.len();
+        let outcome = if self.layered.is_some() {
+            self.poll_unwrapped(context, &mut buffer)
+        } else {
+            self.poll_socket(context, &mut buffer)
+        };
+        let count = buffer.len() - before;
+        if count > 0 {
+            return Poll::Ready(Ok((buffer, count)));
         }
+        self.put_back(buffer);
+        ready!(outcome)?;
+        // Only a part of a record, or a ping, which does not count for the keep alive.
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_socket(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<()>> {
+        let room = buffer.capacity() - buffer.len();
+        let count = ready!(pin!(self.socket.read_buf(buffer)).poll(context))?;
+        self.is_drained = count < room;
+        Poll::Ready(if count > 0 { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) })
+    }
+
+    fn poll_unwrapped(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<()>> {
+        let mut wrapped = WRAPPED.take();
+        wrapped.reserve(READ_BYTES_MAX);
+        let outcome = self.poll_socket(context, &mut wrapped);
+        if let Some(layered) = self.layered.as_ref().filter(|_| !wrapped.is_empty()) {
+            layered.unwrap_into(&wrapped, buffer);
+        }
+        wrapped.clear();
+        WRAPPED.set(wrapped);
+        outcome
     }
 
     /// Keeps what was not decoded and gives the thread its buffer back.
@@ -118,6 +162,15 @@ impl Input {
             }
             buffer.clear();
         }
+    }
+
+    /// Completes if the client leaves without having sent anything more. Cancel-safe.
+    pub(super) async fn abandoned(&mut self) {
+        if !self.has_rest() {
+            let Ok((bytes, _)) = self.read().await else { return };
+            self.put_back(bytes);
+        }
+        std::future::pending().await
     }
 
     /// Waits for bytes and returns them, after what was put back. For the time before CONNECT. Cancel-safe.

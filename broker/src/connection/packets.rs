@@ -1,6 +1,6 @@
 //! Handles the packets of a connected client.
 
-use super::Connection;
+use super::{Connection, stall};
 use crate::mailbox::{CloseReason, WriteBatch};
 use crate::router::PublishDone;
 use std::ops::ControlFlow;
@@ -52,7 +52,7 @@ impl Connection {
         publish: PublishPacket,
         batch: &mut WriteBatch,
     ) -> ControlFlow<CloseReason> {
-        if self.must_wait(&publish) {
+        if self.must_wait(&publish) || self.must_hold_back(&publish, batch.now_us()) {
             self.held = Some(Box::new(publish));
             return ControlFlow::Continue(());
         }
@@ -61,17 +61,26 @@ impl Connection {
         let opened = packet_id.map(|id| self.mailbox.open_ticket(id, publish.qos, batch));
         // A repeated PUBLISH sets a topic alias like any other.
         let publisher = &self.registered.request.client_id;
-        let message = match self.inbound.handle_publish(publish, publisher, batch.now_ms()) {
-            // The log would refuse it; checked before anybody receives it.
-            Ok(message) if self.is_too_large(&message) => {
-                return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
-            }
-            Ok(message) => Ok(Arc::new(message)),
-            Err(PublishRefusal::Answer(reason)) => Err(reason),
-            Err(PublishRefusal::Close(reason)) => {
-                return ControlFlow::Break(CloseReason::Broker(reason));
-            }
-        };
+        let can_be_overtaken = publish.retain && self.services.router.is_in_cluster();
+        let age_ms = if can_be_overtaken { stall::age_ms(self.heard_us, batch.now_us()) } else { 0 };
+        let message =
+            match self.inbound.handle_publish(publish, publisher, batch.now_ms().saturating_sub(age_ms)) {
+                // Where it cannot be told, it is dropped: a client that was closed would repeat it for ever.
+                Ok(message) if !self.may_publish(&message) => match opened {
+                    None => return ControlFlow::Continue(()),
+                    Some(_) if self.registered.request.version.is_v5() => Err(ReasonCode::NOT_AUTHORIZED),
+                    Some(_) => Err(ReasonCode::SUCCESS),
+                },
+                // The log would refuse it; checked before anybody receives it.
+                Ok(message) if self.is_too_large(&message) => {
+                    return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
+                }
+                Ok(message) => Ok(Arc::new(message)),
+                Err(PublishRefusal::Answer(reason)) => Err(reason),
+                Err(PublishRefusal::Close(reason)) => {
+                    return ControlFlow::Break(CloseReason::Broker(reason));
+                }
+            };
         match (message, opened) {
             (Ok(message), None) => {
                 self.services.router.publish(&message, &mut self.cache, PublishDone::Nobody, batch);
@@ -134,6 +143,12 @@ impl Connection {
             return true;
         }
         !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
+    }
+
+    /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.
+    fn must_hold_back(&mut self, publish: &PublishPacket, now_us: u64) -> bool {
+        self.relief = self.rights_relief(publish).or_else(|| self.pace_relief(publish, now_us));
+        self.relief.is_some()
     }
 
     fn handle_ack(&mut self, ack: &Ack, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {

@@ -1,5 +1,6 @@
 //! What all connections of a broker share.
 
+use crate::access::Gate;
 use crate::cluster::Validity;
 use crate::mailbox::{MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
@@ -33,6 +34,9 @@ pub struct Services {
     pub metrics: Metrics,
     /// Set once, when the broker stops.
     pub stopping: AtomicBool,
+    /// Set while the process is above its watermark.
+    pub short_of_memory: AtomicBool,
+    pub gate: Arc<Gate>,
 }
 
 /// The owners of all sessions, as this broker reaches them.
@@ -61,13 +65,14 @@ pub struct ServiceParts {
     pub registry: Arc<Registry>,
 
     pub owner: Arc<dyn OwnerSide>,
+    pub gate: Arc<Gate>,
 }
 
 impl Services {
     /// Builds the services with the limits of `config`.
     #[must_use]
     pub fn new(config: &Config, parts: ServiceParts) -> Arc<Self> {
-        let ServiceParts { own, validity, router, registry, owner } = parts;
+        let ServiceParts { own, validity, router, registry, owner, gate } = parts;
 
         let limits = Self::mailbox_limits(config);
         let metrics = router.metrics().clone();
@@ -92,6 +97,8 @@ impl Services {
             mailboxes: Arc::new(MailboxContext { limits, metrics: metrics.clone(), may_acknowledge }),
             metrics,
             stopping: AtomicBool::new(false),
+            short_of_memory: AtomicBool::new(false),
+            gate,
         })
     }
 
@@ -102,6 +109,11 @@ impl Services {
             messages: usize::try_from(config.limits.mailbox_messages).unwrap_or(usize::MAX),
             bytes: usize::try_from(config.limits.mailbox_bytes).unwrap_or(usize::MAX),
         }
+    }
+
+    #[must_use]
+    pub fn is_short_of_memory(&self) -> bool {
+        self.short_of_memory.load(Ordering::Relaxed)
     }
 
     /// Whether the broker is stopping: no more clients are accepted.

@@ -5,6 +5,7 @@ mod planned;
 
 use super::Connection;
 use super::retained::CatchingUp;
+use super::rights::Refusals;
 use super::shared::Joining;
 use crate::mailbox::{CloseReason, WriteBatch};
 use crate::owner::OwnerSideExt;
@@ -12,7 +13,7 @@ use crate::router::{LiveSubscription, RetainedRequest};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
 use planned::Planned;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tidemill_core::attach::{
@@ -39,6 +40,8 @@ struct Work {
 }
 
 enum Stage {
+    /// The service for rights is asked.
+    Judging(BoxFuture<'static, Refusals>, Planned<StoredSubscription>),
     /// The owners of shared subscriptions take the client in.
     Joining(Joining, Planned<StoredSubscription>),
     /// The owner of a persistent session stores subscriptions.
@@ -109,6 +112,9 @@ impl Connection {
         batch: &mut WriteBatch,
     ) -> Poll<Option<Stage>> {
         Poll::Ready(match stage {
+            Stage::Judging(refusals, planned) => {
+                self.join(planned.without(&ready!(refusals.as_mut().poll(context))), batch)
+            }
             Stage::Joining(owners, planned) => {
                 let planned = planned.without(&ready!(owners.as_mut().poll(context)));
                 self.subscribe(planned, batch)
@@ -166,6 +172,17 @@ impl Connection {
 
     fn begin_subscribe(&mut self, subscribe: &Subscribe, batch: &mut WriteBatch) -> Option<Stage> {
         let planned = self.plan(subscribe);
+        if !self.is_guarded {
+            return self.join(planned, batch);
+        }
+        let mut judging = self.judge(planned.newest());
+        match (&mut judging).now_or_never() {
+            Some(refusals) => self.join(planned.without(&refusals), batch),
+            None => Some(Stage::Judging(judging, planned)),
+        }
+    }
+
+    fn join(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
         match self.ask_groups(&planned.newest()) {
             Some(joining) => Some(Stage::Joining(joining, planned)),
             None => self.subscribe(planned, batch),
@@ -311,28 +328,6 @@ impl Connection {
             }
             vec![error.reason(Answer::SubAck); count]
         })
-    }
-
-    /// Refuses what is not supported or exceeds a limit; lowers the rest to the supported QoS.
-    fn plan(&self, subscribe: &Subscribe) -> Planned<StoredSubscription> {
-        let (mut new, mut new_bytes) = (BTreeSet::new(), 0);
-        let plan = |entry: &tidemill_core::packet::SubscribeEntry| {
-            let target =
-                SubscriptionTarget::parse(&entry.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
-            if !new.contains(&target) && !self.subscriptions.has_room_for(&target, new.len(), new_bytes) {
-                return Err(ReasonCode::QUOTA_EXCEEDED);
-            }
-            if !self.subscriptions.contains(&target) && new.insert(target.clone()) {
-                new_bytes += target.filter().as_str().len();
-            }
-            // Exactly once would need the owners of both the group and the session for each message.
-            let is_lowered =
-                matches!(target, SubscriptionTarget::Shared(_)) && self.services.router.is_in_cluster();
-            let qos = if is_lowered { entry.options.qos.min(QoS::AtLeastOnce) } else { entry.options.qos };
-            let options = SubscriptionOptions { qos, ..entry.options };
-            Ok(StoredSubscription { target, options, identifier: subscribe.identifier })
-        };
-        Planned { packet_id: subscribe.packet_id, entries: subscribe.entries.iter().map(plan).collect() }
     }
 
     /// Adds subscriptions to the session; returns those that the router must learn.

@@ -1,6 +1,6 @@
-//! One sweep per connection thread: keep alives, whether this broker may still act, and expired retained messages.
+//! One sweep per connection thread: keep alives, logins, whether this broker may still act, and expired retained messages.
 
-use super::Services;
+use super::{Services, stall};
 use crate::cluster::Validity;
 use crate::mailbox::{CloseReason, Mailbox, monotonic_us, unix_ms};
 use std::cell::RefCell;
@@ -79,11 +79,12 @@ pub(super) async fn sweep_thread(services: Arc<Services>, mut rounds: watch::Rec
     while rounds.changed().await.is_ok() {
         give_memory_back();
         let is_valid = services.validity.is_valid();
-        let now_ms = monotonic_us() / 1_000;
+        let (now_us, unix_ms) = (monotonic_us(), unix_ms());
+        stall::note_running(now_us);
         WATCHED.with_borrow(|watched| {
             for mailbox in watched.values() {
                 if is_valid {
-                    mailbox.sweep(now_ms);
+                    mailbox.sweep(now_us / 1_000, unix_ms);
                 } else {
                     mailbox.close(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
                 }

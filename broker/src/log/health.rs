@@ -22,6 +22,10 @@ pub enum Affected {
     Partition(Partition),
     /// The clock of this machine: it differs from the cluster's time.
     Clock,
+    /// Certificates, users or rules: a file is broken, or a service does not answer.
+    Access,
+    /// The process is above its watermark.
+    Memory,
 }
 
 /// Something that does not work now.

@@ -3,7 +3,7 @@
 use super::acks::encode_ack;
 use super::buffer::SHARED_PAYLOAD_BYTES_MIN;
 use super::{CloseReason, Inner, Mailbox, MailboxContext, MailboxLimits, WriteBatch};
-use crate::metrics::DropReason;
+use crate::metrics::{DropReason, shortened};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use std::num::NonZeroU16;
@@ -46,12 +46,15 @@ impl LiveDelivery<'_> {
 }
 
 impl Mailbox {
-    /// Delivers one message from memory. If the mailbox is full, a message at QoS 0 is dropped and counted; at QoS 1 and 2 the
-    /// client is disconnected with 0x97.
+    /// Delivers one message from memory. If the mailbox is full, it is dropped and counted; at QoS 1 and 2 a 5.0 client, which
+    /// can be told, is disconnected with 0x97.
     pub fn deliver(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) {
         let mut inner = self.lock_with_room(delivery.message.held_bytes());
         if !inner.takes_messages() {
             return;
+        }
+        if !inner.may_receive(delivery.message, delivery.qos) {
+            return self.context.metrics.count_drop(DropReason::NotAuthorized);
         }
         if self.context.limits.are_reached(&inner, delivery.message.held_bytes()) {
             return self.handle_full(inner, delivery.qos);
@@ -137,6 +140,9 @@ impl Mailbox {
                 is_repeated: false,
             };
             match inner.outbound.admit(delivery.qos, delivery.packet_id, source, kept) {
+                Admission::Send(sending) if !inner.may_receive(&delivery.message, sending.qos) => {
+                    withhold(&mut inner, &self.context, sending, &mut done)
+                }
                 Admission::Send(sending) => {
                     let outgoing = Outgoing {
                         message: &delivery.message,
@@ -168,6 +174,10 @@ impl Mailbox {
     /// Retained messages fill at most half of the mailbox, which leaves room for new messages, and they never cause a disconnect.
     pub fn deliver_retained(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) -> bool {
         let mut inner = self.inner.lock();
+        if !inner.may_receive(delivery.message, delivery.qos) {
+            self.context.metrics.count_drop(DropReason::NotAuthorized);
+            return true;
+        }
         inner.overtaken.as_ref().is_some_and(|overtaken| overtaken.has(delivery.message))
             || self.take_if_room(&mut inner, delivery, Source::Live, batch)
     }
@@ -198,8 +208,17 @@ impl Mailbox {
     }
 
     fn handle_full(&self, mut inner: MutexGuard<'_, Inner>, qos: QoS) {
-        if qos == QoS::AtMostOnce {
+        if qos == QoS::AtMostOnce || !inner.encoder.version().is_v5() {
             self.context.metrics.count_drop(DropReason::MailboxFull);
+            if qos != QoS::AtMostOnce
+                && let Some(left_out) = self.context.metrics.doors().take_line("mailbox")
+            {
+                tracing::info!(
+                    client_id = shortened(&inner.client_id),
+                    left_out,
+                    "client too slow; message dropped"
+                );
+            }
             return;
         }
         self.context.metrics.count_drop(DropReason::SlowClientClosed);
@@ -233,8 +252,17 @@ pub(super) fn encode_pending(
             sending,
             identifiers: pending.identifiers.as_deref().unwrap_or(&[]),
         };
-        encode(inner, context, outgoing, batch, done);
         is_any = true;
+        // The rules may have changed while it waited.
+        let is_shared = matches!(pending.source, Source::Shared(_));
+        if is_shared && !inner.may_receive_shared(&pending.message, sending.qos) {
+            break;
+        }
+        if is_shared || inner.may_receive(&pending.message, sending.qos) {
+            encode(inner, context, outgoing, batch, done);
+        } else {
+            withhold(inner, context, sending, done);
+        }
     }
     is_any
 }
@@ -298,6 +326,12 @@ fn encode(
             not_written(inner, sending, done);
         }
     }
+}
+
+/// Ends a delivery that the client has no right to.
+fn withhold(inner: &mut Inner, context: &MailboxContext, sending: Sending, done: &mut DeliveriesDone) {
+    context.metrics.count_drop(DropReason::NotAuthorized);
+    not_written(inner, sending, done);
 }
 
 fn not_written(inner: &mut Inner, sending: Sending, done: &mut DeliveriesDone) {

@@ -2,8 +2,9 @@
 
 use super::buffer::{Chunk, OutBuffer};
 use super::{CloseReason, Inner, Mailbox, wake};
+use crate::transport::Layered;
 use parking_lot::MutexGuard;
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::net::tcp::OwnedWriteHalf;
@@ -17,6 +18,8 @@ const CHUNKS_PER_FLUSH: usize = 8;
 pub enum Flush {
     /// A TCP socket. The thread that delivers a message writes to it.
     PlainTcp(Arc<OwnedWriteHalf>),
+    /// The same through TLS or WebSocket.
+    Layered(Arc<Layered>),
     /// No socket: only counts the chunks. Used by the health check.
     Probe(Arc<Probe>),
 }
@@ -124,7 +127,14 @@ impl Mailbox {
 impl Flush {
     fn write(&self, chunk: &mut Chunk) -> Written {
         match self {
-            Self::PlainTcp(socket) => write_socket(socket, chunk),
+            Self::PlainTcp(socket) => write_all(chunk, |chunk| match chunk.contiguous() {
+                Some(bytes) => socket.try_write(bytes),
+                None => socket.try_write_vectored(&chunk.slices()),
+            }),
+            Self::Layered(socket) => write_all(chunk, |chunk| match chunk.contiguous() {
+                Some(bytes) => socket.try_write(&[IoSlice::new(bytes)]),
+                None => socket.try_write(&chunk.slices()),
+            }),
             Self::Probe(probe) => {
                 chunk.advance(chunk.len());
                 probe.arrived.fetch_add(1, Ordering::AcqRel);
@@ -135,13 +145,9 @@ impl Flush {
     }
 }
 
-fn write_socket(socket: &OwnedWriteHalf, chunk: &mut Chunk) -> Written {
+fn write_all(chunk: &mut Chunk, write: impl Fn(&Chunk) -> io::Result<usize>) -> Written {
     while !chunk.is_empty() {
-        let outcome = match chunk.contiguous() {
-            Some(bytes) => socket.try_write(bytes),
-            None => socket.try_write_vectored(&chunk.slices()),
-        };
-        match outcome {
+        match write(chunk) {
             Ok(0) => return Written::Failed,
             Ok(count) => chunk.advance(count),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Written::Blocked,

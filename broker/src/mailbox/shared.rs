@@ -45,7 +45,7 @@ impl Mailbox {
         batch: &mut WriteBatch,
     ) -> Offer {
         let mut inner = self.lock_with_room(delivery.message.held_bytes());
-        if !inner.takes_messages() {
+        if !inner.takes_messages() || !inner.may_receive_shared(delivery.message, delivery.qos) {
             return Offer::Closed;
         }
         if self.context.limits.are_reached(&inner, delivery.message.held_bytes()) {
@@ -63,7 +63,9 @@ impl Mailbox {
         offset: Offset,
         batch: &mut WriteBatch,
     ) -> bool {
-        self.take_if_room(&mut self.inner.lock(), delivery, Source::Group(share, offset), batch)
+        let mut inner = self.inner.lock();
+        inner.may_receive_shared(delivery.message, delivery.qos)
+            && self.take_if_room(&mut inner, delivery, Source::Group(share, offset), batch)
     }
 
     /// Those of them above QoS 0 that have ended since the last call.

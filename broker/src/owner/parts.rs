@@ -6,6 +6,7 @@ use crate::cluster::{RouteExchange, Validity};
 use crate::log::Log;
 use crate::log::health::Troubles;
 use crate::log::state::State;
+use bytestring::ByteString;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::owner::wills::WillPublished;
+use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
 use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::pace::TokenBucket;
@@ -34,6 +36,8 @@ pub trait Surroundings: Send + Sync + 'static {
     fn is_linked(&self, host: &Member) -> bool;
     /// Reports that the group is served with a higher epoch than its lease has.
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
+    /// Whether the client still has the right to publish its will.
+    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool;
     /// Publishes a will as a client would. Nothing depends on whether the future is polled.
     fn publish_will(
         &self,

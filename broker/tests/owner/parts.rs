@@ -258,6 +258,10 @@ impl Surroundings for Around {
         true
     }
 
+    fn allows_will(&self, _client_id: &bytestring::ByteString, _will: &tidemill_core::packet::Will) -> bool {
+        true
+    }
+
     fn publish_will(&self, _: Message, _: Option<IncomingPublish>) -> BoxFuture<'static, WillPublished> {
         unreachable!("nobody here has a will")
     }

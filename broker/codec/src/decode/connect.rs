@@ -16,6 +16,8 @@ const WILL: u8 = 0b0000_0100;
 const WILL_QOS_AND_RETAIN: u8 = 0b0011_1000;
 const PASSWORD: u8 = 0b0100_0000;
 const USER_NAME: u8 = 0b1000_0000;
+/// In the protocol level: mosquitto's sign of a bridge.
+const BRIDGE: u8 = 0x80;
 
 /// Reads the protocol name and level, with which the body of a CONNECT begins.
 pub(crate) fn read_version(body: &[u8]) -> Result<Version, DecodeError> {
@@ -31,12 +33,19 @@ pub(crate) fn read_version(body: &[u8]) -> Result<Version, DecodeError> {
     }
 }
 
+/// Removes the sign of a bridge from the body of a CONNECT. Returns whether it was there.
+pub(crate) fn take_bridge_sign(body: &mut [u8]) -> bool {
+    let name_bytes = Reader::new(body).field().map_or(0, <[u8]>::len);
+    body.get_mut(2 + name_bytes).is_some_and(|level| std::mem::replace(level, *level & !BRIDGE) & BRIDGE != 0)
+}
+
 /// Decodes a complete CONNECT of `version`. A session expiry of 0 becomes `None`, as if it were absent.
 pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Result<Connect, DecodeError> {
     if version.is_v5() && !header.is_minimal() {
         return Err(DecodeError::Malformed("length is not in its shortest form"));
     }
     let body = packet.get(header.header_len..).unwrap_or_default();
+    super::check_flags(version, header.first_byte & 0x0F, 0)?;
     let flags = check_shape(version, body)?;
     let mut frame = super::frame(packet);
     let connect =
@@ -110,6 +119,7 @@ fn decode_v3(version: Version, frame: &mut BytesMut) -> Result<Connect, DecodeEr
             qos: quality(will.qos),
             retain: will.retain,
             delay_secs: 0,
+            author: None,
             properties: None,
         })),
     };
@@ -186,6 +196,7 @@ fn translate_will(will: v5::LastWill) -> Result<Box<Will>, DecodeError> {
         qos: quality(will.qos),
         retain: will.retain,
         delay_secs: will.will_delay_interval_sec.unwrap_or(0),
+        author: None,
         properties: (!is_plain).then(|| Box::new(properties)),
     }))
 }

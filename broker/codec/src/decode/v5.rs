@@ -3,7 +3,7 @@
 use super::connect::quality;
 use super::{IsShared, check_texts, check_topic_filter, own, pairs, refuse, skip_properties};
 use crate::DecodeError;
-use crate::wire::{FixedHeader, Reader, kind, property};
+use crate::wire::{FixedHeader, Reader, kind};
 use bytestring::ByteString;
 use rmqtt_codec::v5;
 use std::num::{NonZeroU16, NonZeroU32};
@@ -42,24 +42,7 @@ fn check_lengths(kind: u8, body: &[u8]) -> Result<(), DecodeError> {
     if reader.take(before).is_err() || reader.is_empty() {
         return Ok(()); // No properties, or too short: `rmqtt-codec` says which.
     }
-    if kind != kind::SUBSCRIBE {
-        return skip_properties(&mut reader);
-    }
-    let len = reader.varint()?;
-    let mut properties = Reader::new(reader.take(len)?);
-    while !properties.is_empty() {
-        match properties.u8()? {
-            property::SUBSCRIPTION_IDENTIFIER => {
-                properties.varint()?;
-            }
-            property::USER => {
-                properties.field()?;
-                properties.field()?;
-            }
-            _ => return Err(DecodeError::Malformed("property not allowed in SUBSCRIBE")),
-        }
-    }
-    Ok(())
+    skip_properties(&mut reader)
 }
 
 fn translate_subscribe(subscribe: v5::Subscribe) -> Result<Packet, DecodeError> {

@@ -122,6 +122,7 @@ fn will(version: Version) -> impl Strategy<Value = Will> {
                 qos,
                 retain,
                 delay_secs: if version.is_v5() { delay_secs } else { 0 },
+                author: None,
                 properties: none_if_empty(properties).filter(|_| version.is_v5()),
             })
         },

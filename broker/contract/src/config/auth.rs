@@ -69,14 +69,9 @@ impl Auth {
     /// Whether clients without credentials get in at `listener`.
     #[must_use]
     pub fn admits_anonymous(&self, listener: &Listener) -> bool {
-        listener.anonymous.unwrap_or(self.anonymous) || self.trusts_this_machine(listener)
-    }
-
-    /// Whether they get in only because they are on this machine.
-    #[must_use]
-    pub fn trusts_this_machine(&self, listener: &Listener) -> bool {
-        let has_choice = listener.anonymous.is_some() || self.anonymous || listener.takes_certificates();
-        !has_choice && listener.is_local() && self.sources().is_empty()
+        let has_users = listener.takes_certificates() || !self.sources().is_empty();
+        listener.anonymous.unwrap_or(self.anonymous)
+            || (listener.anonymous.is_none() && listener.is_local() && !has_users)
     }
 }
 

@@ -268,6 +268,7 @@ mod tests {
             qos: message.qos,
             retain: message.retain,
             delay_secs: 3,
+            author: None,
             properties: message.properties.clone(),
         };
         let stored_will = StoredWill { session_expiry_secs: 300, will: will.clone() };

@@ -104,15 +104,17 @@ impl<S: BuildHasher + Clone> Owner<S> {
         Ok(())
     }
 
-    /// A session belongs to its user, connected or not.
+    /// A session belongs to its user, connected or not. One of nobody goes to the first user who comes for it, so that
+    /// sessions survive when authentication is turned on.
     fn is_of_user(&mut self, request: &AttachRequest, now_ms: u64) -> bool {
+        let admits = |user: &Option<ByteString>| user.is_none() || *user == request.user;
         if let Some(attached) = self.clients.attached(&request.client_id) {
-            return attached.user == request.user;
+            return admits(&attached.user);
         }
         let partition = self.partition_of(&request.client_id);
         let session =
             self.queues.served(partition).and_then(|queues| queues.sessions.get(&request.client_id));
-        session.is_none_or(|session| session.meta().is_expired(now_ms) || session.meta().user == request.user)
+        session.is_none_or(|session| session.meta().is_expired(now_ms) || admits(&session.meta().user))
     }
 
     fn begin_attach(&mut self, attach: WaitingAttach, now: Now) {

@@ -45,6 +45,16 @@ pub struct Will {
     /// Between the end of the connection and the publish; 0 in 3.x.
     pub delay_secs: u32,
     pub properties: Option<Box<PublishProperties>>,
+    /// Set by the broker if rules are to be asked again when it is sent.
+    pub author: Option<Box<WillAuthor>>,
+}
+
+/// What rules know of the client of a will, beside its client id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WillAuthor {
+    pub user: Option<ByteString>,
+    pub address: ByteString,
+    pub listener: ByteString,
 }
 
 impl Will {

@@ -32,7 +32,7 @@ fn of_connack(reason: ReasonCode) -> Option<&'static str> {
         ReasonCode::SERVER_UNAVAILABLE => "the broker cannot serve this client id now, try again",
         ReasonCode::SERVER_BUSY => "another connection of this client id came first",
         ReasonCode::BAD_AUTHENTICATION_METHOD => "extended authentication is not served",
-        ReasonCode::TOPIC_NAME_INVALID => "the will topic is $SYS or below it",
+        ReasonCode::TOPIC_NAME_INVALID => "the will topic is $SYS or below it, or has too many levels",
         ReasonCode::QUOTA_EXCEEDED => {
             "the client id is too long for a persistent session, or the will too large"
         }
@@ -45,18 +45,21 @@ fn of_connack(reason: ReasonCode) -> Option<&'static str> {
 
 fn of_publish(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has more than 128 levels",
+        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has too many levels",
         ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload says that it is UTF-8, and is not",
         ReasonCode::QUOTA_EXCEEDED => "a limit of the broker is reached",
+        ReasonCode::NOT_AUTHORIZED => "the client has no right to publish this",
         _ => return None,
     })
 }
 
 fn of_suback(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::UNSPECIFIED_ERROR => "not every broker could confirm the subscription in time",
-        ReasonCode::NOT_AUTHORIZED => "the session belongs to another user",
-        ReasonCode::TOPIC_FILTER_INVALID => "the filter has more than 128 levels",
+        ReasonCode::UNSPECIFIED_ERROR => {
+            "a broker, or the service that knows the rights, did not answer in time"
+        }
+        ReasonCode::NOT_AUTHORIZED => "the client has no right to all of this filter",
+        ReasonCode::TOPIC_FILTER_INVALID => "the filter has too many levels",
         ReasonCode::QUOTA_EXCEEDED => {
             "the session has as many subscriptions as it may, or the filter is too long"
         }
@@ -70,11 +73,14 @@ fn of_disconnect(reason: ReasonCode) -> Option<&'static str> {
         ReasonCode::UNSPECIFIED_ERROR => "the broker cannot go on with this connection",
         ReasonCode::PROTOCOL_ERROR => "the packet may not come now, or not like this",
         ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR => "messages from another broker may have been lost",
-        ReasonCode::NOT_AUTHORIZED => "the session belongs to another user",
+        ReasonCode::NOT_AUTHORIZED => {
+            "the client has lost its right to a shared subscription or to its session"
+        }
+        ReasonCode::SERVER_BUSY => "the service that knows the rights does not answer",
         ReasonCode::SERVER_SHUTTING_DOWN => "the broker stops",
         ReasonCode::KEEP_ALIVE_TIMEOUT => "nothing came for one and a half times the keep alive",
         ReasonCode::SESSION_TAKEN_OVER => "a newer connection has this client id",
-        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has more than 128 levels",
+        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has too many levels",
         ReasonCode::RECEIVE_MAXIMUM_EXCEEDED => "more publishes than the receive maximum are unacknowledged",
         ReasonCode::TOPIC_ALIAS_INVALID => "the topic alias is above the maximum of CONNACK",
         ReasonCode::PACKET_TOO_LARGE => "an answer is larger than the client accepts",

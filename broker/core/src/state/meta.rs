@@ -138,6 +138,7 @@ mod tests {
                 qos: QoS::AtLeastOnce,
                 retain: true,
                 delay_secs: 3,
+                author: None,
                 properties: Some(Box::new(PublishProperties {
                     content_type: Some("x".into()),
                     ..PublishProperties::default()

@@ -2,19 +2,22 @@
 //! stores wills of clean sessions only if they are retained or above QoS 0.
 //!
 //! Value of a will: version, seconds that the session outlives its connection, the will. A will is its flags (bits 0-1
-//! QoS, 2 retain, 3 properties), topic, payload, delay and properties. Value of a deadline: version, flags (bit 0:
+//! QoS, 2 retain, 3 properties, 4 author, 5 its user), topic, payload, delay, properties, and its author's address, listener
+//! and user. Value of a deadline: version, flags (bit 0:
 //! the broker's own reason), milliseconds since the Unix epoch.
 
 use super::{STATE_VERSION, flag, read_flags, read_version_1};
 use crate::attach::SessionLifetime;
 use crate::binary::{FormatError, Reader, Writer};
 use crate::message::codec::{read_properties, write_properties};
-use crate::packet::{QoS, Will};
+use crate::packet::{QoS, Will, WillAuthor};
 use crate::topic::TopicName;
 use bytes::Bytes;
 
 const WILL_RETAIN: u8 = 1 << 2;
 const WILL_PROPERTIES: u8 = 1 << 3;
+const WILL_AUTHOR: u8 = 1 << 4;
+const WILL_USER: u8 = 1 << 5;
 const DUE_BROKERS_OWN: u8 = 1;
 
 /// The will of one connection.
@@ -113,17 +116,25 @@ pub fn decode(bytes: Bytes) -> Result<Will, FormatError> {
 }
 
 pub(super) fn write_will(writer: &mut Writer, will: &Will) {
+    let author = will.author.as_deref();
+    let user = author.and_then(|author| author.user.as_ref());
     writer.u8(will.qos as u8
+        | flag(author.is_some(), WILL_AUTHOR)
+        | flag(user.is_some(), WILL_USER)
         | flag(will.retain, WILL_RETAIN)
         | flag(will.properties.is_some(), WILL_PROPERTIES));
     writer.text(will.topic.as_str());
     writer.bytes(&will.payload);
     writer.number(will.delay_secs.into());
     write_properties(writer, will.properties.as_deref());
+    for text in author.into_iter().flat_map(|author| [&author.address, &author.listener]).chain(user) {
+        writer.text(text);
+    }
 }
 
 pub(super) fn read_will(reader: &mut Reader) -> Result<Will, FormatError> {
-    let flags = read_flags(reader, "will flags", 0b11 | WILL_RETAIN | WILL_PROPERTIES)?;
+    let flags =
+        read_flags(reader, "will flags", 0b11 | WILL_RETAIN | WILL_PROPERTIES | WILL_AUTHOR | WILL_USER)?;
     let qos = QoS::from_number(flags & 0b11)
         .ok_or(FormatError::Unknown { field: "will flags", value: flags.into() })?;
     let topic = TopicName::parse(reader.text("will topic")?)
@@ -131,7 +142,14 @@ pub(super) fn read_will(reader: &mut Reader) -> Result<Will, FormatError> {
     let payload = reader.bytes("will payload")?;
     let delay_secs = reader.number_u32("will delay")?;
     let properties = read_properties(reader, flags & WILL_PROPERTIES != 0)?;
-    Ok(Will { topic, payload, qos, retain: flags & WILL_RETAIN != 0, delay_secs, properties })
+    let author = (flags & WILL_AUTHOR != 0).then(|| read_author(reader, flags)).transpose()?;
+    Ok(Will { topic, payload, qos, retain: flags & WILL_RETAIN != 0, delay_secs, properties, author })
+}
+
+fn read_author(reader: &mut Reader, flags: u8) -> Result<Box<WillAuthor>, FormatError> {
+    let (address, listener) = (reader.text("will address")?, reader.text("will listener")?);
+    let user = (flags & WILL_USER != 0).then(|| reader.text("will user")).transpose()?;
+    Ok(Box::new(WillAuthor { user, address, listener }))
 }
 
 #[cfg(test)]
@@ -149,6 +167,7 @@ mod tests {
             qos: QoS::AtLeastOnce,
             retain: true,
             delay_secs: 3,
+            author: None,
             properties: Some(Box::new(properties)),
         }
     }

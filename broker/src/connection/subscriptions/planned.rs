@@ -1,9 +1,10 @@
 //! What one SUBSCRIBE or UNSUBSCRIBE asks for, entry by entry, and the reason codes of its answer.
 
+use crate::connection::Connection;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::attach::StoredSubscription;
-use tidemill_core::packet::{PacketId, ReasonCode};
-use tidemill_core::topic::SubscriptionTarget;
+use tidemill_core::packet::{PacketId, QoS, ReasonCode, Subscribe, SubscribeEntry, SubscriptionOptions};
+use tidemill_core::topic::{SubscriptionTarget, levels};
 
 /// The entries of one packet: those that are already refused, and those that continue.
 pub(super) struct Planned<T> {
@@ -50,5 +51,32 @@ impl Planned<StoredSubscription> {
             Err(refusal) => *refusal,
         };
         self.entries.iter().map(reason).collect()
+    }
+}
+
+impl Connection {
+    /// Refuses what is not supported or exceeds a limit; lowers the rest to the supported QoS.
+    pub(super) fn plan(&self, subscribe: &Subscribe) -> Planned<StoredSubscription> {
+        let (mut new, mut new_bytes) = (BTreeSet::new(), 0);
+        let plan = |entry: &SubscribeEntry| {
+            let target =
+                SubscriptionTarget::parse(&entry.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
+            if levels(target.filter().as_str()) > self.services.limits.topic_levels.into() {
+                return Err(ReasonCode::TOPIC_FILTER_INVALID);
+            }
+            if !new.contains(&target) && !self.subscriptions.has_room_for(&target, new.len(), new_bytes) {
+                return Err(ReasonCode::QUOTA_EXCEEDED);
+            }
+            if !self.subscriptions.contains(&target) && new.insert(target.clone()) {
+                new_bytes += target.filter().as_str().len();
+            }
+            // Exactly once would need the owners of both the group and the session for each message.
+            let is_lowered =
+                matches!(target, SubscriptionTarget::Shared(_)) && self.services.router.is_in_cluster();
+            let qos = if is_lowered { entry.options.qos.min(QoS::AtLeastOnce) } else { entry.options.qos };
+            let options = SubscriptionOptions { qos, ..entry.options };
+            Ok(StoredSubscription { target, options, identifier: subscribe.identifier })
+        };
+        Planned { packet_id: subscribe.packet_id, entries: subscribe.entries.iter().map(plan).collect() }
     }
 }

@@ -9,7 +9,7 @@ use tidemill_core::attach::{ConnectionEpoch, Deliver, OwnerReply};
 use tidemill_core::member::Member;
 use tidemill_core::message::Message;
 use tidemill_core::owner::effect::{Effect, Ticket};
-use tidemill_core::owner::wills::DueWill;
+use tidemill_core::owner::wills::{DueWill, WillPublished};
 use tidemill_core::partition::Partition;
 use tidemill_core::topic::TopicFilter;
 use tokio::time::timeout;
@@ -134,8 +134,13 @@ impl Group {
             return;
         }
         let DueWill { of, will, attempt } = due;
-        let message = Message::of_will(will, of.client_id.clone(), self.parts.surroundings.now_ms());
-        let published = self.parts.surroundings.publish_will(message, attempt);
+        let surroundings = &self.parts.surroundings;
+        let published = if surroundings.allows_will(&of.client_id, &will) {
+            surroundings
+                .publish_will(Message::of_will(will, of.client_id.clone(), surroundings.now_ms()), attempt)
+        } else {
+            Box::pin(std::future::ready(WillPublished::Over))
+        };
         if attempt.is_some() {
             self.jobs.push(async { Job::WillPublished { of, outcome: published.await } });
         }

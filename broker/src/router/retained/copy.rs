@@ -183,7 +183,9 @@ impl Router {
         let former = std::mem::take(&mut *retained.store.write());
         let (filter, now_ms) = (TopicFilter::parse("$SYS/#").expect("it is a filter"), unix_ms());
         former.search(Search { filter: &filter, from: None, visits_max: usize::MAX, now_ms }, |message| {
-            retained.set_in_memory(message, &self.metrics, now_ms);
+            if message.topic.is_of_broker() {
+                retained.set_in_memory(message, &self.metrics, now_ms);
+            }
             ControlFlow::Continue(())
         });
     }

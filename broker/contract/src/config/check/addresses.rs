@@ -1,10 +1,31 @@
 //! Addresses that the broker listens on or connects to.
 
 use super::{Config, ConfigError};
+use crate::config::Listener;
 use crate::network::socket_address;
 use std::net::SocketAddr;
 
 impl Config {
+    /// Whether `listener` is [optional](Listener::is_optional), and the admin API or the peers have its port.
+    #[must_use]
+    pub fn displaces(&self, listener: &Listener) -> bool {
+        let admin = socket_address(&self.admin.address);
+        let local =
+            admin.filter(|admin| !admin.ip().is_loopback()).map(|admin| admin.port().saturating_add(1));
+        let others = self
+            .admin
+            .tls
+            .iter()
+            .map(|tls| &tls.address)
+            .chain(self.peers.iter().map(|peers| &peers.address));
+        let mut ports = others
+            .filter_map(|address| socket_address(address))
+            .chain(admin)
+            .map(|address| address.port())
+            .chain(local);
+        listener.is_optional() && ports.any(|port| port == crate::ports::WS)
+    }
+
     pub(super) fn check_addresses(&self) -> Result<(), ConfigError> {
         if self.listeners.0.is_empty() {
             return Err(ConfigError::Missing { key: "listeners", reason: "clients could not connect" });

@@ -14,7 +14,7 @@ fn an_empty_file_is_the_standalone_broker() {
     let config = parse("{}").unwrap();
 
     config.check().unwrap();
-    assert_eq!(config.listeners.0[0].address, "127.0.0.1:1883");
+    assert_eq!(config.listeners.0[0].address, "localhost:1883");
     assert_eq!(config.admin.address, "127.0.0.1:8080");
     assert_eq!(counts(&config), (32, 16));
 }
@@ -124,8 +124,8 @@ fn names_and_addresses_that_must_differ_are_told_with_both_keys() {
         ("name: a, address: '127.0.0.1:1'", "name: ' ', address: '127.0.0.1:2'", "listeners[1].name is ' '"),
         (
             "name: a, address: '127.0.0.1:1'",
-            "name: b, address: 'localhost:2'",
-            "listeners[1].address is 'localhost:2', expected",
+            "name: b, address: 'example.com:2'",
+            "listeners[1].address is 'example.com:2', expected",
         ),
         (
             "name: a, address: '127.0.0.1:1'",

@@ -19,6 +19,7 @@ fn clean(qos: QoS) -> AttachRequest {
         qos,
         retain: false,
         delay_secs: 60,
+        author: None,
         properties: None,
     };
     AttachRequest { will: Some(Box::new(will)), ..request() }

@@ -60,6 +60,7 @@ pub(super) fn attach_request() -> core::AttachRequest {
             qos: QoS::AtLeastOnce,
             retain: true,
             delay_secs: 5,
+            author: None,
             properties: Some(Box::new(properties())),
         })),
     }

@@ -1,21 +1,31 @@
-//! Parses a config. Errors name the key, as the manual does, and no Rust types.
+//! Parses a config or a file of rules. Errors name the key, as the manual does, and no Rust types.
 
+use serde::de::DeserializeOwned;
 use serde_saphyr::Error;
-use tidemill_contract::config::Config;
 
-/// Why a text is not a valid config.
+/// Why a text is not valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(crate) struct Fault {
     /// Names the key.
-    pub(super) message: String,
+    pub(crate) message: String,
     /// Line and column, from 1; `None` if the message has them or they are unknown.
-    pub(super) place: Option<(u64, u64)>,
+    pub(crate) place: Option<(u64, u64)>,
+}
+
+impl std::fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.message)?;
+        self.place.map_or(Ok(()), |(line, column)| write!(formatter, ", line {line}, column {column}"))
+    }
 }
 
 /// Reads YAML, or JSON, which is YAML, too.
-pub(super) fn parse(text: &str) -> Result<Config, Fault> {
+pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
     let mut path = String::new();
-    let options = serde_saphyr::options! { with_snippet: false };
+    // Rules for a fleet have more nodes than the parser takes by default; aliases cannot multiply them beyond this.
+    let most = text.len().max(1_000_000);
+    let budget = serde_saphyr::budget! { max_nodes: most, max_events: 2 * most };
+    let options = serde_saphyr::options! { with_snippet: false, budget: budget };
     let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, options, |deserializer| {
         serde_path_to_error::deserialize(deserializer).map_err(|error| {
             path = error.path().to_string();
@@ -114,6 +124,11 @@ fn found_words(found: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidemill_contract::config::Config;
+
+    fn parse(text: &str) -> Result<Config, Fault> {
+        super::parse(text)
+    }
 
     #[test]
     fn what_does_not_fit_is_told_by_its_key_and_in_the_words_of_the_manual() {

@@ -1,0 +1,48 @@
+//! A file with one `user:hash` on each line, as mosquitto has it. A name may contain colons: no hash does.
+
+use crate::hash::PasswordHash;
+use crate::text::{LineError, entries};
+use std::collections::BTreeMap;
+
+/// The users of a file.
+///
+/// # Errors
+///
+/// [`LineError`]: use nothing of the file.
+pub fn parse(text: &str) -> Result<BTreeMap<String, PasswordHash>, LineError> {
+    let mut users = BTreeMap::new();
+    for (line, entry) in entries(text) {
+        let wrong = |reason: String| LineError { line, reason };
+        let (user, hash) = split(entry).ok_or_else(|| wrong("expected USER:HASH".to_owned()))?;
+        let hash = PasswordHash::parse(hash).map_err(|error| wrong(error.to_string()))?;
+        if users.insert(user.to_owned(), hash).is_some() {
+            return Err(wrong(format!("user {user:?} is there twice")));
+        }
+    }
+    Ok(users)
+}
+
+/// Whether a file can hold a user of this name.
+#[must_use]
+pub fn takes_name(user: &str) -> bool {
+    let is_lost =
+        |letter: char| letter.is_control() || ['\u{FEFF}', char::REPLACEMENT_CHARACTER].contains(&letter);
+    !user.is_empty() && user.trim() == user && !user.starts_with('#') && !user.contains(is_lost)
+}
+
+/// The file with `hash` for `user`, or without that user. All other lines stay.
+#[must_use]
+pub fn with_user(text: &str, user: &str, hash: Option<&str>) -> String {
+    let mut new = hash.map(|hash| format!("{user}:{hash}\n"));
+    let is_users = |line: &str| split(line).is_some_and(|(name, _)| name == user);
+    let kept: String = text
+        .lines()
+        .filter_map(|line| if is_users(line) { new.take() } else { Some(format!("{line}\n")) })
+        .collect();
+    kept + &new.unwrap_or_default()
+}
+
+fn split(entry: &str) -> Option<(&str, &str)> {
+    let (user, hash) = entry.rsplit_once(':')?;
+    Some((user.trim(), hash.trim())).filter(|(user, _)| !user.is_empty())
+}

@@ -1,0 +1,219 @@
+//! Rules in the form that is evaluated, whichever file or token they come from.
+
+use crate::client::{Client, NAMES};
+use crate::expectation::Expectation;
+use crate::template::Template;
+use regex::{Regex, RegexBuilder};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tidemill_contract::config::Permission;
+use tidemill_contract::network::Network;
+use tidemill_contract::rules::{self, Action, RulesFile};
+use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
+
+/// Memory of one compiled regular expression.
+const REGEX_BYTES_MAX: usize = 4 << 20;
+
+/// The rules of one file, token or answer, and their tests.
+#[derive(Debug, Clone, Default)]
+pub struct RuleSet {
+    rules: Vec<Arc<Rule>>,
+    /// Positions of the rules that name users, so that a login does not look at those of all others.
+    by_user: BTreeMap<String, Vec<usize>>,
+    /// Positions of the other rules.
+    general: Vec<usize>,
+    pub(crate) expectations: Vec<Expectation>,
+}
+
+/// A rule or a test cannot be used, and with it the others.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{place}: {reason}")]
+pub struct RuleError {
+    /// Such as `rule 3`.
+    pub place: String,
+    pub reason: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Rule {
+    /// Where people find it.
+    pub(crate) origin: String,
+    pub(crate) permission: Permission,
+    pub(crate) cases: Cases,
+    pub(crate) who: Who,
+    /// Empty for all topics.
+    pub(crate) topics: Vec<Pattern>,
+}
+
+/// For each action, one bit for each pair of QoS and retain flag that a rule is about.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Cases {
+    pub(crate) publish: u8,
+    pub(crate) subscribe: u8,
+    pub(crate) receive: u8,
+}
+
+impl Cases {
+    pub(crate) const ANY: u8 = 0b11_1111;
+    pub(crate) const ALL: Self = Self { publish: Self::ANY, subscribe: Self::ANY, receive: Self::ANY };
+
+    pub(crate) fn bit(qos: u8, retain: bool) -> u8 {
+        1 << (2 * qos + u8::from(retain))
+    }
+}
+
+/// Conditions on the client, beside the names of users.
+#[derive(Debug, Default)]
+pub(crate) struct Who {
+    pub(crate) anonymous: Option<bool>,
+    /// mosquitto's patterns are not for clients with a wildcard in a name.
+    pub(crate) needs_plain_names: bool,
+    pub(crate) user_regex: Option<Regex>,
+    pub(crate) client_ids: BTreeSet<String>,
+    pub(crate) client_id_regex: Option<Regex>,
+    pub(crate) addresses: Vec<Network>,
+    pub(crate) listeners: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pattern {
+    pub(crate) filter: Template,
+    /// It is about subscriptions to this very filter.
+    pub(crate) is_literal: bool,
+}
+
+impl RuleSet {
+    /// `source` is what messages call the file.
+    ///
+    /// # Errors
+    ///
+    /// [`RuleError`]: use nothing of the file.
+    pub fn compile(file: &RulesFile, source: &str) -> Result<Self, RuleError> {
+        let mut set = Self::default();
+        for (rule, number) in file.rules.iter().zip(1..) {
+            let name = rule.name.as_ref().map(|name| format!(" ({name})"));
+            let place = format!("rule {number}{}", name.unwrap_or_default());
+            let compiled = Rule::compile(rule, format!("{source}, {place}"));
+            set.push(&rule.users, compiled.map_err(|reason| RuleError { place, reason })?);
+        }
+        for sentence in &file.expect {
+            let wrong = |reason| RuleError { place: format!("expect {sentence:?}"), reason };
+            set.expectations.push(Expectation::parse(sentence).map_err(wrong)?);
+        }
+        Ok(set)
+    }
+
+    /// Adds a rule for these users; without any, for everybody.
+    pub(crate) fn push(&mut self, users: &[String], rule: Rule) {
+        if users.is_empty() {
+            self.general.push(self.rules.len());
+        }
+        for user in users {
+            self.by_user.entry(user.clone()).or_default().push(self.rules.len());
+        }
+        self.rules.push(Arc::new(rule));
+    }
+
+    /// The names of listeners in the rules.
+    pub fn listeners(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().flat_map(|rule| &rule.who.listeners).map(String::as_str)
+    }
+
+    /// The rules that are about `client`, in their order.
+    pub(crate) fn about(&self, client: &Client) -> impl Iterator<Item = &Arc<Rule>> {
+        let own = client.user.as_deref().and_then(|user| self.by_user.get(user));
+        let mut positions: Vec<_> = self.general.iter().chain(own.into_iter().flatten()).collect();
+        positions.sort();
+        positions.into_iter().map(|position| &self.rules[*position]).filter(|rule| rule.who.includes(client))
+    }
+}
+
+impl Rule {
+    /// A rule about every client and topic.
+    pub(crate) fn general(origin: String, permission: Permission, cases: Cases) -> Self {
+        Self { origin, permission, cases, who: Who::default(), topics: Vec::new() }
+    }
+
+    pub(crate) fn compile(rule: &rules::Rule, origin: String) -> Result<Self, String> {
+        let (permission, actions) = match (rule.allow.is_empty(), rule.deny.is_empty()) {
+            (false, true) => (Permission::Allow, &rule.allow),
+            (true, false) => (Permission::Deny, &rule.deny),
+            _ => return Err("it needs either allow or deny".to_owned()),
+        };
+        let who = Who {
+            anonymous: rule.anonymous,
+            needs_plain_names: false,
+            user_regex: rule.user_regex.as_deref().map(regex).transpose()?,
+            client_ids: rule.client_ids.iter().cloned().collect(),
+            client_id_regex: rule.client_id_regex.as_deref().map(regex).transpose()?,
+            addresses: rule.addresses.clone(),
+            listeners: rule.listeners.clone(),
+        };
+        let topics = rule.topics.iter().map(|text| Pattern::parse(text)).collect::<Result<_, _>>()?;
+        Ok(Self { origin, permission, cases: cases(rule, actions)?, who, topics })
+    }
+}
+
+fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {
+    if rule.qos.iter().any(|qos| *qos > 2) {
+        return Err("qos is 0, 1 or 2".to_owned());
+    }
+    let pairs = (0..3).flat_map(|qos| [(qos, false), (qos, true)]);
+    let bits = pairs
+        .filter(|(qos, retain)| {
+            (rule.qos.is_empty() || rule.qos.contains(qos)) && rule.retain != Some(!retain)
+        })
+        .fold(0, |bits, (qos, retain)| bits | Cases::bit(qos, retain));
+    let of = |wanted: &[Action]| if actions.iter().any(|action| wanted.contains(action)) { bits } else { 0 };
+    let subscribe = of(&[Action::Subscribe, Action::All]);
+    if subscribe != 0 && rule.retain.is_some() {
+        return Err("retain is for publish and receive; a subscription has no such flag".to_owned());
+    }
+    // A subscription brings messages at any lower QoS, so refusing one QoS of it says nothing about a message.
+    let is_about_messages = if rule.deny.is_empty() { subscribe != 0 } else { subscribe == Cases::ANY };
+    let receive = if is_about_messages { Cases::ANY } else { of(&[Action::Receive]) };
+    Ok(Cases { publish: of(&[Action::Publish, Action::All]), subscribe, receive })
+}
+
+fn regex(text: &str) -> Result<Regex, String> {
+    RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
+        let error = error.to_string();
+        format!("{text:?} is no regular expression ({})", error.lines().last().unwrap_or_default())
+    })
+}
+
+impl Who {
+    fn includes(&self, client: &Client) -> bool {
+        let (user, client_id) = (client.user.as_deref(), &*client.client_id);
+        let has_wildcard =
+            || client_id.contains(['+', '#']) || user.is_some_and(|user| user.contains(['+', '#']));
+        let is_in = |network: &Network| client.address.is_some_and(|address| network.contains(address));
+        self.anonymous.is_none_or(|anonymous| anonymous == user.is_none())
+            && !(self.needs_plain_names && has_wildcard())
+            && (self.client_ids.is_empty() || self.client_ids.contains(client_id))
+            && (self.addresses.is_empty() || self.addresses.iter().any(is_in))
+            && (self.listeners.is_empty() || self.listeners.iter().any(|name| **name == *client.listener))
+            && self.user_regex.as_ref().is_none_or(|regex| user.is_some_and(|user| regex.is_match(user)))
+            && self.client_id_regex.as_ref().is_none_or(|regex| regex.is_match(client_id))
+    }
+}
+
+impl Pattern {
+    fn parse(text: &str) -> Result<Self, String> {
+        let literal = text.strip_prefix("eq ");
+        let filter = literal.unwrap_or(text);
+        if SubscriptionTarget::is_shared_text(filter) {
+            return Err(format!(
+                "{text:?}: a shared subscription is judged by its filter; leave out the name of the group"
+            ));
+        }
+        Self::new(Template::parse(filter, NAMES)?, literal.is_some())
+            .map_err(|reason| format!("{text:?}: {reason}"))
+    }
+
+    pub(crate) fn new(filter: Template, is_literal: bool) -> Result<Self, String> {
+        TopicFilter::parse(filter.fill(|_| Some("x")).unwrap_or_default())
+            .map_err(|error| error.to_string())?;
+        Ok(Self { filter, is_literal })
+    }
+}

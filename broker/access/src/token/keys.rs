@@ -1,0 +1,132 @@
+//! The keys that sign tokens. The kind of a key says which algorithms it is for, whatever a token claims.
+
+use super::decode;
+use ring::hmac;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+use x509_parser::oid_registry::OID_SIG_ED25519;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
+use x509_parser::public_key::{PublicKey, RSAPublicKey};
+
+const RSA_BYTES_MIN: usize = 256;
+
+pub struct Key {
+    id: Option<String>,
+    algorithm: Option<String>,
+    material: Material,
+}
+
+enum Material {
+    Secret(Vec<u8>),
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    /// A point of P-256 or P-384, not compressed.
+    Curve(Vec<u8>),
+    Ed25519(Vec<u8>),
+}
+
+/// A file or an answer has nothing to check tokens with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected JWKS or PEM with a public key: RSA of 2048 bits or more, P-256, P-384 or Ed25519")]
+pub struct NoKeys;
+
+/// The public keys of a JWKS document or of PEM. Those of other kinds are left out.
+///
+/// # Errors
+///
+/// [`NoKeys`]: go on with the former ones.
+pub fn parse(bytes: &[u8]) -> Result<Vec<Key>, NoKeys> {
+    let keys: Vec<_> = match serde_json::from_slice::<Value>(bytes) {
+        Ok(set) => set["keys"].as_array().into_iter().flatten().filter_map(of_jwk).collect(),
+        Err(_) => Pem::iter_from_buffer(bytes)
+            .map_while(Result::ok)
+            .filter_map(|pem| of_pem(&pem))
+            .map(Key::of)
+            .collect(),
+    };
+    if keys.is_empty() { Err(NoKeys) } else { Ok(keys) }
+}
+
+fn of_jwk(jwk: &Value) -> Option<Key> {
+    let bytes = |name: &str| decode(jwk[name].as_str()?);
+    let text = |name: &str| jwk[name].as_str().map(str::to_owned);
+    let material = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+        ("RSA", _) => rsa(&bytes("n")?, &bytes("e")?)?,
+        ("EC", Some("P-256" | "P-384")) => Material::Curve([vec![4], bytes("x")?, bytes("y")?].concat()),
+        ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
+        _ => return None,
+    };
+    (jwk["use"] != "enc").then(|| Key { id: text("kid"), algorithm: text("alg"), material })
+}
+
+fn of_pem(pem: &Pem) -> Option<Material> {
+    let info = match pem.label.as_str() {
+        "CERTIFICATE" => pem.parse_x509().ok()?.tbs_certificate.subject_pki,
+        "PUBLIC KEY" => SubjectPublicKeyInfo::from_der(&pem.contents).ok()?.1,
+        _ => {
+            return RSAPublicKey::from_der(&pem.contents)
+                .ok()
+                .and_then(|(_, key)| rsa(key.modulus, key.exponent));
+        }
+    };
+    if let PublicKey::RSA(key) = info.parsed().ok()? {
+        return rsa(key.modulus, key.exponent);
+    }
+    let point = info.subject_public_key.data.to_vec();
+    if info.algorithm.algorithm == OID_SIG_ED25519 {
+        return Some(Material::Ed25519(point));
+    }
+    matches!(point.len(), 65 | 97).then_some(Material::Curve(point))
+}
+
+fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<Material> {
+    let [n, e] = [modulus, exponent]
+        .map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
+    (n.len() >= RSA_BYTES_MIN).then_some(Material::Rsa(RsaPublicKeyComponents { n, e }))
+}
+
+impl Key {
+    /// The key of HS256, HS384 and HS512.
+    #[must_use]
+    pub fn secret(bytes: &[u8]) -> Self {
+        Self::of(Material::Secret(bytes.to_vec()))
+    }
+
+    fn of(material: Material) -> Self {
+        Self { id: None, algorithm: None, material }
+    }
+
+    pub(super) fn may_be(&self, id: Option<&str>, algorithm: &str) -> bool {
+        self.id.as_deref().zip(id).is_none_or(|(own, named)| own == named)
+            && self.algorithm.as_deref().is_none_or(|own| own == algorithm)
+    }
+
+    pub(super) fn has_signed(&self, algorithm: &str, text: &[u8], proof: &[u8]) -> bool {
+        let shared = |hash, secret| hmac::verify(&hmac::Key::new(hash, secret), text, proof);
+        let public = |how: &'static dyn signature::VerificationAlgorithm, point| {
+            UnparsedPublicKey::new(how, point).verify(text, proof)
+        };
+        let verified = match (&self.material, algorithm) {
+            (Material::Secret(secret), "HS256") => shared(hmac::HMAC_SHA256, secret),
+            (Material::Secret(secret), "HS384") => shared(hmac::HMAC_SHA384, secret),
+            (Material::Secret(secret), "HS512") => shared(hmac::HMAC_SHA512, secret),
+            (Material::Rsa(key), "RS256") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA256, text, proof),
+            (Material::Rsa(key), "RS384") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA384, text, proof),
+            (Material::Rsa(key), "RS512") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA512, text, proof),
+            (Material::Rsa(key), "PS256") => key.verify(&signature::RSA_PSS_2048_8192_SHA256, text, proof),
+            (Material::Rsa(key), "PS384") => key.verify(&signature::RSA_PSS_2048_8192_SHA384, text, proof),
+            (Material::Rsa(key), "PS512") => key.verify(&signature::RSA_PSS_2048_8192_SHA512, text, proof),
+            (Material::Curve(point), "ES256") => public(&signature::ECDSA_P256_SHA256_FIXED, point),
+            (Material::Curve(point), "ES384") => public(&signature::ECDSA_P384_SHA384_FIXED, point),
+            (Material::Ed25519(point), "EdDSA" | "Ed25519") => public(&signature::ED25519, point),
+            _ => return false,
+        };
+        verified.is_ok()
+    }
+}
+
+impl std::fmt::Debug for Key {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Key").field("id", &self.id).finish_non_exhaustive()
+    }
+}

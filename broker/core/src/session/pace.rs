@@ -1,0 +1,48 @@
+//! Limits a rate by time: everything that passes costs some, and who is more than a second ahead waits.
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// Until when what has passed is paid for, in nanoseconds of a monotonic clock.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Pace(u64);
+
+impl Pace {
+    /// What `amount` costs at a rate.
+    #[must_use]
+    pub fn cost_ns(amount: usize, per_second: Option<u32>) -> u64 {
+        per_second.map_or(0, |rate| (amount as u64).saturating_mul(SECOND_NS).div_ceil(rate.max(1).into()))
+    }
+
+    /// Lets something pass, however large, or returns how many microseconds it has to wait.
+    pub fn pass(&mut self, cost_ns: u64, now_us: u64) -> Option<u64> {
+        let now_ns = now_us * 1_000;
+        let ahead_ns = self.0.checked_sub(now_ns + SECOND_NS);
+        if ahead_ns.is_none() {
+            self.0 = self.0.max(now_ns).saturating_add(cost_ns);
+        }
+        ahead_ns.map(|ahead_ns| ahead_ns / 1_000 + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many pass in ten seconds, after an hour of silence.
+    fn passing(cost_ns: u64) -> u32 {
+        let (mut pace, mut now_us, mut count) = (Pace::default(), 3_600_000_000, 0);
+        while now_us < 3_610_000_000 {
+            match pace.pass(cost_ns, now_us) {
+                None => count += 1,
+                Some(wait_us) => now_us += wait_us,
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn the_rate_passes_and_one_second_of_it_at_once() {
+        assert_eq!(passing(Pace::cost_ns(1, Some(50))), 550);
+        assert_eq!(passing(Pace::cost_ns(4_000, Some(1_000))), 3, "what is larger than the rate passes, too");
+    }
+}

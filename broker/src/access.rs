@@ -1,0 +1,272 @@
+//! Who gets in, and what they may do. `tidemill-access` decides; this module reads the files and asks the services.
+
+mod guard;
+mod passwords;
+pub(crate) mod rule_files;
+mod service;
+mod tokens;
+mod web;
+
+pub use guard::{Decision, Guard};
+
+use crate::metrics::{Metrics, shortened};
+use crate::reload::{Current, FileError, Reloads};
+use bytestring::ByteString;
+use passwords::Passwords;
+use service::Service;
+use std::sync::Arc;
+use tidemill_access::call::Answer;
+use tidemill_access::client::{Client, Grant};
+use tidemill_access::policy::{Act, Policy, Request};
+use tidemill_contract::config::{AclMode, AuthSource, Config, Permission};
+use tidemill_core::packet::{ReasonCode, Will};
+use tokens::Tokens;
+
+/// The sources of users and the rules of one broker.
+#[derive(Debug)]
+pub struct Gate {
+    sources: Vec<Source>,
+    policy: Current<Policy>,
+    /// It is asked where no rule applies.
+    rights: Option<Service>,
+    mode: AclMode,
+    reloads: Arc<Reloads>,
+    metrics: Metrics,
+}
+
+#[derive(Debug)]
+enum Source {
+    Passwords(Passwords),
+    Tokens(Box<Tokens>),
+    Service(Service),
+}
+
+/// Tells why a login does not hold any more. Called after files were read again.
+pub type Withdrawal = Box<dyn Fn() -> Option<&'static str> + Send + Sync>;
+
+/// The verified certificate of a client.
+pub struct Certificate {
+    pub common_name: String,
+    pub subject: String,
+    /// The one of them that the listener takes for the user name.
+    pub user: Option<ByteString>,
+    pub withdrawal: Withdrawal,
+}
+
+/// What a client comes with.
+pub struct Credentials<'a> {
+    /// With the user name of its CONNECT.
+    pub claimed: Client,
+    pub password: Option<&'a [u8]>,
+    pub certificate: Option<Certificate>,
+    /// Whether its listener takes clients that come with nothing.
+    pub may_be_anonymous: bool,
+}
+
+/// A client does not get in. The words are for the log: the client learns only the code.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    #[error("it has no credentials, and anonymous clients are not allowed")]
+    Anonymous,
+    #[error("{0}")]
+    Wrong(String),
+    #[error("{0}")]
+    Denied(String),
+    /// Trying again can succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl LoginError {
+    #[must_use]
+    pub fn reason(&self) -> ReasonCode {
+        match self {
+            Self::Anonymous | Self::Denied(_) => ReasonCode::NOT_AUTHORIZED,
+            Self::Wrong(_) => ReasonCode::BAD_USER_NAME_OR_PASSWORD,
+            Self::Unavailable(_) => ReasonCode::SERVER_UNAVAILABLE,
+        }
+    }
+}
+
+/// A source has let a client in.
+struct Login {
+    source: &'static str,
+    grant: Grant,
+    withdrawal: Option<Withdrawal>,
+}
+
+impl Login {
+    fn of_user(source: &'static str, user: Option<ByteString>) -> Self {
+        Self { source, grant: Grant { user, ..Grant::default() }, withdrawal: None }
+    }
+}
+
+/// What a source makes of a client that it does not refuse.
+enum Finding {
+    Known(Login),
+    /// With the reason; the next source is tried.
+    Unknown(&'static str),
+}
+
+impl Gate {
+    /// Reads the files of `auth` and `acl`, and has them watched. Asks no service yet.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]: the broker must not start.
+    pub fn open(config: &Config, reloads: &Arc<Reloads>, metrics: &Metrics) -> Result<Arc<Self>, FileError> {
+        let (auth, mut sources) = (&config.auth, Vec::new());
+        for source in auth.sources() {
+            sources.extend(match source {
+                AuthSource::PasswordFiles => Some(Source::Passwords(Passwords::open(
+                    "auth.passwordFiles",
+                    &auth.password_files,
+                    reloads,
+                )?)),
+                AuthSource::Mosquitto => {
+                    let file = auth.mosquitto.as_ref().and_then(|files| files.password_file.clone());
+                    Some(Source::Passwords(Passwords::open(
+                        "auth.mosquitto.passwordFile",
+                        file.as_slice(),
+                        reloads,
+                    )?))
+                }
+                AuthSource::Jwt => {
+                    auth.jwt.as_ref().map(|jwt| Tokens::open(jwt, reloads)).transpose()?.map(Source::Tokens)
+                }
+                AuthSource::Http => Service::of_logins(auth, reloads)?.map(Source::Service),
+            });
+        }
+        let own = config.clone();
+        Ok(Arc::new(Self {
+            sources,
+            policy: reloads.watch("acl", rule_files::paths(config), move |_| rule_files::load(&own))?,
+            rights: Service::of_rights(auth, reloads)?,
+            mode: config.acl.mode,
+            reloads: Arc::clone(reloads),
+            metrics: metrics.clone(),
+        }))
+    }
+
+    /// Keeps the keys of tokens up to date, until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        for source in &self.sources {
+            if let Source::Tokens(tokens) = source {
+                tokens.follow_issuer().await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Lets a client in. It has no guard if it is nobody and may do everything. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// [`LoginError`]: answer its reason.
+    pub async fn log_in(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+    ) -> Result<Option<Box<Guard>>, LoginError> {
+        let Login { source, grant, withdrawal } = self.identify(&credentials).await?;
+        self.metrics.doors().logins.with_label_values(&[source]).inc();
+        if self.sources.is_empty() && credentials.certificate.is_none() && self.policy.get().is_open() {
+            return Ok(None);
+        }
+        let withdrawals = withdrawal.into_iter().chain(credentials.certificate.map(|shown| shown.withdrawal));
+        let client = Client { user: grant.user.clone(), ..credentials.claimed };
+        Ok(Some(Box::new(Guard::new(Arc::clone(self), client, grant, withdrawals.collect()))))
+    }
+
+    /// The first source that knows the client decides.
+    async fn identify(&self, credentials: &Credentials<'_>) -> Result<Login, LoginError> {
+        let certificate = credentials.certificate.as_ref();
+        if let Some(certificate) = certificate.filter(|shown| shown.user.is_some() || self.sources.is_empty())
+        {
+            return Ok(Login::of_user("certificate", certificate.user.clone()));
+        }
+        let is_bare = credentials.claimed.user.is_none() && credentials.password.is_none();
+        if credentials.may_be_anonymous && (is_bare || self.sources.is_empty()) {
+            return Ok(Login::of_user("anonymous", None));
+        }
+        let (mut reasons, mut outage) = (Vec::new(), None);
+        for source in &self.sources {
+            let found = match source {
+                Source::Passwords(passwords) => Box::pin(passwords.identify(credentials)).await,
+                Source::Tokens(tokens) => Box::pin(tokens.identify(credentials)).await,
+                Source::Service(service) => Box::pin(service.identify(credentials)).await,
+            };
+            match found {
+                Ok(Finding::Known(login)) => return Ok(login),
+                Ok(Finding::Unknown(reason)) => reasons.push(reason),
+                Err(error @ LoginError::Unavailable(_)) => outage = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        let unknown = if is_bare || reasons.is_empty() {
+            LoginError::Anonymous
+        } else {
+            LoginError::Wrong(reasons.join("; "))
+        };
+        Err(outage.unwrap_or(unknown))
+    }
+
+    /// Whether a guard can answer [`Decision::Ask`].
+    #[must_use]
+    pub fn asks_rights(&self) -> bool {
+        self.rights.is_some()
+    }
+
+    /// Asks the service whether a request is allowed. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// [`LoginError::Unavailable`].
+    pub async fn ask(&self, client: &Client, request: Request<'_>) -> Result<bool, LoginError> {
+        let Some(service) = &self.rights else { return Ok(false) };
+        match Box::pin(service.ask(client, request)).await {
+            Ok(Answer::Allow(_)) => Ok(true),
+            Ok(Answer::Deny) => Ok(false),
+            Ok(Answer::Ignore) => Ok(self.policy.get().otherwise == Some(Permission::Allow)),
+            Err(_) if self.mode == AclMode::Report => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the rules of this moment let a will through.
+    #[must_use]
+    pub fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
+        let Some(author) = will.author.as_deref().cloned() else { return true };
+        let address = author.address.parse().ok();
+        let client =
+            Client { user: author.user, client_id: client_id.clone(), address, listener: author.listener };
+        let rights = self.policy.get().rights_of(&client, &Grant::default());
+        let verdict = rights.decide(publishing(will));
+        verdict.is_allowed
+            || verdict.rule.is_none() && self.asks_rights()
+            || self.refuse(&client, publishing(will), verdict.rule) == Decision::Allow
+    }
+
+    /// Counts and names a request that `rule`, or none, has denied.
+    fn refuse(&self, client: &Client, request: Request<'_>, rule: Option<&str>) -> Decision {
+        let (doors, action) = (self.metrics.doors(), request.act.as_str());
+        let (counts, event, decision) = match self.mode {
+            AclMode::Enforce => (&doors.denied, "denied", Decision::Deny),
+            AclMode::Report => (&doors.would_deny, "would be denied", Decision::Allow),
+        };
+        counts.with_label_values(&[action]).inc();
+        if let Some(left_out) = doors.take_line(action) {
+            let (client_id, user) = (shortened(&client.client_id), client.user.as_deref().map(shortened));
+            let rule =
+                rule.unwrap_or(if self.asks_rights() { "auth.http.rights" } else { "no rule applies" });
+            let (address, topic) = (client.address.map(tracing::field::display), shortened(request.topic));
+            tracing::info!(client_id, user, address, action, topic, rule, left_out, "{event}");
+        }
+        decision
+    }
+}
+
+/// What a will asks for.
+#[must_use]
+pub fn publishing(will: &Will) -> Request<'_> {
+    Request { act: Act::Publish, topic: will.topic.as_str(), qos: will.qos, retain: will.retain }
+}

@@ -1,0 +1,220 @@
+//! The rights of one connection. It follows changes of the rules with the next message.
+
+use super::{Gate, Withdrawal, publishing};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+use tidemill_access::client::{Client, Grant};
+use tidemill_access::known::KnownTopics;
+use tidemill_access::policy::{Act, Policy, Request, Rights};
+use tidemill_core::attach::StoredSubscription;
+use tidemill_core::message::Message;
+use tidemill_core::packet::{QoS, Will, WillAuthor};
+use tidemill_core::topic::SubscriptionTarget;
+
+/// Bytes of the service's answers that a connection remembers; beyond that it forgets all.
+const ANSWER_BYTES_MAX: usize = 128 << 10;
+/// About what an answer takes beside its topic.
+const ANSWER_BYTES: usize = 96;
+
+/// A denial is counted and logged already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    Allow,
+    Deny,
+    /// Call [`Gate::ask`], and tell the guard the answer.
+    Ask,
+}
+
+pub struct Guard {
+    gate: Arc<Gate>,
+    client: Client,
+    grant: Grant,
+    rights: Rights,
+    known: KnownTopics,
+    /// The generation of the files that `rights` and `known` are of.
+    rights_of: u64,
+    withdrawals: Box<[Withdrawal]>,
+    /// The generation at which they were last called. Files may have changed during the login.
+    withdrawals_of: Option<u64>,
+    /// Why the connection must end.
+    end: Option<&'static str>,
+    /// Present if there is a service for rights.
+    answers: Option<Box<Answers>>,
+}
+
+/// What the service has said.
+#[derive(Default)]
+struct Answers {
+    /// By topic, QoS and retain flag: whether it is allowed, and since when that is known.
+    publishes: BTreeMap<(String, QoS, bool), (bool, Instant)>,
+    bytes: usize,
+    /// It is not asked for each message: those of these subscriptions get through.
+    subscriptions: BTreeSet<SubscriptionTarget>,
+}
+
+impl Guard {
+    pub(super) fn new(gate: Arc<Gate>, client: Client, grant: Grant, withdrawals: Box<[Withdrawal]>) -> Self {
+        let rights_of = gate.reloads.generation();
+        let rights = gate.policy.get().rights_of(&client, &grant);
+        gate.metrics.doors().unfit_names.inc_by(rights.has_unfit_name().into());
+        let (known, answers) = (KnownTopics::default(), gate.asks_rights().then(Box::default));
+        Self {
+            gate,
+            client,
+            grant,
+            rights,
+            known,
+            rights_of,
+            withdrawals,
+            withdrawals_of: None,
+            end: None,
+            answers,
+        }
+    }
+
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Whether [`Self::may_publish`] needs a new answer of the service first.
+    pub fn must_ask(&mut self, request: Request<'_>) -> bool {
+        let Some(keeps) = self.gate.rights.as_ref().map(|service| service.answers_keep) else { return false };
+        !self.is_known(request)
+            && self.answer_to(request).is_none_or(|(_, since)| since.elapsed() >= keeps)
+            && self.rights.decide(request).rule.is_none()
+    }
+
+    pub fn note_publish(&mut self, request: Request<'_>, is_allowed: bool) {
+        let Some(answers) = &mut self.answers else { return };
+        answers.bytes += ANSWER_BYTES + request.topic.len();
+        if answers.bytes > ANSWER_BYTES_MAX {
+            (answers.publishes, answers.bytes) = (BTreeMap::new(), 0);
+        }
+        answers
+            .publishes
+            .insert((request.topic.to_owned(), request.qos, request.retain), (is_allowed, Instant::now()));
+    }
+
+    pub fn may_publish(&mut self, request: Request<'_>) -> bool {
+        self.is_known(request)
+            || self.judge(request, |guard| guard.answer_to(request).is_some_and(|(is_allowed, _)| is_allowed))
+    }
+
+    pub fn may_receive(&mut self, message: &Message, qos: QoS) -> bool {
+        let request =
+            Request { act: Act::Receive, topic: message.topic.as_str(), qos, retain: message.retain };
+        self.is_known(request)
+            || self.judge(request, |guard| {
+                let mut granted = guard.answers.iter().flat_map(|answers| &answers.subscriptions);
+                granted.any(|target| target.filter().matches(&message.topic))
+            })
+    }
+
+    /// What a subscription asks for.
+    #[must_use]
+    pub fn subscribing(subscription: &StoredSubscription) -> Request<'_> {
+        let (topic, qos) = (subscription.target.filter().as_str(), subscription.options.qos);
+        Request { act: Act::Subscribe, topic, qos, retain: false }
+    }
+
+    pub fn decide_subscription(&mut self, subscription: &StoredSubscription) -> Decision {
+        self.follow_rules();
+        let request = Self::subscribing(subscription);
+        let verdict = self.rights.decide(request);
+        let is_open = verdict.rule.is_none() && self.answers.is_some();
+        let mut denial = Some(verdict).filter(|verdict| !verdict.is_allowed && !is_open);
+        if matches!(subscription.target, SubscriptionTarget::Shared(_)) {
+            denial = denial.or_else(|| {
+                self.rights.gaps(request.topic, request.qos).find(|gap| gap.rule.is_some() || !is_open)
+            });
+        }
+        match denial {
+            Some(denial) => self.gate.refuse(&self.client, request, denial.rule),
+            None if is_open => Decision::Ask,
+            None => Decision::Allow,
+        }
+    }
+
+    pub fn note_subscription(&mut self, subscription: &StoredSubscription, is_allowed: bool) -> Decision {
+        if !is_allowed {
+            return self.gate.refuse(&self.client, Self::subscribing(subscription), None);
+        }
+        self.answers.get_or_insert_default().subscriptions.insert(subscription.target.clone());
+        Decision::Allow
+    }
+
+    /// Forgets the answers about subscriptions that have ended.
+    pub fn keep_subscriptions(&mut self, exists: impl FnMut(&SubscriptionTarget) -> bool) {
+        if let Some(answers) = &mut self.answers {
+            answers.subscriptions.retain(exists);
+        }
+    }
+
+    /// Who must still have the right when the will is sent; `None` if no file has a say in that.
+    #[must_use]
+    pub fn author_of(&self, will: &Will) -> Option<Box<WillAuthor>> {
+        let of_login = Policy::default().rights_of(&self.client, &self.grant);
+        let is_settled =
+            self.gate.policy.get().files.is_empty() || of_login.decide(publishing(will)).rule.is_some();
+        let Client { user, address, listener, .. } = self.client.clone();
+        let address = address.map(|address| address.to_string().into()).unwrap_or_default();
+        (!is_settled).then(|| Box::new(WillAuthor { user, address, listener }))
+    }
+
+    /// Whether the login has ended by now.
+    pub fn check_end(&mut self, now_ms: u64) -> bool {
+        let generation = self.gate.reloads.generation();
+        if self.grant.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
+            self.end = Some("the token or the login has expired");
+        } else if self.withdrawals_of.replace(generation) != Some(generation) {
+            self.end = self.end.or_else(|| self.withdrawals.iter().find_map(|withdrawal| withdrawal()));
+        }
+        self.end.is_some()
+    }
+
+    /// Why [`Self::check_end`] said so.
+    #[must_use]
+    pub fn end(&self) -> Option<&'static str> {
+        self.end
+    }
+
+    fn is_known(&mut self, request: Request<'_>) -> bool {
+        self.follow_rules();
+        self.known.allows(request)
+    }
+
+    fn follow_rules(&mut self) {
+        let generation = self.gate.reloads.generation();
+        if self.rights_of != generation {
+            self.rights = self.gate.policy.get().rights_of(&self.client, &self.grant);
+            (self.known, self.rights_of) = (KnownTopics::default(), generation);
+        }
+    }
+
+    fn judge(&mut self, request: Request<'_>, service_allows: impl FnOnce(&Self) -> bool) -> bool {
+        let verdict = self.rights.decide(request);
+        let is_of_service = verdict.rule.is_none() && self.answers.is_some();
+        let is_allowed = if is_of_service { service_allows(self) } else { verdict.is_allowed };
+        // Answers about publishing expire.
+        if is_allowed && !(is_of_service && request.act == Act::Publish) {
+            self.known.remember(request);
+        }
+        is_allowed || self.gate.refuse(&self.client, request, verdict.rule) == Decision::Allow
+    }
+
+    fn answer_to(&self, request: Request<'_>) -> Option<(bool, Instant)> {
+        self.answers
+            .as_ref()?
+            .publishes
+            .get(&(request.topic.to_owned(), request.qos, request.retain))
+            .copied()
+    }
+}
+
+impl std::fmt::Debug for Guard {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Guard").field("client", &self.client).finish_non_exhaustive()
+    }
+}

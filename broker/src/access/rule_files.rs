@@ -1,0 +1,51 @@
+//! Reads the files of rules that the config names, and runs their tests.
+
+use crate::reload::{FileError, read_text};
+use crate::yaml;
+use std::path::PathBuf;
+use tidemill_access::policy::Policy;
+use tidemill_access::rules::RuleSet;
+use tidemill_access::{expectation, mosquitto};
+use tidemill_contract::config::Config;
+
+pub(crate) fn paths(config: &Config) -> Vec<PathBuf> {
+    config.acl.files.iter().chain(of_mosquitto(config)).cloned().collect()
+}
+
+/// All rules, if they pass their tests.
+pub(super) fn load(config: &Config) -> Result<Policy, FileError> {
+    let policy = read(config)?;
+    expectation::check(&policy).map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
+    let is_unknown = |name: &&str| config.listeners.0.iter().all(|listener| listener.name != *name);
+    if let Some(listener) = policy.files.iter().flat_map(RuleSet::listeners).find(is_unknown) {
+        tracing::warn!(listener, "a rule names a listener that this broker does not have");
+    }
+    Ok(policy)
+}
+
+pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
+    let mut files = Vec::new();
+    for path in &config.acl.files {
+        let file = yaml::parse(&read_text(path)?).map_err(|fault| FileError::new(path, fault))?;
+        files.push(
+            RuleSet::compile(&file, &path.to_string_lossy()).map_err(|error| FileError::new(path, error))?,
+        );
+    }
+    if let Some(path) = of_mosquitto(config) {
+        let (text, file) = (read_text(path)?, &*path.to_string_lossy());
+        files.push(mosquitto::parse(&text, file).map_err(|error| FileError::new(path, error))?);
+        if let Some(line) = mosquitto::partial_levels(&text).next() {
+            tracing::warn!(
+                file,
+                line,
+                "%u or %c inside of a level is replaced, as by mosquitto 2.0 and unlike 2.1"
+            );
+        }
+    }
+    let has_service = config.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
+    Ok(Policy { files, otherwise: config.acl.otherwise, has_service })
+}
+
+fn of_mosquitto(config: &Config) -> Option<&PathBuf> {
+    config.auth.mosquitto.as_ref()?.acl_file.as_ref()
+}

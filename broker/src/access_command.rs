@@ -1,0 +1,179 @@
+//! The commands `passwd` and `check-acl`.
+
+use crate::access::rule_files;
+use crate::reload::{FileError, read_text};
+use ring::rand::SystemRandom;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+use tidemill_access::client::{Client, Grant};
+use tidemill_access::expectation::{self, ANONYMOUS, acts_of};
+use tidemill_access::policy::{Act, Request};
+use tidemill_access::{hash, password_file};
+use tidemill_contract::config::{AclMode, Config};
+use tidemill_core::packet::QoS;
+use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
+
+/// A command cannot be carried out; no file is changed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    #[error("{0}")]
+    Usage(&'static str),
+    #[error("standard input or output")]
+    Terminal(#[from] io::Error),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Passwd {
+    /// The password file; it is made if it is missing.
+    file: PathBuf,
+    /// The user name.
+    user: String,
+    /// Remove the user.
+    #[arg(long)]
+    delete: bool,
+}
+
+impl Passwd {
+    /// # Errors
+    ///
+    /// [`CommandError`].
+    pub fn run(&self) -> Result<(), CommandError> {
+        if !password_file::takes_name(&self.user) {
+            return Err(CommandError::Usage(
+                "a user name has no # in front, no space at its ends and no control character",
+            ));
+        }
+        let hash = if self.delete { None } else { Some(ask_for_hash()?) };
+        let failed =
+            |error: io::Error| FileError::new(&self.file, format_args!("it cannot be written: {error}"));
+        let path =
+            fs::canonicalize(&self.file).or_else(|_| std::path::absolute(&self.file)).map_err(failed)?;
+        // Commands that run at the same time take turns.
+        let folder = File::open(path.parent().unwrap_or(&path)).map_err(failed)?;
+        folder.lock().map_err(failed)?;
+        let former = if path.try_exists().map_err(failed)? { read_text(&self.file)? } else { String::new() };
+        let text = password_file::with_user(&former, &self.user, hash.as_deref());
+        if self.delete && text.lines().eq(former.lines()) {
+            return Err(FileError::new(&self.file, format_args!("there is no user {:?}", self.user)).into());
+        }
+        password_file::parse(&text).map_err(|error| FileError::new(&self.file, error))?;
+        Ok(replace(&path, &text).and_then(|()| folder.sync_all()).map_err(failed)?)
+    }
+}
+
+/// Asks twice on a terminal; else takes the first line of standard input.
+fn ask_for_hash() -> Result<String, CommandError> {
+    let password = if io::stdin().is_terminal() {
+        let password = rpassword::prompt_password("Password: ")?;
+        if rpassword::prompt_password("Again: ")? != password {
+            return Err(CommandError::Usage("the two passwords differ"));
+        }
+        password
+    } else {
+        io::stdin().lines().next().transpose()?.unwrap_or_default().replace('\u{FEFF}', "")
+    };
+    if password.is_empty() {
+        return Err(CommandError::Usage("the password is empty"));
+    }
+    let salt = ring::rand::generate(&SystemRandom::new())
+        .map_err(|_| CommandError::Usage("the system has no random bytes"))?;
+    Ok(hash::hash_chosen(password.as_bytes(), &salt.expose()))
+}
+
+/// In one step, so that a broker never reads half of it. Owner and mode stay; a new file is for its owner alone.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let new = path.with_added_extension(format!("new-{}", std::process::id()));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
+    let mut write = || {
+        if let Ok(former) = fs::metadata(path) {
+            fchown(&file, Some(former.uid()), Some(former.gid()))?;
+            file.set_permissions(former.permissions())?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&new)))
+}
+
+#[derive(Debug, clap::Args)]
+pub struct CheckAcl {
+    /// The user name, or `anonymous`.
+    user: String,
+    /// The client id.
+    client: String,
+    /// `read` is subscribe and receive.
+    #[arg(value_parser = ["publish", "subscribe", "receive", "read", "write"])]
+    action: String,
+    /// A topic, or the filter of a subscription.
+    topic: String,
+    /// Where the client connects from.
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// The listener that it connects to.
+    #[arg(long, value_name = "NAME")]
+    listener: Option<String>,
+    /// QoS of the message or the subscription.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
+    qos: u8,
+    /// The message is published with the retain flag.
+    #[arg(long)]
+    retain: bool,
+}
+
+impl CheckAcl {
+    /// Writes which rule decides, and returns whether the rules allow it.
+    ///
+    /// # Errors
+    ///
+    /// [`CommandError`].
+    pub fn run(&self, config: &Config, output: &mut impl Write) -> Result<bool, CommandError> {
+        if rule_files::paths(config).is_empty() {
+            return Err(CommandError::Usage(
+                "there are no rules: name them with --config FILE or --set acl.files=FILE",
+            ));
+        }
+        let policy = rule_files::read(config)?;
+        let client = Client {
+            user: (self.user != ANONYMOUS && !self.user.is_empty()).then(|| self.user.as_str().into()),
+            client_id: self.client.as_str().into(),
+            address: self.address,
+            listener: self.listener.clone().unwrap_or_default().into(),
+        };
+        let rights = policy.rights_of(&client, &Grant::default());
+        let target = SubscriptionTarget::parse(&self.topic.as_str().into())?;
+        let (qos, mut is_allowed) = (QoS::from_number(self.qos).unwrap_or(QoS::AtMostOnce), true);
+        for &act in acts_of(&self.action).unwrap_or_default() {
+            let topic = match act {
+                Act::Publish => TopicName::parse(self.topic.as_str()).map(|_| self.topic.as_str())?,
+                Act::Subscribe | Act::Receive => target.filter().as_str(),
+            };
+            let mut verdict = rights.decide(Request { act, topic, qos, retain: self.retain });
+            if verdict.is_allowed && act == Act::Subscribe && matches!(target, SubscriptionTarget::Shared(_))
+            {
+                verdict = rights.gaps(topic, qos).next().unwrap_or(verdict);
+            }
+            let unless = if verdict.rule.is_none() && policy.has_service {
+                ", unless auth.http.rights decides"
+            } else {
+                ""
+            };
+            writeln!(output, "{} {}: {verdict}{unless}", act.as_str(), self.topic)?;
+            is_allowed &= verdict.is_allowed;
+        }
+        if !is_allowed && config.acl.mode == AclMode::Report {
+            writeln!(output, "with acl.mode: report, the broker lets it through")?;
+        }
+        if let Err(unmet) = expectation::check(&policy) {
+            writeln!(output, "a broker does not take these rules: {unmet}")?;
+        }
+        Ok(is_allowed)
+    }
+}

@@ -1,0 +1,26 @@
+//! The config in force, for `/v1/config`. Secrets are in files; what people may have put one into anyway is hidden.
+
+use tidemill_contract::config::Config;
+
+const HIDDEN: &str = "(hidden)";
+
+pub(super) fn without_secrets(config: &Config) -> Config {
+    let mut config = config.clone();
+    let (mut values, mut urls) = (Vec::new(), Vec::new());
+    for call in config.auth.http.iter_mut().flat_map(|http| http.login.iter_mut().chain(&mut http.rights)) {
+        values.extend(call.headers.values_mut().chain(call.body.values_mut()));
+        urls.push(&mut call.url);
+    }
+    urls.extend(config.auth.jwt.as_mut().and_then(|jwt| jwt.jwks_url.as_mut()));
+    if let Some(kafka) = &mut config.kafka {
+        values.extend(kafka.client.values_mut());
+        urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
+    }
+    values.into_iter().for_each(|value| HIDDEN.clone_into(value));
+    for url in urls {
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let host = rest.split(['/', '?']).next().and_then(|authority| authority.rsplit('@').next());
+        *url = format!("{scheme}://{}/{HIDDEN}", host.unwrap_or_default());
+    }
+    config
+}

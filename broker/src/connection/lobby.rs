@@ -1,0 +1,211 @@
+//! The limits on connections, of all listeners together. A client beyond one is told so in a CONNACK, as long as few are.
+
+use super::{Origin, Services};
+use crate::mailbox::monotonic_us;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::packet::ReasonCode;
+use tidemill_core::session::pace::Pace;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+/// A client has this long for its handshakes and its CONNECT.
+const CONNECT_WAIT: Duration = Duration::from_secs(10);
+/// So many clients beyond a limit have so long to ask for their refusal; further ones are closed at once.
+const REFUSED_MAX: usize = 64;
+const REFUSED_WAIT: Duration = Duration::from_secs(1);
+
+/// A limit of the config that is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Limit {
+    #[error("limits.connections is reached")]
+    Connections,
+    #[error("limits.connectionsPerSecond is reached")]
+    Rate,
+    #[error("limits.pendingConnections is reached")]
+    Pending,
+    #[error("limits.memoryBytes is reached")]
+    Memory,
+}
+
+impl Limit {
+    pub(super) fn reason(self) -> ReasonCode {
+        match self {
+            Self::Connections => ReasonCode::QUOTA_EXCEEDED,
+            Self::Rate => ReasonCode::CONNECTION_RATE_EXCEEDED,
+            Self::Pending | Self::Memory => ReasonCode::SERVER_BUSY,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Connections => "connection limit",
+            Self::Rate => "connection rate limit",
+            Self::Pending => "pending limit",
+            Self::Memory => "memory limit",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Lobby {
+    services: Arc<Services>,
+    connections_max: usize,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    open: usize,
+    refused: usize,
+    /// Connections without a CONNECT, the oldest first. Dropping a sender closes one.
+    silent: BTreeMap<u64, (Origin, oneshot::Sender<()>)>,
+    /// Those between CONNECT and CONNACK.
+    logging_in: usize,
+    last_number: u64,
+    pace: Pace,
+}
+
+/// Counts one socket until it is dropped.
+#[derive(Debug)]
+pub struct Place {
+    lobby: Arc<Lobby>,
+    is_refused: bool,
+}
+
+/// Counts a connection as not logged in until it is dropped.
+#[derive(Debug)]
+pub struct Wait {
+    lobby: Arc<Lobby>,
+    deadline: Instant,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Refused(Limit),
+    Silent(u64, oneshot::Receiver<()>),
+    LoggingIn,
+}
+
+impl Lobby {
+    #[must_use]
+    pub fn new(services: Arc<Services>, connections_max: u32) -> Arc<Self> {
+        Arc::new(Self { services, connections_max: connections_max as usize, counts: Mutex::default() })
+    }
+
+    /// Connections within the limits, including those before CONNECT.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.counts.lock().open
+    }
+
+    /// `None`: close the socket. If too many have not logged in, the one that has been silent for longest makes room, so that
+    /// half-open connections cannot lock clients out.
+    pub fn enter(self: &Arc<Self>, origin: &Origin) -> Option<(Place, Wait)> {
+        let (limits, mut counts) = (&self.services.limits, self.counts.lock());
+        let is_crowded = counts.pending() >= limits.pending_connections as usize;
+        let limit = if counts.open >= self.connections_max {
+            Some(Limit::Connections)
+        } else if self.services.is_short_of_memory() {
+            Some(Limit::Memory)
+        } else if is_crowded && counts.silent.is_empty() {
+            Some(Limit::Pending)
+        } else {
+            counts
+                .pace
+                .pass(Pace::cost_ns(1, limits.connections_per_second), monotonic_us())
+                .map(|_| Limit::Rate)
+        };
+        let count = |origin: &Origin, limit: Limit| {
+            self.services.metrics.doors().refused(origin.visitor(), limit.name(), &limit)
+        };
+        let (stage, wait) = if let Some(limit) = limit {
+            count(origin, limit);
+            if counts.refused >= REFUSED_MAX {
+                return None;
+            }
+            counts.refused += 1;
+            (Stage::Refused(limit), REFUSED_WAIT)
+        } else {
+            if is_crowded && let Some((_, (oldest, _))) = counts.silent.pop_first() {
+                count(&oldest, Limit::Pending);
+            }
+            (counts.add_silent(origin), CONNECT_WAIT)
+        };
+        self.show(&counts);
+        let place = Place { lobby: Arc::clone(self), is_refused: limit.is_some() };
+        Some((place, Wait { lobby: Arc::clone(self), deadline: Instant::now() + wait, stage }))
+    }
+
+    fn show(&self, counts: &Counts) {
+        self.services.metrics.doors().pending.set(counts.pending().try_into().unwrap_or(i64::MAX));
+    }
+}
+
+impl Counts {
+    fn pending(&self) -> usize {
+        self.silent.len() + self.logging_in
+    }
+
+    fn add_silent(&mut self, origin: &Origin) -> Stage {
+        let (keeps, evicted) = oneshot::channel();
+        self.open += 1;
+        self.last_number += 1;
+        self.silent.insert(self.last_number, (origin.clone(), keeps));
+        Stage::Silent(self.last_number, evicted)
+    }
+}
+
+impl Wait {
+    /// The limit for which the client is to be refused. That is counted already.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Limit> {
+        if let Stage::Refused(limit) = self.stage { Some(limit) } else { None }
+    }
+
+    /// Runs a step before CONNECT. `None`, and the end of the connection, if its time is up or its place is needed.
+    pub async fn bound<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
+        let step = Box::pin(timeout_at(self.deadline, step));
+        let Stage::Silent(_, evicted) = &mut self.stage else { return step.await.ok() };
+        tokio::select! {
+            outcome = step => outcome.inspect_err(|_| self.lobby.services.metrics.doors().count_silent()).ok(),
+            _ = evicted => None,
+        }
+    }
+
+    /// From now on it keeps its place.
+    pub(super) fn handle_connect(&mut self) {
+        if let Stage::Silent(number, _) = self.stage {
+            let mut counts = self.lobby.counts.lock();
+            counts.silent.remove(&number);
+            counts.logging_in += 1;
+            self.stage = Stage::LoggingIn;
+        }
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        let mut counts = self.lobby.counts.lock();
+        match self.stage {
+            Stage::Refused(_) => {}
+            Stage::Silent(number, _) => drop(counts.silent.remove(&number)),
+            Stage::LoggingIn => counts.logging_in -= 1,
+        }
+        self.lobby.show(&counts);
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut counts = self.lobby.counts.lock();
+        if self.is_refused {
+            counts.refused -= 1;
+        } else {
+            counts.open -= 1;
+        }
+    }
+}

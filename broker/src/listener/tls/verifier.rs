@@ -1,0 +1,180 @@
+//! Verifies the certificates of clients. rustls does that; two things are added.
+//!
+//! Revocation is a set of serial numbers, so that open connections can be checked against a new list at no cost. The file is
+//! trusted as the authorities are: a list counts also if it is overdue.
+//!
+//! `openssl x509 -req` before OpenSSL 3.2 makes certificates of version 1, which rustls does not read, and many devices have
+//! those. They have no extensions; one is taken if an authority of the file has signed it itself.
+
+use crate::reload::FileError;
+use crate::transport::pem;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
+use tidemill_contract::config::{ClientCertificates, ListenerTls};
+use x509_parser::num_bigint::BigUint;
+use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
+use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name, X509Version};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// A digest of issuer and serial number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Serial(u128);
+
+impl Serial {
+    pub(super) fn of(certificate: &X509Certificate<'_>) -> Self {
+        Self::new(certificate.issuer(), &certificate.serial)
+    }
+
+    fn new(issuer: &X509Name<'_>, number: &BigUint) -> Self {
+        Self(xxh3_128(format!("{number} {issuer}").as_bytes()))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Verifier {
+    usual: Arc<dyn ClientCertVerifier>,
+    authorities: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    is_required: bool,
+    revoked: HashSet<Serial>,
+    /// When the first of the lists is overdue.
+    pub(super) next_update: Option<ASN1Time>,
+}
+
+impl Verifier {
+    pub(super) fn new(
+        authorities: Vec<CertificateDer<'static>>,
+        ca_file: &Path,
+        files: &ListenerTls,
+    ) -> Result<Self, FileError> {
+        let mut roots = RootCertStore::empty();
+        authorities
+            .iter()
+            .try_for_each(|one| roots.add(one.clone()))
+            .map_err(|error| FileError::new(ca_file, error))?;
+        let (mut revoked, mut updates) = (HashSet::new(), Vec::new());
+        if let Some(path) = &files.crl_file {
+            for list in pem::revocation_lists(path)? {
+                let (_, list) = x509_parser::parse_x509_crl(&list)
+                    .map_err(|_| FileError::new(path, "a list is damaged"))?;
+                revoked.extend(
+                    list.iter_revoked_certificates().map(|entry| Serial::new(list.issuer(), entry.serial())),
+                );
+                updates.extend(list.next_update());
+            }
+        }
+        Ok(Self {
+            usual: WebPkiClientVerifier::builder(Arc::new(roots))
+                .build()
+                .map_err(|error| FileError::new(ca_file, error))?,
+            authorities,
+            algorithms: ring::default_provider().signature_verification_algorithms,
+            is_required: files.client_certificates != Some(ClientCertificates::Optional),
+            revoked,
+            next_update: updates.into_iter().min(),
+        })
+    }
+
+    pub(super) fn has_revoked(&self, serial: Serial) -> bool {
+        self.revoked.contains(&serial)
+    }
+
+    fn verify_version_1(&self, own: &X509Certificate<'_>) -> Result<ClientCertVerified, CertificateError> {
+        if !own.validity().is_valid() {
+            return Err(CertificateError::Expired);
+        }
+        if [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&own.signature_algorithm.algorithm) {
+            return Err(CertificateError::BadSignature);
+        }
+        let is_signed = self.authorities.iter().filter_map(|one| parse(one).ok()).any(|authority| {
+            authority.subject().as_raw() == own.issuer().as_raw()
+                && matches!(authority.name_constraints(), Ok(None))
+                && own.verify_signature(Some(authority.public_key())).is_ok()
+        });
+        is_signed.then(ClientCertVerified::assertion).ok_or(CertificateError::UnknownIssuer)
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.usual.root_hint_subjects()
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.usual.supported_verify_schemes()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = match version_1(own) {
+            Some(own) => self.verify_version_1(&own)?,
+            None => self.usual.verify_client_cert(own, between, now)?,
+        };
+        for certificate in between.iter().chain([own]) {
+            if self.has_revoked(Serial::of(&parse(certificate)?)) {
+                return Err(CertificateError::Revoked.into());
+            }
+        }
+        Ok(verified)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(own) = version_1(own) else {
+            return self.usual.verify_tls12_signature(message, own, signed);
+        };
+        let key = &own.public_key().subject_public_key.data;
+        let named = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let is_signed = named
+            .flat_map(|(_, all)| *all)
+            .any(|one| one.verify_signature(key, message, signed.signature()).is_ok());
+        Ok(is_signed.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature)?)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(own) = version_1(own) else {
+            return self.usual.verify_tls13_signature(message, own, signed);
+        };
+        verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, &self.algorithms)
+    }
+}
+
+pub(super) fn parse<'a>(
+    certificate: &'a CertificateDer<'_>,
+) -> Result<X509Certificate<'a>, CertificateError> {
+    x509_parser::parse_x509_certificate(certificate)
+        .map(|(_, parsed)| parsed)
+        .map_err(|_| CertificateError::BadEncoding)
+}
+
+fn version_1<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    parse(certificate)
+        .ok()
+        .filter(|parsed| parsed.version() == X509Version::V1 && parsed.extensions().is_empty())
+}
