@@ -104,6 +104,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 #[derive(Debug, clap::Args)]
+#[group(skip)]
 pub struct CheckAcl {
     /// The user name, or `anonymous`.
     user: String,

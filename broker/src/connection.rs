@@ -122,8 +122,7 @@ impl Connection {
         let has_more = input.has_rest();
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
-                .with_payload_format(services.payload_format)
-                .with_levels_max(services.limits.topic_levels),
+                .with_payload_format(services.payload_format),
             is_guarded: mailbox.with_guard(|_| ()).is_some(),
             cache: RouteCache::new(Publisher::Connection(mailbox.id())),
             subscriptions: Subscriptions::new(services.limits.subscriptions),

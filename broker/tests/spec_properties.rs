@@ -265,7 +265,7 @@ async fn a_client_that_wants_no_problem_information_gets_words_only_where_it_mus
         let disconnect = client.receive().await;
 
         assert_eq!(contains(&puback, b"$SYS"), is_wanted, "{puback:?}");
-        assert_eq!(contains(&suback, b"128 levels"), is_wanted, "{suback:?}");
+        assert_eq!(contains(&suback, b"too many levels"), is_wanted, "{suback:?}");
         assert!(contains(&disconnect, b"$SYS"), "{disconnect:?}");
     }
 }

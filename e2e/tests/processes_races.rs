@@ -7,6 +7,8 @@ mod groups;
 mod repeats;
 #[path = "races/retained.rs"]
 mod retained;
+#[path = "races/stall.rs"]
+mod stall;
 #[path = "races/subscriptions.rs"]
 mod subscriptions;
 #[path = "races/wills.rs"]

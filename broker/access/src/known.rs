@@ -7,8 +7,10 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Together they bound the memory of a connection with many topics at about 180 KiB.
 const SLOTS_MAX: usize = 1_024;
 const TOPIC_BYTES_MAX: usize = 160;
+/// Slots that one topic can be in.
+const PLACES: usize = 8;
 
-/// A topic has one slot, and replaces the one that is there. The table grows when that happens.
+/// If all slots of a topic are taken, the table begins anew at twice the size; at its bound, one of them is replaced.
 #[derive(Debug, Default)]
 pub struct KnownTopics {
     /// None, or a power of two.
@@ -25,32 +27,55 @@ impl KnownTopics {
     /// False says nothing.
     #[must_use]
     pub fn allows(&self, request: Request<'_>) -> bool {
-        let slot = self.slots.get(self.place_of(request.topic));
-        slot.is_some_and(|slot| slot.allowed & bit(request) != 0 && *slot.topic == *request.topic)
+        self.place_of(request.topic).is_some_and(|place| self.slots[place].allowed & bit(request) != 0)
     }
 
     pub fn remember(&mut self, allowed: Request<'_>) {
         if allowed.topic.len() > TOPIC_BYTES_MAX {
             return;
         }
-        let slot = self.slots.get(self.place_of(allowed.topic));
-        if self.slots.len() < SLOTS_MAX
-            && slot.is_none_or(|slot| slot.allowed != 0 && *slot.topic != *allowed.topic)
-        {
+        let place = self.place_of(allowed.topic);
+        if place.is_none() && self.slots.len() < SLOTS_MAX {
             self.slots = vec![Slot::default(); (2 * self.slots.len()).max(2)].into();
         }
-        let slot = &mut self.slots[self.place_of(allowed.topic)];
+        let slot = &mut self.slots[place.unwrap_or(hash(allowed.topic) % self.slots.len())];
         if *slot.topic != *allowed.topic {
             *slot = Slot { topic: allowed.topic.into(), allowed: 0 };
         }
         slot.allowed |= bit(allowed);
     }
 
-    fn place_of(&self, topic: &str) -> usize {
-        usize::try_from(xxh3_64(topic.as_bytes()) >> 32).unwrap_or(0) & self.slots.len().wrapping_sub(1)
+    /// The slot that has the topic, or else a free one for it.
+    fn place_of(&self, topic: &str) -> Option<usize> {
+        let (first, mask) = (hash(topic), self.slots.len().checked_sub(1)?);
+        let mut places = (first..first + PLACES).map(|place| place & mask);
+        places.find(|place| *self.slots[*place].topic == *topic || self.slots[*place].allowed == 0)
     }
 }
 
 fn bit(request: Request<'_>) -> u32 {
     u32::from(Cases::bit(request.qos as u8, request.retain)) << (8 * request.act as u32)
+}
+
+fn hash(topic: &str) -> usize {
+    usize::try_from(xxh3_64(topic.as_bytes()) >> 48).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::Act;
+
+    #[test]
+    fn topics_that_come_in_turn_all_become_known_and_the_table_stays_bounded() {
+        let topics: Vec<_> = (0..10_000).map(|number| format!("plant/{number}")).collect();
+        let requests = |count| topics[..count].iter().flat_map(|topic| Request::all(Act::Publish, topic));
+        let mut known = KnownTopics::default();
+
+        (0..5).flat_map(|_| requests(200)).for_each(|request| known.remember(request));
+
+        assert!(requests(200).all(|request| known.allows(request)));
+        requests(10_000).for_each(|request| known.remember(request));
+        assert_eq!(known.slots.len(), SLOTS_MAX);
+    }
 }

@@ -23,7 +23,7 @@ pub struct DecodeLimits {
 /// Decodes the packets of one client and knows its protocol version.
 #[derive(Debug, Clone)]
 pub struct Codec {
-    limits: DecodeLimits,
+    packet_bytes_max: u32,
     phase: Phase,
     /// The client is a bridge of 3.x, which has no other way to ask for the options that a bridge needs.
     is_bridge: bool,
@@ -32,7 +32,9 @@ pub struct Codec {
 #[derive(Debug, Clone, Copy)]
 enum Phase {
     /// Before CONNECT.
-    Waiting,
+    Waiting {
+        connect_bytes_max: u32,
+    },
     /// CONNECT had this version and was not valid.
     Refused(Version),
     Connected(Encoder),
@@ -41,14 +43,15 @@ enum Phase {
 impl Codec {
     #[must_use]
     pub fn new(limits: DecodeLimits) -> Self {
-        Self { limits, phase: Phase::Waiting, is_bridge: false }
+        let DecodeLimits { connect_bytes_max, packet_bytes_max } = limits;
+        Self { packet_bytes_max, phase: Phase::Waiting { connect_bytes_max }, is_bridge: false }
     }
 
     /// The protocol version of the client; `None` before its CONNECT.
     #[must_use]
     pub fn version(&self) -> Option<Version> {
         match self.phase {
-            Phase::Waiting => None,
+            Phase::Waiting { .. } => None,
             Phase::Refused(version) => Some(version),
             Phase::Connected(encoder) => Some(encoder.version()),
         }
@@ -59,7 +62,7 @@ impl Codec {
     #[must_use]
     pub fn encoder(&self) -> Encoder {
         match self.phase {
-            Phase::Waiting => Encoder::new(Version::V3_1_1, None),
+            Phase::Waiting { .. } => Encoder::new(Version::V3_1_1, None),
             Phase::Refused(version) => Encoder::new(version, None),
             Phase::Connected(encoder) => encoder,
         }
@@ -84,14 +87,14 @@ impl Codec {
     /// and this codec must not be used any more.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, DecodeError> {
         let Some(&first_byte) = input.first() else { return Ok(None) };
-        let connected = match self.phase {
-            Phase::Waiting | Phase::Refused(_) => None,
-            Phase::Connected(encoder) => Some(encoder.version()),
+        let (connected, bytes_max) = match self.phase {
+            Phase::Waiting { connect_bytes_max } => (None, connect_bytes_max),
+            Phase::Refused(_) => (None, 0),
+            Phase::Connected(encoder) => (Some(encoder.version()), self.packet_bytes_max),
         };
         decode::check_first_byte(first_byte, connected)?;
         let Some(header) = FixedHeader::read(input)? else { return Ok(None) };
-        let limits = self.limits;
-        check_size(header, connected.map_or(limits.connect_bytes_max, |_| limits.packet_bytes_max))?;
+        check_size(header, bytes_max)?;
         if input.len() < header.packet_len() {
             return Ok(None);
         }
@@ -121,8 +124,8 @@ impl Codec {
         let has_return_code =
             matches!(error, DecodeError::UnsupportedVersion | DecodeError::ClientIdNotValid);
         match self.phase {
-            Phase::Waiting if has_return_code => Some(refusal(error)),
-            Phase::Waiting => None,
+            Phase::Waiting { .. } if has_return_code => Some(refusal(error)),
+            Phase::Waiting { .. } => None,
             Phase::Refused(version) if has_return_code || version.is_v5() => Some(refusal(error)),
             Phase::Refused(_) => None,
             Phase::Connected(encoder) if encoder.version().is_v5() => {

@@ -60,27 +60,23 @@ impl Connection {
         let packet_id = publish.packet_id;
         let opened = packet_id.map(|id| self.mailbox.open_ticket(id, publish.qos, batch));
         // A repeated PUBLISH sets a topic alias like any other.
-        let publisher = &self.registered.request.client_id;
-        let can_be_overtaken = publish.retain && self.services.router.is_in_cluster();
-        let age_ms = if can_be_overtaken { stall::age_ms(self.heard_us, batch.now_us()) } else { 0 };
-        let message =
-            match self.inbound.handle_publish(publish, publisher, batch.now_ms().saturating_sub(age_ms)) {
-                // Where it cannot be told, it is dropped: a client that was closed would repeat it for ever.
-                Ok(message) if !self.may_publish(&message) => match opened {
-                    None => return ControlFlow::Continue(()),
-                    Some(_) if self.registered.request.version.is_v5() => Err(ReasonCode::NOT_AUTHORIZED),
-                    Some(_) => Err(ReasonCode::SUCCESS),
-                },
-                // The log would refuse it; checked before anybody receives it.
-                Ok(message) if self.is_too_large(&message) => {
-                    return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
-                }
-                Ok(message) => Ok(Arc::new(message)),
-                Err(PublishRefusal::Answer(reason)) => Err(reason),
-                Err(PublishRefusal::Close(reason)) => {
-                    return ControlFlow::Break(CloseReason::Broker(reason));
-                }
-            };
+        let message = match self.message_of(publish, batch) {
+            // Where it cannot be told, it is dropped: a client that was closed would repeat it for ever.
+            Ok(message) if !self.may_publish(&message) => match opened {
+                None => return ControlFlow::Continue(()),
+                Some(_) if self.registered.request.version.is_v5() => Err(ReasonCode::NOT_AUTHORIZED),
+                Some(_) => Err(ReasonCode::SUCCESS),
+            },
+            // The log would refuse it; checked before anybody receives it.
+            Ok(message) if self.is_too_large(&message) => {
+                return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
+            }
+            Ok(message) => Ok(Arc::new(message)),
+            Err(PublishRefusal::Answer(reason)) => Err(reason),
+            Err(PublishRefusal::Close(reason)) => {
+                return ControlFlow::Break(CloseReason::Broker(reason));
+            }
+        };
         match (message, opened) {
             (Ok(message), None) => {
                 self.services.router.publish(&message, &mut self.cache, PublishDone::Nobody, batch);
@@ -109,6 +105,18 @@ impl Connection {
             (Err(reason), None) => return ControlFlow::Break(CloseReason::Broker(reason)),
         }
         ControlFlow::Continue(())
+    }
+
+    fn message_of(&mut self, publish: PublishPacket, batch: &WriteBatch) -> Result<Message, PublishRefusal> {
+        let can_be_overtaken = publish.retain && self.services.router.is_in_cluster();
+        let age_ms = if can_be_overtaken { stall::age_ms(self.heard_us, batch.now_us()) } else { 0 };
+        let publisher = &self.registered.request.client_id;
+        let message =
+            self.inbound.handle_publish(publish, publisher, batch.now_ms().saturating_sub(age_ms))?;
+        if self.services.refuses_depth(message.topic.as_str()) {
+            return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
+        }
+        Ok(message)
     }
 
     /// Whether the record of a message is larger than a log takes: with a topic by alias and a long client id it can be

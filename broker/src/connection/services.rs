@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::member::Member;
+use tidemill_core::topic::levels;
 
 use tidemill_core::session::inbound::PayloadFormat;
 
@@ -114,6 +115,17 @@ impl Services {
     #[must_use]
     pub fn is_short_of_memory(&self) -> bool {
         self.short_of_memory.load(Ordering::Relaxed)
+    }
+
+    /// Whether a topic or filter has more levels than the config allows, which is counted.
+    #[must_use]
+    pub fn refuses_depth(&self, topic: &str) -> bool {
+        let most = usize::from(self.limits.topic_levels);
+        let is_too_deep = topic.len() >= most && levels(topic) > most;
+        if is_too_deep {
+            self.metrics.doors().count_too_deep();
+        }
+        is_too_deep
     }
 
     /// Whether the broker is stopping: no more clients are accepted.

@@ -33,6 +33,7 @@ pub struct DoorMetrics {
     pub(crate) denied: IntCounterVec,
     pub(crate) would_deny: IntCounterVec,
     pub(crate) unfit_names: IntCounter,
+    too_deep: IntCounter,
     pub(crate) delayed: IntCounterVec,
     pub(crate) handshakes: IntCounterVec,
     pub(crate) pending: IntGauge,
@@ -64,6 +65,7 @@ impl DoorMetrics {
                 "acl_unfit_names_total",
                 "Logins whose names cannot stand in a filter",
             )?,
+            too_deep: counter(registry, "topics_too_deep_total", "Topics and filters with too many levels")?,
             delayed: by("limit", "publishes_delayed_total", "Times that a publisher was not read")?,
             handshakes: by("kind", "tls_handshakes_total", "Completed TLS handshakes of clients")?,
             pending: gauge(registry, "connections_pending", "Connections that have not logged in")?,
@@ -86,6 +88,10 @@ impl DoorMetrics {
     /// A connection has ended without a DISCONNECT of its client.
     pub fn closed(&self, visitor: Visitor<'_>, reason: &'static str, detail: &dyn Display) {
         self.tell(&self.disconnects, "client closed", visitor, reason, detail);
+    }
+
+    pub(crate) fn count_too_deep(&self) {
+        self.too_deep.inc();
     }
 
     pub(crate) fn count_reload(&self, is_used: bool) {

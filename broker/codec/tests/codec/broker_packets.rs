@@ -91,8 +91,8 @@ fn suback_failures_are_0x80_in_3_x() {
     let ack = Packet::SubAck(SubAck { packet_id: id(10), reasons });
 
     assert_eq!(written(Version::V3_1_1, &ack), b"\x90\x06\0\x0a\0\x01\x02\x80");
-    let words = "the filter has more than 128 levels";
-    let expected = [&b"\x90\x2d\0\x0a\x26\x1f\0\x23"[..], words.as_bytes(), b"\0\x01\x02\x8f"].concat();
+    let words = "the filter has too many levels";
+    let expected = [&b"\x90\x28\0\x0a\x21\x1f\0\x1e"[..], words.as_bytes(), b"\0\x01\x02\x8f"].concat();
     assert_eq!(written(Version::V5, &ack), expected);
 }
 

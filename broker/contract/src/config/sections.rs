@@ -52,7 +52,7 @@ pub struct AdminTls {
 }
 
 fn default_admin_tls_address() -> String {
-    format!("0.0.0.0:{}", crate::ports::ADMIN_TLS)
+    format!("[::]:{}", crate::ports::ADMIN_TLS)
 }
 
 /// The data directory.
@@ -173,7 +173,7 @@ pub struct Peers {
 }
 
 fn default_peer_address() -> String {
-    format!("0.0.0.0:{}", crate::ports::PEERS)
+    format!("[::]:{}", crate::ports::PEERS)
 }
 
 /// The files for mutual TLS between brokers, in PEM format.

@@ -2,7 +2,7 @@
 
 use crate::message::Message;
 use crate::packet::{PublishPacket, PublishProperties, QoS, ReasonCode, Version};
-use crate::topic::{LEVELS_MAX, TopicName, levels};
+use crate::topic::TopicName;
 use bytestring::ByteString;
 
 /// Turns the PUBLISH packets of one connection into messages.
@@ -11,8 +11,6 @@ pub struct Inbound {
     version: Version,
 
     payload_format: PayloadFormat,
-    /// `None` for as many as any topic may have.
-    levels_max: Option<u8>,
     topic_alias_maximum: u16,
     /// The topic of alias `n + 1` is at index `n`. Grows with the highest alias used, up to `topic_alias_maximum`.
     aliases: Vec<Option<TopicName>>,
@@ -34,19 +32,13 @@ impl Inbound {
     #[must_use]
     pub fn new(version: Version, topic_alias_maximum: u16) -> Self {
         let payload_format = PayloadFormat::Trusted;
-        Self { version, payload_format, levels_max: None, topic_alias_maximum, aliases: Vec::new() }
+        Self { version, payload_format, topic_alias_maximum, aliases: Vec::new() }
     }
 
     /// Sets whether payloads are checked.
     #[must_use]
     pub fn with_payload_format(self, payload_format: PayloadFormat) -> Self {
         Self { payload_format, ..self }
-    }
-
-    /// Sets how many levels a topic may have.
-    #[must_use]
-    pub fn with_levels_max(self, levels_max: u8) -> Self {
-        Self { levels_max: (usize::from(levels_max) < LEVELS_MAX).then_some(levels_max), ..self }
     }
 
     /// Resolves the topic, and refuses publishes to `$SYS` and what this broker does not support.
@@ -61,7 +53,7 @@ impl Inbound {
         now_ms: u64,
     ) -> Result<Message, PublishRefusal> {
         let topic = self.resolve_topic(&publish)?;
-        if topic.is_of_broker() || self.levels_max.is_some_and(|most| levels(topic.as_str()) > most.into()) {
+        if topic.is_of_broker() {
             return Err(self.refuse(publish.qos, ReasonCode::TOPIC_NAME_INVALID));
         }
         if !self.payload_format.allows(&publish.payload, publish.properties.as_deref()) {
@@ -113,7 +105,8 @@ impl Inbound {
 
     /// Only a 5.0 PUBACK or PUBREC can carry a refusal. Anywhere else the connection is closed, because the client would
     /// take the message for accepted.
-    fn refuse(&self, qos: QoS, reason: ReasonCode) -> PublishRefusal {
+    #[must_use]
+    pub fn refuse(&self, qos: QoS, reason: ReasonCode) -> PublishRefusal {
         if self.version.is_v5() && qos != QoS::AtMostOnce {
             PublishRefusal::Answer(reason)
         } else {

@@ -184,6 +184,19 @@ mod tests {
     }
 
     #[test]
+    fn a_will_with_its_author_keeps_its_bytes() {
+        for (user, bytes) in [
+            (None, "011d017404676f6e6503030301780161016c"),
+            (Some("u"), "013d017404676f6e6503030301780161016c0175"),
+        ] {
+            let author = WillAuthor { user: user.map(Into::into), address: "a".into(), listener: "l".into() };
+            let will = Will { author: Some(Box::new(author)), ..will() };
+            assert_eq!(hex(&encode(&will)), bytes);
+            assert_eq!(decode(encode(&will)), Ok(will));
+        }
+    }
+
+    #[test]
     fn only_what_little_is_promised_of_is_not_stored() {
         let plain = Will { qos: QoS::AtMostOnce, retain: false, ..will() };
         assert!(!is_stored(&plain, SessionLifetime::Clean));

@@ -8,7 +8,6 @@ use std::num::NonZeroU16;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{AttachGrant, SessionLifetime};
 use tidemill_core::packet::{ConnAck, ConnAckProperties, Connect, Packet, ReasonCode, Version, Will};
-use tidemill_core::topic::levels;
 
 pub(super) fn check(services: &Services, connect: &Connect) -> Result<(), ReasonCode> {
     if connect.authentication_method.is_some() {
@@ -31,7 +30,7 @@ fn check_will(will: &Will, services: &Services) -> Result<(), ReasonCode> {
     if will.held_bytes() as u64 > u64::from(CONNECT_BYTES_MAX) {
         return Err(ReasonCode::QUOTA_EXCEEDED);
     }
-    if will.topic.is_of_broker() || levels(will.topic.as_str()) > services.limits.topic_levels.into() {
+    if will.topic.is_of_broker() || services.refuses_depth(will.topic.as_str()) {
         return Err(ReasonCode::TOPIC_NAME_INVALID);
     }
     if !services.payload_format.allows(&will.payload, will.properties.as_deref()) {

@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode, Subscribe, SubscribeEntry, SubscriptionOptions};
-use tidemill_core::topic::{SubscriptionTarget, levels};
+use tidemill_core::topic::SubscriptionTarget;
 
 /// The entries of one packet: those that are already refused, and those that continue.
 pub(super) struct Planned<T> {
@@ -61,7 +61,7 @@ impl Connection {
         let plan = |entry: &SubscribeEntry| {
             let target =
                 SubscriptionTarget::parse(&entry.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
-            if levels(target.filter().as_str()) > self.services.limits.topic_levels.into() {
+            if self.services.refuses_depth(target.filter().as_str()) {
                 return Err(ReasonCode::TOPIC_FILTER_INVALID);
             }
             if !new.contains(&target) && !self.subscriptions.has_room_for(&target, new.len(), new_bytes) {

@@ -1,0 +1,112 @@
+//! Password files, mosquitto's rights, and rules with their tests.
+
+use crate::{client, may, policy};
+use tidemill_access::client::Grant;
+use tidemill_access::hash::{HashError, PasswordHash};
+use tidemill_access::policy::{Act, Policy};
+use tidemill_access::{expectation, mosquitto, password_file, text};
+
+const PASSWORDS: &str = include_str!("passwords.txt");
+
+#[test]
+fn every_kind_of_hash_takes_its_password_and_no_other() {
+    let users = password_file::parse(PASSWORDS).unwrap();
+
+    assert_eq!(users.len(), 6);
+    for (user, hash) in users {
+        assert!(hash.verify(b"spring-tide") && !hash.verify(b"spring-tid"), "{user}");
+    }
+}
+
+#[test]
+fn a_hash_that_would_fit_anything_or_take_for_ever_is_refused() {
+    let long = "A".repeat(43);
+    for (hash, error) in [
+        ("PBKDF2$sha512$1$AQID$".to_owned(), HashError::Damaged),
+        (format!("$6$AQID${long}"), HashError::Damaged),
+        (format!("PBKDF2$sha256$0$AQID${long}"), HashError::Damaged),
+        (format!("$argon2id$v=19$m=4000000000,t=1,p=1${long}${long}"), HashError::TooCostly),
+        (String::new(), HashError::Unknown),
+    ] {
+        assert_eq!(PasswordHash::parse(&hash), Err(error), "{hash}");
+    }
+}
+
+#[test]
+fn a_file_is_the_same_however_an_editor_has_saved_it() {
+    let windows = format!("\u{FEFF}{}", PASSWORDS.replace('\n', " \r\n"));
+    let wide = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [windows.into_bytes(), wide, [b"# M\xfchle\r", PASSWORDS.trim().as_bytes()].concat()] {
+        assert_eq!(password_file::parse(&text::decode(&bytes).unwrap()), password_file::parse(PASSWORDS));
+    }
+    assert_eq!(text::decode(b"\nM\xfchle:x").unwrap_err().line, 2);
+}
+
+#[test]
+fn mosquittos_file_puts_own_lines_before_patterns_and_deny_first_in_both() {
+    let file = "topic read public/#\npattern dev-%u/%c/#\npattern deny dev-%u/+/key\n\
+                user pump 7\ntopic plant/#\ntopic deny plant/top secret\ntopic write dev-pump 7/own/key\n";
+    let policy = Policy { files: vec![mosquitto::parse(file, "f").unwrap()], ..Policy::default() };
+    let pump = Some("pump 7");
+    for (user, client_id, topic, expected) in [
+        (None, "c", "public/a", [false, true]),
+        (pump, "c", "public/a", [false, false]),
+        (pump, "c", "plant/a", [true, true]),
+        (pump, "c", "plant/top secret", [false, false]),
+        (pump, "c", "dev-pump 7/c/a", [true, true]),
+        (pump, "c", "dev-pump 7/c/key", [false, false]),
+        (pump, "own", "dev-pump 7/own/key", [true, false]),
+        (pump, "+", "dev-pump 7/c/a", [false, false]),
+        (None, "c", "dev-/c/a", [false, false]),
+        (Some("%c"), "c", "dev-c/c/a", [false, false]),
+    ] {
+        let rights = policy.rights_of(&client(user, client_id), &Grant::default());
+        assert_eq!(
+            [Act::Publish, Act::Receive].map(|act| may(&rights, act, topic)),
+            expected,
+            "{user:?} {topic}"
+        );
+        assert!(may(&rights, Act::Subscribe, "#"));
+    }
+    assert!(mosquitto::partial_levels(file).eq([2, 3]));
+}
+
+#[test]
+fn each_test_of_rules_holds_and_its_opposite_fails() {
+    let rules = "rules:
+- {deny: all, topics: ['plant/secret/#', 'plant/${clientid}/key']}
+- {deny: subscribe, topics: eq plant/a/+}
+- {allow: all, topics: ['plant/#', '${clientid}/#'], userRegex: ^pump}
+- {allow: publish, topics: lab, addresses: 10.0.0.0/8, listeners: inner, qos: 2, retain: true}
+- {allow: read, topics: eq news/+, anonymous: true, clientIdRegex: ^web}";
+    for sentence in [
+        "pump-7 may not read plant/secret/#",
+        "pump 7 may read plant/b/#",
+        "pump may not subscribe to plant/+/temp",
+        "pump may not subscribe to plant/a/+",
+        "pump may read plant/a/b",
+        "pump as c may write c/x",
+        "pump as c/x may not write c/x",
+        "pump as + may not write c/x",
+        "pump as $SYS may not read $SYS/x",
+        "pump as a/b may not write plant/a/b/key",
+        "u from 10.1.1.1 on inner may publish to lab",
+        "u from 10.1.1.1 may not publish lab",
+        "u on inner may not publish lab",
+        "anonymous as web1 may read news/+",
+        "anonymous as web1 may not subscribe news/a",
+        "u as web1 may not read news/a",
+    ] {
+        let holds =
+            |sentence: &str| expectation::check(&policy(&format!("{rules}\nexpect: '{sentence}'"))).is_ok();
+        let opposite = sentence.replace(" may ", " may not ").replace("not not ", "");
+        assert!(holds(sentence) && !holds(&opposite), "{sentence}");
+    }
+}
+
+#[test]
+fn the_rules_in_the_manual_pass_their_tests() {
+    let page = include_str!("../../../../docs/security/rights.md");
+    let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
+    assert_eq!(expectation::check(&policy(rules)), Ok(()));
+}

@@ -1,0 +1,35 @@
+//! Listeners, users, rights and limits of the binary, with files that change while it runs.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[path = "doors/authority.rs"]
+mod authority;
+#[path = "doors/back_doors.rs"]
+mod back_doors;
+#[path = "fixture/client.rs"]
+mod client;
+#[path = "doors/commands.rs"]
+mod commands;
+#[path = "doors/devices.rs"]
+mod devices;
+#[path = "doors/hostile.rs"]
+mod hostile;
+#[path = "fixture/http.rs"]
+mod http;
+#[path = "doors/limits.rs"]
+mod limits;
+#[path = "fixture/message.rs"]
+mod message;
+#[path = "doors/rights.rs"]
+mod rights;
+#[path = "doors/services.rs"]
+mod services;
+#[path = "doors/site.rs"]
+mod site;
+#[path = "doors/tls.rs"]
+mod tls;
+#[path = "doors/users.rs"]
+mod users;
+#[path = "doors/websocket.rs"]
+mod websocket;
+#[path = "doors/wire.rs"]
+mod wire;
