@@ -12,7 +12,6 @@ pub mod peer;
 pub mod wire;
 
 use crate::owner::OwnerSide;
-use bytes::Bytes;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use rustix::time::{ClockId, clock_gettime};
@@ -231,10 +230,10 @@ pub struct Forwarded {
 pub trait Forwarder: Send + Sync + 'static {
     /// Queues one message for one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
     /// answer within 2 s, its link is broken and it counts as gone. Never waits.
-    fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>);
+    fn forward(&self, to: &MemberId, record: &[u8], done: Option<ForwardDone>);
 
     /// Queues a QoS 0 message that is also for one member of each of `groups`.
-    fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>);
+    fn forward_to_groups(&self, to: &MemberId, record: &[u8], groups: Vec<String>);
 
     /// Sends what was queued. Never waits.
     fn flush(&self);

@@ -1,7 +1,7 @@
 //! Fields of the versioned formats that are stored: unsigned LEB128 numbers, and bytes and texts with their length. A
 //! damaged length never leads to a read beyond the input, or to an allocation of that size.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use bytestring::ByteString;
 
 /// The bytes do not match the format.
@@ -36,6 +36,7 @@ impl Reader {
     /// # Errors
     ///
     /// [`FormatError::Truncated`] at the end of the input, as for all fields.
+    #[inline]
     pub fn u8(&mut self, field: &'static str) -> Result<u8, FormatError> {
         self.input.try_get_u8().map_err(|_| FormatError::Truncated { field })
     }
@@ -45,6 +46,7 @@ impl Reader {
     /// # Errors
     ///
     /// [`FormatError::Truncated`].
+    #[inline]
     pub fn u64(&mut self, field: &'static str) -> Result<u64, FormatError> {
         self.input.try_get_u64_le().map_err(|_| FormatError::Truncated { field })
     }
@@ -63,6 +65,7 @@ impl Reader {
     /// # Errors
     ///
     /// [`FormatError::Truncated`], or [`FormatError::Unknown`] when it does not fit 64 bits.
+    #[inline]
     pub fn number(&mut self, field: &'static str) -> Result<u64, FormatError> {
         let mut value = 0_u64;
         for shift in (0..70).step_by(7) {
@@ -84,6 +87,7 @@ impl Reader {
     /// # Errors
     ///
     /// As [`Self::number`], and [`FormatError::Unknown`] when it is larger.
+    #[inline]
     pub fn number_u32(&mut self, field: &'static str) -> Result<u32, FormatError> {
         let value = self.number(field)?;
         u32::try_from(value).map_err(|_| FormatError::Unknown { field, value })
@@ -104,6 +108,7 @@ impl Reader {
     /// # Errors
     ///
     /// [`FormatError::Truncated`].
+    #[inline]
     pub fn bytes(&mut self, field: &'static str) -> Result<Bytes, FormatError> {
         let length = self.number(field)?;
         match usize::try_from(length) {
@@ -117,6 +122,7 @@ impl Reader {
     /// # Errors
     ///
     /// [`FormatError::Truncated`] or [`FormatError::Text`].
+    #[inline]
     pub fn text(&mut self, field: &'static str) -> Result<ByteString, FormatError> {
         ByteString::try_from(self.bytes(field)?).map_err(|_| FormatError::Text { field })
     }
@@ -139,33 +145,40 @@ impl Reader {
 /// Writes fields in order.
 #[derive(Debug, Default)]
 pub struct Writer {
-    output: BytesMut,
+    output: Vec<u8>,
 }
 
 impl Writer {
+    #[must_use]
+    pub fn with_capacity(capacity: usize) -> Self {
+        Self { output: Vec::with_capacity(capacity) }
+    }
+
     /// Starts with the version byte of a format.
     #[must_use]
     pub fn versioned(version: u8, capacity: usize) -> Self {
-        let mut writer = Self { output: BytesMut::with_capacity(capacity) };
+        let mut writer = Self::with_capacity(capacity);
         writer.u8(version);
         writer
     }
 
+    #[inline]
     pub fn u8(&mut self, value: u8) {
-        self.output.put_u8(value);
+        self.output.push(value);
     }
 
     /// Eight bytes, little endian.
     pub fn u64(&mut self, value: u64) {
-        self.output.put_u64_le(value);
+        self.output.extend_from_slice(&value.to_le_bytes());
     }
 
     /// Sixteen bytes, little endian.
     pub fn u128(&mut self, value: u128) {
-        self.output.put_u128_le(value);
+        self.output.extend_from_slice(&value.to_le_bytes());
     }
 
     /// A LEB128 number.
+    #[inline]
     pub fn number(&mut self, mut value: u64) {
         while value >= 0x80 {
             let low = u8::try_from(value & 0x7f).expect("seven bits fit a byte");
@@ -176,14 +189,25 @@ impl Writer {
     }
 
     /// Length-prefixed bytes.
+    #[inline]
     pub fn bytes(&mut self, value: &[u8]) {
         self.number(value.len() as u64);
-        self.output.put_slice(value);
+        self.output.extend_from_slice(value);
     }
 
     /// Length-prefixed text.
     pub fn text(&mut self, value: &str) {
         self.bytes(value.as_bytes());
+    }
+
+    /// Forgets what was written and keeps the memory.
+    pub fn clear(&mut self) {
+        self.output.clear();
+    }
+
+    #[must_use]
+    pub fn as_slice(&self) -> &[u8] {
+        &self.output
     }
 
     #[must_use]
@@ -198,7 +222,7 @@ impl Writer {
 
     #[must_use]
     pub fn finish(self) -> Bytes {
-        self.output.freeze()
+        self.output.into()
     }
 }
 

@@ -1,18 +1,17 @@
 //! Identities of brokers: member id, incarnation and epochs.
 
+use arcstr::ArcStr;
 use std::fmt;
-use std::sync::{Arc, LazyLock};
 
 /// Name of a broker; in Kubernetes the name of its pod. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MemberId(Arc<str>);
+pub struct MemberId(ArcStr);
 
 impl MemberId {
     #[must_use]
     pub fn new(name: &str) -> Self {
-        // Records of a log that one broker alone uses name no member. Reading them must not allocate for it.
-        static EMPTY: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
-        Self(if name.is_empty() { Arc::clone(&EMPTY) } else { name.into() })
+        // Forwards and records of the embedded log name no member. The empty text is neither allocated nor counted.
+        Self(if name.is_empty() { ArcStr::new() } else { name.into() })
     }
 
     #[must_use]

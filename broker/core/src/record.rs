@@ -89,12 +89,23 @@ impl Record {
         self.encode_as(COMPACT_VERSION)
     }
 
+    /// Appends what [`Self::encode`] returns.
+    pub fn write(&self, writer: &mut Writer) {
+        self.write_as(RECORD_VERSION, writer);
+    }
+
     fn encode_as(&self, version: u8) -> Bytes {
+        let mut writer = Writer::with_capacity(96 + self.message.bytes() + self.message.publisher.len());
+        self.write_as(version, &mut writer);
+        writer.finish()
+    }
+
+    fn write_as(&self, version: u8, writer: &mut Writer) {
         let message = &self.message;
         let is_compact = version == COMPACT_VERSION;
         let incarnation = self.origin.member.incarnation.0;
         let is_own_id = is_compact && self.unique_id.is_some_and(|id| halves(id).0 == incarnation);
-        let mut writer = Writer::versioned(version, 96 + message.bytes() + message.publisher.len());
+        writer.u8(version);
         writer.u8(KIND_MESSAGE);
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         writer.u8(message.qos as u8
@@ -116,8 +127,7 @@ impl Record {
             Some(unique_id) => writer.u128(unique_id),
             None => {}
         }
-        write_message(&mut writer, message);
-        writer.finish()
+        write_message(writer, message);
     }
 
     /// Reads a record of any format ever released. Payload and texts share the memory of `bytes`.
@@ -190,6 +200,7 @@ struct Head {
 }
 
 impl Head {
+    #[inline]
     fn read(reader: &mut Reader) -> Result<Self, FormatError> {
         let version = reader.u8("record version")?;
         let is_compact = version == COMPACT_VERSION;

@@ -181,7 +181,7 @@ impl Forwards {
 }
 
 impl Forwarder for Forwards {
-    fn forward(&self, to: &MemberId, record: &Bytes, done: Option<ForwardDone>) {
+    fn forward(&self, to: &MemberId, record: &[u8], done: Option<ForwardDone>) {
         let Some(done) = done else { return self.forward_to_groups(to, record, Vec::new()) };
         let given_up = match self.outgoing.read().get(to) {
             Some(entry) => entry.lock().send(record, done),
@@ -193,13 +193,13 @@ impl Forwarder for Forwards {
         }
     }
 
-    fn forward_to_groups(&self, to: &MemberId, record: &Bytes, groups: Vec<String>) {
+    fn forward_to_groups(&self, to: &MemberId, record: &[u8], groups: Vec<String>) {
         let send = |link: &Arc<Link>| {
             if groups.is_empty() {
                 link.queue_forward(0, record)
             } else {
                 link.send(
-                    Body::Forward(Forward { sequence: 0, record: record.clone(), groups }),
+                    Body::Forward(Forward { sequence: 0, record: Bytes::copy_from_slice(record), groups }),
                     Crowding::Shed,
                 )
             }

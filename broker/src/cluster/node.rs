@@ -13,13 +13,13 @@ use super::peer::mesh::{Mesh, MeshConfig};
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
+use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
 use super::{Coordination, DurableGate, LocalParts};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::vec::Drain;
 use tidemill_core::member::MemberId;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -216,25 +216,25 @@ impl LinkHandler for ClusterNode {
         Ok(())
     }
 
-    fn handle_data(&self, link: &Arc<Link>, bodies: Drain<'_, Body>) -> Result<(), WireError> {
+    fn handle_forwards(&self, link: &Arc<Link>, forwards: &mut Vec<Forward>) -> Result<(), WireError> {
+        let Some(local) = self.local.get() else {
+            forwards.clear();
+            return Ok(());
+        };
+        self.forwards.handle_forwards(link, forwards, &*local.broker)
+    }
+
+    fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
         let Some(local) = self.local.get() else { return Ok(()) };
-        let mut forwards = Vec::with_capacity(bodies.len());
-        for body in bodies {
-            if let Body::Forward(forward) = body {
-                forwards.push(forward);
-                continue;
-            }
-            self.forwards.handle_forwards(link, &mut forwards, &*local.broker)?;
-            // The link has checked the lane: there is no other body on it.
-            if let Body::Deliver(deliver) = body {
-                self.directory.handle_deliver(deliver)?;
-            } else if let Body::Release(release) = body {
-                self.directory.handle_release(release)?;
-            } else if let Body::Resume(resume) = body {
-                self.forwards.handle_resume(link, resume, &*local.broker);
-            }
+        // The link has checked the lane: there is no other body on it.
+        if let Body::Deliver(deliver) = body {
+            self.directory.handle_deliver(deliver)?;
+        } else if let Body::Release(release) = body {
+            self.directory.handle_release(release)?;
+        } else if let Body::Resume(resume) = body {
+            self.forwards.handle_resume(link, resume, &*local.broker);
         }
-        self.forwards.handle_forwards(link, &mut forwards, &*local.broker)
+        Ok(())
     }
 
     fn data_processed(&self, link: &Arc<Link>, sequence: u64) {

@@ -16,11 +16,11 @@ pub mod table;
 pub mod tls;
 mod writer;
 
+use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
 use end::LinkEnd;
 use link::Link;
 use std::sync::Arc;
-use std::vec::Drain;
 
 /// What the rest of the broker does with links and their frames. Nothing here may wait.
 pub trait LinkHandler: Send + Sync + 'static {
@@ -34,12 +34,19 @@ pub trait LinkHandler: Send + Sync + 'static {
     /// [`WireError`] when the peer must not have sent it; the link is broken.
     fn handle_control(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError>;
 
-    /// The frames of the data lane that arrived together, in order.
+    /// Takes all of `forwards`, which arrived together and in this order.
     ///
     /// # Errors
     ///
     /// As [`Self::handle_control`].
-    fn handle_data(&self, link: &Arc<Link>, bodies: Drain<'_, Body>) -> Result<(), WireError>;
+    fn handle_forwards(&self, link: &Arc<Link>, forwards: &mut Vec<Forward>) -> Result<(), WireError>;
+
+    /// Any other frame of the data lane, in order with the forwards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::handle_control`].
+    fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError>;
 
     /// All data frames of this link up to `sequence` were handled.
     fn data_processed(&self, link: &Arc<Link>, sequence: u64);

@@ -223,7 +223,7 @@ pub fn take_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Fram
         return Ok(None);
     }
     input.advance(head);
-    let frame = forward::read(input.split_to(length).freeze()).or_else(Frame::decode)?;
+    let frame = Frame::decode(input.split_to(length).freeze())?;
     Ok(Some((frame, head + length)))
 }
 

@@ -11,8 +11,10 @@ use crate::log::{AppendDone, Sequence};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
 use crate::metrics::DropReason;
 use futures::future::BoxFuture;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tidemill_core::binary::Writer;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::partition::{Offset, Partition};
@@ -21,6 +23,14 @@ use tidemill_core::routes::LiveClass;
 use tidemill_core::session::ack_window::Ticket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::TopicName;
+
+/// After a larger record, a thread gives its buffer up.
+const FORWARD_BUFFER_BYTES_MAX: usize = 64 << 10;
+
+thread_local! {
+    /// Holds a record while the links copy it. Empty between forwards.
+    static FORWARD_BUFFER: Cell<Writer> = Cell::default();
+}
 
 /// A message, and what is known of it before it is routed.
 #[derive(Clone, Copy)]
@@ -250,7 +260,9 @@ impl Router {
         let mut record = Record::outside_log(Arc::clone(publication.message));
         record.unique_id = publication.stored.map(|stored| stored.unique_id);
         record.origin.sequence = publication.version.map_or(0, |version| version + 1);
-        let record = record.encode();
+        let mut encoded = FORWARD_BUFFER.take();
+        record.write(&mut encoded);
+        let record = encoded.as_slice();
         for peer in matches.peers_of(publication.message.qos) {
             let is_chosen = groups.iter().any(|(chosen, _)| *chosen == peer.member);
             // Nobody answers at QoS 0, not even a will that waits.
@@ -271,15 +283,19 @@ impl Router {
                 }) as crate::cluster::ForwardDone
             });
             match self.links.get() {
-                Some(links) => links.forwarder.forward(&peer.member, &record, done),
+                Some(links) => links.forwarder.forward(&peer.member, record, done),
                 None => done.into_iter().for_each(|done| done()),
             }
         }
         for (peer, groups) in groups {
             self.metrics.count_forward();
             if let Some(links) = self.links.get() {
-                links.forwarder.forward_to_groups(&peer, &record, groups);
+                links.forwarder.forward_to_groups(&peer, record, groups);
             }
+        }
+        if encoded.len() <= FORWARD_BUFFER_BYTES_MAX {
+            encoded.clear();
+            FORWARD_BUFFER.set(encoded);
         }
     }
 

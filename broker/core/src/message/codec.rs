@@ -103,6 +103,7 @@ fn write_content(writer: &mut Writer, message: &Message) {
 }
 
 /// Reads what [`write_message`] wrote.
+#[inline]
 pub(crate) fn read_message(reader: &mut Reader, head: MessageHead) -> Result<Message, FormatError> {
     let publisher = reader.text("publisher")?;
     let topic = TopicName::parse(reader.text("topic")?).map_err(|_| FormatError::Text { field: "topic" })?;
@@ -119,6 +120,7 @@ pub(crate) fn read_message_of_topic(
     read_content(reader, head, publisher, topic)
 }
 
+#[inline]
 fn read_content(
     reader: &mut Reader,
     head: MessageHead,
@@ -150,6 +152,7 @@ pub(crate) fn write_properties(writer: &mut Writer, properties: Option<&PublishP
 }
 
 /// Reads what [`write_properties`] wrote, if the head says that they follow.
+#[inline]
 pub(crate) fn read_properties(
     reader: &mut Reader,
     has_properties: bool,

@@ -1,16 +1,15 @@
 //! Writes and reads the frame of a forward by hand, because nearly every frame is one. The bytes are protobuf's.
 
 use super::deliver::Forward;
-use super::{Body, Frame};
-use bytes::{Buf, Bytes};
-use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+use bytes::{Buf, BytesMut};
+use prost::encoding::{decode_varint, encoded_len_varint};
 
-// The keys of the fields: their number, and whether a number (0) or a length (2) follows.
-const SENDER_EPOCH: u64 = 1 << 3;
-const DATA_SEQUENCE: u64 = 2 << 3;
-const FORWARD: u64 = 42 << 3 | 2;
-const SEQUENCE: u64 = 1 << 3;
-const RECORD: u64 = 2 << 3 | 2;
+// The keys of the fields, as varints: their number, and whether a number (0) or a length (2) follows.
+const SENDER_EPOCH: [u8; 1] = [1 << 3];
+const DATA_SEQUENCE: [u8; 1] = [2 << 3];
+const FORWARD: [u8; 2] = [0x80 | (42 % 16) << 3 | 2, 42 / 16];
+const SEQUENCE: [u8; 1] = [1 << 3];
+const RECORD: [u8; 1] = [2 << 3 | 2];
 
 /// The most that the frame adds to its record.
 pub const OVERHEAD_BYTES_MAX: usize = 56;
@@ -31,7 +30,7 @@ impl PlainForward<'_> {
         let record = self.record.len() as u64;
         let body = size(SEQUENCE, self.sequence) + size(RECORD, record) + record;
         let head = size(SENDER_EPOCH, self.sender_epoch) + size(DATA_SEQUENCE, self.data_sequence);
-        encode_varint(head + size(FORWARD, body) + body, output);
+        put_varint(head + size(FORWARD, body) + body, output);
         put(SENDER_EPOCH, self.sender_epoch, output);
         put(DATA_SEQUENCE, self.data_sequence, output);
         put(FORWARD, body, output);
@@ -41,16 +40,29 @@ impl PlainForward<'_> {
     }
 }
 
-/// Reads what [`PlainForward::write`] writes after the length, and gives any other frame back.
-pub(super) fn read(mut frame: Bytes) -> Result<Frame, Bytes> {
-    let Some(PlainForward { sender_epoch, data_sequence, sequence, record }) = parse(&frame) else {
-        return Err(frame);
-    };
-    frame.advance(frame.len() - record.len());
-    let forward = Forward { sequence, record: frame, groups: Vec::new() };
-    Ok(Frame { sender_epoch, data_sequence, body: Some(Body::Forward(forward)) })
+/// A [`PlainForward`] that was received.
+#[derive(Debug)]
+pub struct ForwardFrame {
+    pub sender_epoch: u64,
+    pub data_sequence: u64,
+    pub forward: Forward,
 }
 
+/// Takes the next frame out of `input` if it is a whole [`PlainForward`] of at most `bytes_max`. Anything else is left for
+/// [`super::take_frame`].
+#[inline]
+pub fn take_forward(input: &mut BytesMut, bytes_max: usize) -> Option<ForwardFrame> {
+    let mut rest = &input[..];
+    let length =
+        usize::try_from(decode_varint(&mut rest).ok()?).ok().filter(|length| *length <= bytes_max)?;
+    let PlainForward { sender_epoch, data_sequence, sequence, record } = parse(rest.get(..length)?)?;
+    let record_bytes = record.len();
+    input.advance(input.len() - rest.len() + length - record_bytes);
+    let forward = Forward { sequence, record: input.split_to(record_bytes).freeze(), groups: Vec::new() };
+    Some(ForwardFrame { sender_epoch, data_sequence, forward })
+}
+
+#[inline]
 fn parse(mut rest: &[u8]) -> Option<PlainForward<'_>> {
     let sender_epoch = take(SENDER_EPOCH, &mut rest)?;
     let data_sequence = take(DATA_SEQUENCE, &mut rest)?;
@@ -62,20 +74,31 @@ fn parse(mut rest: &[u8]) -> Option<PlainForward<'_>> {
 
 // Protobuf leaves out a field whose value is 0.
 
-fn size(key: u64, value: u64) -> u64 {
-    if value == 0 { 0 } else { (encoded_len_varint(key) + encoded_len_varint(value)) as u64 }
+fn size<const N: usize>(key: [u8; N], value: u64) -> u64 {
+    if value == 0 { 0 } else { (key.len() + encoded_len_varint(value)) as u64 }
 }
 
-fn put(key: u64, value: u64, output: &mut Vec<u8>) {
+#[inline]
+fn put<const N: usize>(key: [u8; N], value: u64, output: &mut Vec<u8>) {
     if value != 0 {
-        encode_varint(key, output);
-        encode_varint(value, output);
+        output.extend_from_slice(&key);
+        put_varint(value, output);
     }
 }
 
-fn take(key: u64, input: &mut &[u8]) -> Option<u64> {
-    let mut rest = *input;
-    if decode_varint(&mut rest).ok()? != key {
+#[inline]
+fn put_varint(mut value: u64, output: &mut Vec<u8>) {
+    while value >= 0x80 {
+        output.push(value.to_le_bytes()[0] | 0x80);
+        value >>= 7;
+    }
+    output.push(value.to_le_bytes()[0]);
+}
+
+#[inline]
+fn take<const N: usize>(key: [u8; N], input: &mut &[u8]) -> Option<u64> {
+    let (found, rest) = input.split_first_chunk()?;
+    if *found != key {
         return Some(0);
     }
     *input = rest;
@@ -85,8 +108,23 @@ fn take(key: u64, input: &mut &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::wire::{Body, Frame, take_frame};
     use proptest::prelude::*;
     use prost::Message;
+
+    /// The frame, and how much was taken.
+    fn read(bytes: &[u8], bytes_max: usize) -> Option<(Frame, usize)> {
+        let mut input = BytesMut::from(bytes);
+        let Some(ForwardFrame { sender_epoch, data_sequence, forward }) = take_forward(&mut input, bytes_max)
+        else {
+            assert_eq!(input, bytes);
+            return None;
+        };
+        Some((
+            Frame { sender_epoch, data_sequence, body: Some(Body::Forward(forward)) },
+            bytes.len() - input.len(),
+        ))
+    }
 
     proptest! {
         #[test]
@@ -101,14 +139,15 @@ mod tests {
 
             PlainForward { sender_epoch, data_sequence, sequence, record: &record }.write(&mut written);
 
-            prop_assert_eq!(written, frame.to_wire());
-            let mut bytes = frame.encode_to_vec();
-            prop_assert!(bytes.len() <= record.len() + OVERHEAD_BYTES_MAX);
-            prop_assert_eq!(read(bytes.clone().into()), Ok(frame));
-            let place = place % bytes.len();
-            bytes[place] = byte;
-            if let Ok(by_hand) = read(bytes.clone().into()) {
-                prop_assert_eq!(Ok(by_hand), Frame::decode(&bytes[..]));
+            prop_assert_eq!(&written, &frame.to_wire());
+            let (length, place) = (frame.encoded_len(), place % written.len());
+            prop_assert!(length <= record.len() + OVERHEAD_BYTES_MAX);
+            prop_assert_eq!(read(&written.repeat(2), length), Some((frame, written.len())));
+            prop_assert_eq!(read(&written, length - 1), None);
+            prop_assert_eq!(read(&written[..place], length), None);
+            written[place] = byte;
+            if let Some(by_hand) = read(&written, length) {
+                prop_assert_eq!(Ok(Some(by_hand)), take_frame(&mut written[..].into(), length));
             }
         }
     }

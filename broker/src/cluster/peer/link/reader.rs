@@ -5,6 +5,8 @@ use crate::clock::system_ms;
 use crate::cluster::peer::LinkHandler;
 use crate::cluster::peer::end::LinkEnd;
 use crate::cluster::peer::lane::{CREDIT_STEP_BYTES, Crowding};
+use crate::cluster::wire::deliver::Forward;
+use crate::cluster::wire::forward::take_forward;
 use crate::cluster::wire::link::{Break, Credit, Ping, Pong};
 use crate::cluster::wire::part::Assembly;
 use crate::cluster::wire::{Body, Frame, Lane, WireError, take_frame};
@@ -24,8 +26,20 @@ struct Progress {
     processed_bytes: u64,
     granted_bytes: u64,
     assembly: Assembly,
-    /// The data frames of one read, which are handled together.
-    data: Vec<Body>,
+    /// Number of the last data frame that was read.
+    data_sequence: u64,
+    /// Forwards that follow each other in one read are handled together.
+    forwards: Vec<Forward>,
+}
+
+impl Progress {
+    fn count_data(&mut self, data_sequence: u64) -> Result<(), WireError> {
+        if data_sequence != self.data_sequence + 1 {
+            return Err(WireError::Value { field: "data_sequence", value: data_sequence });
+        }
+        self.data_sequence = data_sequence;
+        Ok(())
+    }
 }
 
 impl Link {
@@ -62,11 +76,10 @@ impl Link {
         handler: &dyn LinkHandler,
     ) -> Result<(), LinkEnd> {
         self.handle_frames(lane, input, progress, handler)?;
-        if !progress.data.is_empty() {
-            let last = self.data_received() + progress.data.len() as u64;
-            handler.handle_data(self, progress.data.drain(..))?;
-            self.data_received.store(last, Ordering::SeqCst);
-            handler.data_processed(self, last);
+        if progress.data_sequence > self.data_received() {
+            handler.handle_forwards(self, &mut progress.forwards)?;
+            self.data_received.store(progress.data_sequence, Ordering::SeqCst);
+            handler.data_processed(self, progress.data_sequence);
         }
         if input.capacity() - input.len() < ROOM_BYTES_MIN {
             input.reserve(READ_BYTES);
@@ -81,17 +94,29 @@ impl Link {
         progress: &mut Progress,
         handler: &dyn LinkHandler,
     ) -> Result<(), LinkEnd> {
-        while let Some((frame, bytes)) = take_frame(input, self.frame_bytes_max.receives)? {
-            progress.processed_bytes += bytes as u64;
-            // Frames of an older epoch than the link's are dropped; the link itself belongs to one incarnation.
-            if frame.sender_epoch >= self.peer_epoch.0 {
-                self.handle_frame(lane, frame, progress, handler)?;
+        let bytes_max = self.frame_bytes_max.receives;
+        // Frames of an older epoch than the link's are dropped; the link itself belongs to one incarnation.
+        let is_current = |sender_epoch| sender_epoch >= self.peer_epoch.0;
+        loop {
+            let unread_bytes = input.len();
+            if lane == Lane::Data
+                && let Some(frame) = take_forward(input, bytes_max)
+            {
+                if is_current(frame.sender_epoch) {
+                    progress.count_data(frame.data_sequence)?;
+                    progress.forwards.push(frame.forward);
+                }
+            } else {
+                let Some((frame, _)) = take_frame(input, bytes_max)? else { return Ok(()) };
+                if is_current(frame.sender_epoch) {
+                    self.handle_frame(lane, frame, progress, handler)?;
+                }
             }
+            progress.processed_bytes += (unread_bytes - input.len()) as u64;
             if progress.processed_bytes - progress.granted_bytes >= CREDIT_STEP_BYTES {
                 self.grant(lane, progress);
             }
         }
-        Ok(())
     }
 
     fn handle_frame(
@@ -112,10 +137,13 @@ impl Link {
             return Err(WireError::Value { field: "lane", value: lane as u64 }.into());
         }
         if lane == Lane::Data {
-            if frame.data_sequence != self.data_received() + progress.data.len() as u64 + 1 {
-                return Err(WireError::Value { field: "data_sequence", value: frame.data_sequence }.into());
+            progress.count_data(frame.data_sequence)?;
+            if let Body::Forward(forward) = body {
+                progress.forwards.push(forward);
+            } else {
+                handler.handle_forwards(self, &mut progress.forwards)?;
+                handler.handle_data(self, body)?;
             }
-            progress.data.push(body);
             return Ok(());
         }
         if let Body::Credit(credit) = body {
