@@ -15,6 +15,7 @@ pub mod listener;
 pub mod log;
 pub mod log_command;
 pub mod mailbox;
+pub mod memory;
 pub mod metrics;
 pub mod owner;
 pub mod registry;

@@ -109,7 +109,8 @@ struct Serve {
 }
 
 fn main() -> ExitCode {
-    // First, because everything that speaks TLS asks for it.
+    tidemill_broker::memory::avoid_huge_pages();
+    // Early, because everything that speaks TLS asks for it.
     let is_installed = rustls::crypto::ring::default_provider().install_default().is_ok();
     debug_assert!(is_installed, "nothing else installs a provider");
     end_process_on_panic();

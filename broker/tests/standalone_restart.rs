@@ -53,6 +53,31 @@ async fn a_qos_1_message_for_a_client_that_is_away_survives_kill_9() {
 }
 
 #[tokio::test]
+async fn memory_stays_under_100_mb_while_50_000_durable_messages_pass() {
+    let data = tempfile::tempdir().unwrap();
+    let (broker, address) = Process::start(data.path()).await;
+    let (mut keeper, _) = Client::connect_with(address, session(Version::V3_1_1, false)).await;
+    keeper.subscribe(&[("k/#", QoS::AtLeastOnce)]).await;
+    let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
+
+    for _ in 0..100 {
+        for id in 1..=500 {
+            publisher.publish("k/x", &[0; 64], Some(id)).await;
+        }
+        for _ in 1..=500 {
+            publisher.receive().await;
+            let (_, id, _) = keeper.receive().await.message();
+            keeper.puback(id.unwrap()).await;
+        }
+    }
+
+    let peak_kib = broker.status("VmHWM");
+    assert!(peak_kib * 1_024 < 100_000_000, "{peak_kib} KiB");
+    // What huge pages would add to the peak depends on the machine.
+    assert_eq!(broker.status("THP_enabled"), 0);
+}
+
+#[tokio::test]
 async fn a_data_directory_in_use_and_a_taken_port_are_named() {
     let data = tempfile::tempdir().unwrap();
     let (_broker, address) = Process::start(data.path()).await;
