@@ -68,8 +68,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("transport", &["reload"]),
     ("reload", &["log", "metrics"]),
     // These two may import each other, but only as CONTRACTS allows.
-    ("owner", &["cluster", "log"]),
-    ("cluster", &["admission", "clock", "owner"]),
+    ("owner", &["cluster", "log", "tick"]),
+    ("cluster", &["admission", "clock", "owner", "tick"]),
     ("log", &[]),
     ("metrics", &[]),
     ("admission", &[]),

@@ -14,6 +14,7 @@ use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
 use std::error::Error;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -31,9 +32,11 @@ pub const LINGER: Duration = Duration::from_millis(1);
 /// by then, and room on the connection, its thread spins until Kafka answers: callers keep them back.
 pub const UNCONFIRMED_RECORDS_MAX: usize = 5;
 
-/// How long the thread for reports waits at a time. The client library spins for the last millisecond of each wait, so
-/// short ones cost a percent of a core.
+/// How long the thread for reports waits at a time.
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// How late the kernel may end that wait. The client library rounds it down to milliseconds and spins for the rest, unless it
+/// wakes late. A report wakes the thread at once.
+const POLL_SLACK_NANOS: Option<NonZeroU64> = NonZeroU64::new(10_000_000);
 
 /// Learns what becomes of the records of a [`GaplessProducer`], on a thread of that producer. `id` is what
 /// [`GaplessProducer::send`] got.
@@ -102,6 +105,7 @@ impl<R: RecordReports> GaplessProducer<R> {
         std::thread::Builder::new()
             .name("kafka-reports".to_owned())
             .spawn(move || {
+                let _ = rustix::thread::set_current_timer_slack(POLL_SLACK_NANOS);
                 while !is_ending.load(Ordering::Acquire) {
                     polled.poll(POLL_MAX);
                     polled.context().context.restore_sight(polled.client());

@@ -13,6 +13,7 @@ use crate::cluster::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
 use crate::cluster::wire::link::{Break, Ping};
 use crate::cluster::wire::part::PART_BYTES;
 use crate::cluster::wire::{Body, Frame, Lane};
+use crate::tick::next_tick;
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,11 +22,9 @@ use std::time::Duration;
 use tidemill_core::member::{Member, MemberEpoch};
 use tokio::io::{AsyncRead, AsyncWrite, split};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How often deadlines are checked.
-const TICK: Duration = Duration::from_millis(250);
 /// Ticks between two pings: 500 ms.
 const TICKS_PER_PING: u64 = 2;
 /// How long sending the farewell may take.
@@ -254,10 +253,10 @@ impl Link {
 
     /// Heartbeat and deadlines; returns when the peer is silent.
     async fn beat(self: &Arc<Self>, handler: &dyn LinkHandler) {
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due = Instant::now();
         for tick in 0_u64.. {
-            ticks.tick().await;
+            sleep_until(due).await;
+            due = next_tick(Instant::now());
             handler.tick(self);
             if tick % TICKS_PER_PING != 0 {
                 continue;

@@ -2,39 +2,38 @@
 
 use super::Group;
 use super::partition_run::{Served, served};
+use crate::tick::next_tick;
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Shortest time between two checks, and the interval while something may be due at any moment.
-const TICK: Duration = Duration::from_millis(250);
 /// Interval of the checks while there are no deadlines.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// Wakes the task of a group for its next check.
 pub(super) struct Alarm {
-    last: Option<Instant>,
+    earliest: Option<Instant>,
     sleep: Pin<Box<Sleep>>,
 }
 
 impl Alarm {
     /// Rings at once the first time.
     pub(super) fn new() -> Self {
-        Self { last: None, sleep: Box::pin(sleep_until(Instant::now())) }
+        Self { earliest: None, sleep: Box::pin(sleep_until(Instant::now())) }
     }
 
     /// Completes when it is time for a check. Cancel-safe.
     pub(super) async fn ring(&mut self) {
         self.sleep.as_mut().await;
         let now = Instant::now();
-        self.last = Some(now);
+        self.earliest = Some(next_tick(now));
         self.sleep.as_mut().reset(now + IDLE);
     }
 
-    /// Rings at `at`, or [`TICK`] after it last rang if that is later. It never rings later than it was set to before:
+    /// Rings at `at`, or a tick after it last rang if that is later. It never rings later than it was set to before:
     /// an unnecessary check is cheaper than setting the timer for every message.
     pub(super) fn set(&mut self, at: Instant) {
-        let at = self.last.map_or(at, |last| at.max(last + TICK));
+        let at = self.earliest.map_or(at, |earliest| at.max(earliest));
         if at < self.sleep.deadline() {
             self.sleep.as_mut().reset(at);
         }
