@@ -49,6 +49,8 @@ enum Command {
         /// The config file.
         file: PathBuf,
     },
+    /// Translate the users and rights of another broker.
+    Import(tidemill_import::Import),
     /// Look at the embedded log of a broker that does not run. Exits with 0 if it is fine, 1 if something is damaged, 2
     /// if it cannot be looked at.
     #[command(subcommand)]
@@ -119,6 +121,7 @@ fn main() -> ExitCode {
         Some(Command::CheckConfig { file }) => check_config(&file),
         Some(Command::Passwd(passwd)) => passwd.run().map_err(Into::into),
         Some(Command::CheckAcl { question, config, set }) => return check_acl(&question, config, set),
+        Some(Command::Import(import)) => import.run(&mut std::io::stdout()).map_err(Into::into),
         Some(Command::Log(command)) => return look_at_log(command),
         Some(Command::Serve(serve)) => run(serve),
         None => run(command_line.serve),

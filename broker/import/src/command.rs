@@ -1,0 +1,122 @@
+//! The command line.
+
+use crate::input::{Malformed, decode};
+use crate::translation::Translation;
+use crate::{dynamic_security, emqx, hivemq, output, overlaps, rabbitmq, vernemq};
+use clap::{ArgGroup, Args, Subcommand};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Translate the users and rights of another broker.
+#[derive(Debug, Args)]
+pub struct Import {
+    #[command(subcommand)]
+    source: Source,
+    /// Where to write `passwords` and `rules.yaml`. Existing files are never replaced.
+    #[arg(long, value_name = "DIR", default_value = ".", global = true)]
+    out: PathBuf,
+}
+
+#[derive(Debug, Subcommand)]
+enum Source {
+    /// EMQX's users and acl.conf.
+    #[command(group(ArgGroup::new("files").required(true).multiple(true)))]
+    Emqx {
+        /// Users of the built-in database, as CSV or JSON.
+        #[arg(long, value_name = "FILE", group = "files")]
+        users: Option<PathBuf>,
+        /// acl.conf.
+        #[arg(long, value_name = "FILE", group = "files")]
+        acl: Option<PathBuf>,
+        #[command(flatten)]
+        hashing: emqx::users::Hashing,
+        /// EMQX's authorization.no_match [default: deny].
+        #[arg(long)]
+        no_match: Option<emqx::NoMatch>,
+    },
+    /// mosquitto's dynamic-security.json. Its password_file and acl_file need no import.
+    DynamicSecurity { file: PathBuf },
+    /// credentials.xml of HiveMQ's file extension.
+    Hivemq {
+        file: PathBuf,
+        /// As in extension-config.xml.
+        #[arg(long, default_value = "hashed", ignore_case = true)]
+        password_type: hivemq::PasswordType,
+    },
+    /// RabbitMQ's definitions.json.
+    Rabbitmq {
+        file: PathBuf,
+        #[command(flatten)]
+        plugin: rabbitmq::Plugin,
+    },
+    /// VerneMQ's vmq.acl. Its vmq.passwd needs no import.
+    Vernemq { file: PathBuf },
+}
+
+/// Why an import has failed. No message quotes a password or a hash.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error("{} cannot be read", .0.display())]
+    Read(PathBuf, #[source] io::Error),
+    #[error("{}: {}", .0.display(), .1)]
+    Malformed(PathBuf, Malformed),
+    #[error("{} exists already: remove it, or choose another folder with --out", .0.display())]
+    Exists(PathBuf),
+    #[error("{} cannot be written", .0.display())]
+    Write(PathBuf, #[source] io::Error),
+    #[error("the files are written, but the report cannot be printed")]
+    Report(#[source] io::Error),
+}
+
+impl Import {
+    /// Writes the files, and prints to `report` the config that uses them and what has no exact translation.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError`]: show it. No file is left behind, except with [`ImportError::Report`].
+    pub fn run(&self, report: &mut impl Write) -> Result<(), ImportError> {
+        let mut translation = self.source.translate()?;
+        translation.notes.extend(overlaps::find(&translation.rules));
+        let text = output::write(&translation, &self.out)?;
+        report.write_all(text.as_bytes()).map_err(ImportError::Report)
+    }
+}
+
+impl Source {
+    fn translate(&self) -> Result<Translation, ImportError> {
+        let mut translation = Translation::default();
+        let into = &mut translation;
+        match self {
+            Self::Emqx { users, acl, hashing, no_match } => {
+                if let Some(file) = users {
+                    read(file, into, |text, into| emqx::users::translate(text, hashing, into))?;
+                }
+                if let Some(file) = acl {
+                    read(file, into, emqx::acl::translate)?;
+                }
+                emqx::end_rules(*no_match, into);
+            }
+            Self::DynamicSecurity { file } => read(file, into, dynamic_security::translate)?,
+            Self::Hivemq { file, password_type } => {
+                read(file, into, |text, into| hivemq::translate(text, *password_type, into))?;
+            }
+            Self::Rabbitmq { file, plugin } => {
+                read(file, into, |text, into| rabbitmq::translate(text, plugin, into))?;
+            }
+            Self::Vernemq { file } => read(file, into, vernemq::translate)?,
+        }
+        Ok(translation)
+    }
+}
+
+fn read(
+    file: &Path,
+    into: &mut Translation,
+    translate: impl FnOnce(&str, &mut Translation) -> Result<(), Malformed>,
+) -> Result<(), ImportError> {
+    let bytes = std::fs::read(file).map_err(|error| ImportError::Read(file.to_owned(), error))?;
+    decode(&bytes)
+        .and_then(|text| translate(&text, into))
+        .and_then(|()| into.check_users())
+        .map_err(|fault| ImportError::Malformed(file.to_owned(), fault))
+}

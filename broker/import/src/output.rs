@@ -1,0 +1,78 @@
+//! The files that an import writes, and its report.
+
+use crate::command::ImportError;
+use crate::translation::{Password, Translation};
+use ring::rand::{SystemRandom, generate};
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use tidemill_access::hash::hash_chosen;
+use tidemill_contract::rules::RulesFile;
+
+/// Writes both files or none. Returns the report, which is YAML: the config, and all else as comments.
+pub(crate) fn write(translation: &Translation, folder: &Path) -> Result<String, ImportError> {
+    let folder = fs::create_dir_all(folder).and_then(|()| folder.canonicalize()).map_err(failed(folder))?;
+    let rules_file = folder.join("rules.yaml");
+    let password_file = (!translation.users.is_empty()).then(|| folder.join("passwords"));
+    // Before hashing, which may take minutes.
+    if let Some(file) = password_file.iter().chain([&rules_file]).find(|file| file.symlink_metadata().is_ok())
+    {
+        return Err(ImportError::Exists(file.clone()));
+    }
+    let notes = build_notes(&translation.notes);
+    let rules = RulesFile { rules: translation.rules.clone(), expect: Vec::new() };
+    let rules = serde_saphyr::to_string(&rules).map_err(io::Error::other).map_err(failed(&rules_file))?;
+    let passwords = build_passwords(translation).map_err(failed(&folder))?;
+
+    create(&rules_file, 0o644, &format!("{notes}{rules}"))?;
+    let (users, rules) = (translation.users.len(), translation.rules.len());
+    let mut report = format!("# Users: {users}. Rules: {rules}. Add this to the broker's config:\n");
+    if let Some(file) = &password_file {
+        create(file, 0o600, &passwords).inspect_err(|_| drop(fs::remove_file(&rules_file)))?;
+        report += &format!("auth:\n  passwordFiles: [{}]\n", quote(file));
+    }
+    Ok(format!("{report}acl:\n  files: [{}]\n  otherwise: deny\n{notes}", quote(&rules_file)))
+}
+
+fn build_notes(notes: &[String]) -> String {
+    let mut seen = BTreeSet::new();
+    // A name with a line break must not end the comment.
+    let breaks_line = |letter: char| letter.is_control() || letter.is_whitespace();
+    let notes = notes.iter().filter(|note| seen.insert(*note));
+    let lines: String = notes.map(|note| format!("# - {}\n", note.replace(breaks_line, " "))).collect();
+    if lines.is_empty() { lines } else { format!("# To review:\n{lines}") }
+}
+
+fn build_passwords(translation: &Translation) -> io::Result<String> {
+    let mut text = String::new();
+    for (name, password) in &translation.users {
+        let hash = match password {
+            Password::Plain(password) => {
+                let salt =
+                    generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?;
+                &hash_chosen(password.as_bytes(), &salt.expose())
+            }
+            Password::Hashed(hash) => hash,
+            Password::Missing => continue,
+        };
+        text += &format!("{name}:{hash}\n");
+    }
+    Ok(text)
+}
+
+fn create(path: &Path, mode: u32, text: &str) -> Result<(), ImportError> {
+    let mut file =
+        OpenOptions::new().write(true).create_new(true).mode(mode).open(path).map_err(failed(path))?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.inspect_err(|_| drop(fs::remove_file(path))).map_err(failed(path))
+}
+
+fn quote(path: &Path) -> String {
+    serde_json::Value::from(path.to_string_lossy()).to_string()
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> ImportError {
+    |error| ImportError::Write(path.to_owned(), error)
+}

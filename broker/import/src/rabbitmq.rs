@@ -1,0 +1,179 @@
+//! RabbitMQ's `definitions.json`. Its rights are regular expressions over exchanges, queues and routing keys.
+
+use crate::filter::{CLIENT_ID, Filter, USER_NAME};
+use crate::input::{Malformed, parse_json};
+use crate::translation::{Password, Translation, rule_named};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use regex::Regex;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use tidemill_contract::rules::{Action, Rule};
+
+const SALT_BYTES: usize = 4;
+
+/// The settings of the MQTT plugin, which the file does not have.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Plugin {
+    /// RabbitMQ's mqtt.vhost; users without permissions there are left out.
+    #[arg(long, default_value = "/")]
+    vhost: String,
+    /// RabbitMQ's mqtt.exchange.
+    #[arg(long, default_value = "amq.topic")]
+    exchange: String,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with users and permissions")]
+struct Definitions {
+    users: Vec<User>,
+    permissions: Vec<Permission>,
+    #[serde(default)]
+    topic_permissions: Vec<TopicPermission>,
+}
+
+#[derive(Deserialize)]
+struct User {
+    name: String,
+    password: Option<String>,
+    password_hash: Option<String>,
+    hashing_algorithm: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Permission {
+    user: String,
+    vhost: String,
+    configure: String,
+    write: String,
+    read: String,
+}
+
+#[derive(Deserialize)]
+struct TopicPermission {
+    user: String,
+    vhost: String,
+    exchange: String,
+    write: String,
+    read: String,
+}
+
+pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> Result<(), Malformed> {
+    let file: Definitions = parse_json(text)?;
+    let permissions = file.permissions.iter().filter(|entry| entry.vhost == plugin.vhost);
+    let permissions: BTreeMap<_, _> = permissions.map(|entry| (&entry.user, entry)).collect();
+    if permissions.is_empty() {
+        return Err(Malformed::at(
+            format!("virtual host {:?}", plugin.vhost),
+            "nobody has permissions there: see --vhost",
+        ));
+    }
+    let topics = file
+        .topic_permissions
+        .iter()
+        .filter(|entry| entry.vhost == plugin.vhost && entry.exchange == plugin.exchange);
+    let topics: BTreeMap<_, _> = topics.map(|entry| (&entry.user, entry)).collect();
+    for user in &file.users {
+        let place = format!("user {:?}", user.name);
+        let Some(permission) = permissions.get(&user.name) else {
+            into.note(&place, "left out: it has no permissions in this virtual host");
+            continue;
+        };
+        if user.name == "guest" {
+            into.note(&place, "left out: by default RabbitMQ admits it only from its own machine");
+            continue;
+        }
+        into.add_user(&user.name, user.password(), "set a new password")?;
+        let (write, read) =
+            topics.get(&user.name).map_or((".*", ".*"), |topics| (&topics.write, &topics.read));
+        for (action, keys) in [(Action::Publish, write), (Action::Subscribe, read)] {
+            match permission.allows(action, &plugin.exchange) {
+                Ok(true) => {
+                    let rule =
+                        Rule { allow: vec![action], users: vec![user.name.clone()], ..rule_named(&place) };
+                    into.add_rule(rule, &filters_of(keys, action));
+                }
+                Ok(false) => {}
+                Err(note) => into.note(&place, &note),
+            }
+        }
+    }
+    Ok(())
+}
+
+impl User {
+    fn password(&self) -> Password {
+        let Some(text) = self.password_hash.as_ref().filter(|text| !text.is_empty()) else {
+            return self.password.clone().map_or(Password::Missing, Password::Plain);
+        };
+        let bytes = STANDARD.decode(text).unwrap_or_default();
+        let (salt, hash) = bytes.split_at_checked(SALT_BYTES).unwrap_or_default();
+        let digest = match (&self.hashing_algorithm, hash.len()) {
+            (Some(name), _) => name.trim_start_matches("rabbit_password_hashing_"),
+            (None, 16) => "md5",
+            (None, 64) => "sha512",
+            (None, _) => "sha256",
+        };
+        Password::Hashed(format!(
+            "DIGEST${digest}$prefix${}${}",
+            STANDARD.encode(salt),
+            STANDARD.encode(hash)
+        ))
+    }
+}
+
+impl Permission {
+    /// A publisher writes to the exchange. A subscriber reads from it, into a queue that is named after its client id.
+    fn allows(&self, action: Action, exchange: &str) -> Result<bool, String> {
+        if action == Action::Publish {
+            return matches_all(&self.write, &[exchange]);
+        }
+        if !matches_all(&self.read, &[exchange])? {
+            return Ok(false);
+        }
+        // An expression that takes both the empty client id and one with every sign is taken to ignore the client id.
+        let odd = format!("mqtt-subscription-{}qos1", (' '..='~').collect::<String>());
+        for pattern in [&self.configure, &self.write, &self.read] {
+            if !matches_all(pattern, &["mqtt-subscription-qos0", &odd])? {
+                return Err(format!(
+                    "subscribing is not allowed: {pattern:?} does not admit the queue of every client id"
+                ));
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// To RabbitMQ the empty expression matches nothing.
+fn matches_all(pattern: &str, names: &[&str]) -> Result<bool, String> {
+    let regex = Regex::new(pattern)
+        .map_err(|_| format!("{pattern:?} allows nothing: the expression is not understood"))?;
+    Ok(!pattern.is_empty() && names.iter().all(|name| regex.is_match(name)))
+}
+
+fn filters_of(pattern: &str, action: Action) -> Vec<Filter> {
+    if matches!(pattern, "" | "^$") {
+        return Vec::new();
+    }
+    let filters: Option<_> = pattern.split('|').map(|branch| filter_of(branch, action)).collect();
+    let reason = "the expression has no equal among filters";
+    filters.unwrap_or_else(|| vec![Filter::Foreign { text: pattern.to_owned(), reason }])
+}
+
+/// Translates everything (`.*`), one key (`^a\.b$`), and the keys below one (`^a\.b\..*`).
+fn filter_of(pattern: &str, action: Action) -> Option<Filter> {
+    let open = pattern.strip_suffix(".*$").or_else(|| pattern.strip_suffix(".*"));
+    if matches!(open, Some("" | "^")) {
+        return Some(Filter::plain("#"));
+    }
+    let (key, below) = match open.unwrap_or(pattern).strip_suffix(r"\.") {
+        // `a/#` would also let the client publish to `a`.
+        Some(key) => (key, if action == Action::Publish { "/+/#" } else { "/#" }),
+        None => (pattern.strip_suffix('$')?, ""),
+    };
+    let key = key.strip_prefix('^')?;
+    let letters = key.replace(r"\.", "-").replace("{username}", "-").replace("{client_id}", "-");
+    let topic = key.replace(r"\.", "/").replace("{username}", USER_NAME).replace("{client_id}", CLIENT_ID);
+    let is_literal = letters.chars().all(|letter| letter.is_alphanumeric() || "-_:@= ".contains(letter));
+    is_literal.then(|| Filter::template(&format!("{topic}{below}")))
+}

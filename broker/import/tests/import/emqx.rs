@@ -1,0 +1,128 @@
+//! EMQX's users and `acl.conf`.
+
+use crate::{USERS, import};
+use serde_json::json;
+use tidemill_access::policy::Act::{Publish, Receive, Subscribe};
+
+pub(crate) const ACL: &str = include_str!("../files/acl.conf");
+
+#[test]
+fn users_log_in_however_a_spreadsheet_has_saved_them() {
+    let utf16 =
+        format!("\u{feff}{}", USERS.replace(',', "\t")).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let titled = format!("Users;;;\n\n{};;;\n", USERS.replace(',', ";").replace("false", "FALSE"));
+    for content in [USERS.into(), utf16, titled.replace('\n', "\r\n").into_bytes()] {
+        let imported = import("emqx --users", content).unwrap();
+
+        imported.assert_users(&["pump-7"]);
+        imported.assert_rights(&[("pump-7", Publish, "a", "no")]);
+        imported.assert_notes(&["--salt-position", "--no-match"]);
+    }
+}
+
+/// Digests are from Python's hashlib.
+#[test]
+fn each_kind_of_hash_takes_its_password() {
+    for (flags, hash) in [
+        ("md5 --salt-position suffix", "769a4053386486247360c423bc7679ca"),
+        ("sha --salt-position disable", "C654DE9A513E966476DDF2AEF200C16736D1ED23"),
+        (
+            "sha512",
+            "aba57d022e006ce721a38804f2f0425e4c88ee53348719c40cd89b7f7a6e2e24be8d61f1f5f45aefd13db8c6541ddc851ed30bfbebf81b8bc491992dbff28947",
+        ),
+        ("pbkdf2-sha --iterations 9", "beac86e664c6998294e85351b2981641d5f0d0d7"),
+        ("pbkdf2-sha256 --iterations 9", "60f14878ab1d15ceb2685c0128309db622f674cc"),
+        ("plain --salt-position suffix", "spring-tidesalt"),
+        ("bcrypt", "$2b$10$abcdefghijklmnopqrstuueUQSpfVhTDGAmpfbV/R9tu.OKFs7Z3C"),
+    ] {
+        let users = json!([{"user_id": "a", "password_hash": hash, "salt": "salt"}]);
+
+        import(&format!("emqx --hash {flags} --users"), users.to_string()).unwrap().assert_users(&["a"]);
+    }
+}
+
+#[test]
+fn plain_passwords_are_hashed_and_users_that_a_file_cannot_hold_are_named() {
+    let users = ["aa:bb", "#x", "x\ny"]
+        .map(|name| json!({"user_id": name, "password": "spring-tide", "is_superuser": true}));
+
+    let imported = import("emqx --no-match deny --users", json!(users).to_string()).unwrap();
+
+    imported.assert_users(&["aa:bb"]);
+    imported.assert_rights(&[("aa:bb", Subscribe, "$SYS/#", "yes"), ("#x", Publish, "a", "no")]);
+    imported.assert_notes(&["#x", r"x\ny"]);
+}
+
+#[test]
+fn rules_keep_their_meaning() {
+    let imported = import("emqx --no-match allow --acl", ACL).unwrap();
+
+    imported.assert_notes(&[]);
+    imported.assert_rights(&[
+        ("pump-7", Publish, "plant/north/a", "yes"),
+        ("pump-8", Publish, "plant/north/a", "no"),
+        ("pump-8", Publish, "up/pump-8/a", "yes"),
+        ("valve", Publish, "up/valve/a", "no"),
+        ("pump-8", Subscribe, "plant/+/temp", "yes"),
+        ("pump-8", Receive, "plant/south/temp", "yes"),
+        ("pump-8", Subscribe, "plant/south/temp", "no"),
+    ]);
+}
+
+#[test]
+fn conditions_and_options_are_combined() {
+    let acl = r##"
+        {deny, {ipaddrs, ["10.9.0.0/16", "::1"]}, {subscribe, [{qos, 2}]}, ["#"]}. % A comment.
+        {allow, {'and', [{client, <<"c\x37">>}, {'or', [{user, "a"}, {user, {re, "^b\\d$"}}]}]}, pubsub, ["%u/#"]}.
+        {allow, all, {all, [{qos, [0, 1]}, {retain, false}]}, ["live"]}.
+        {allow, all, all, []}. {allow, {'or', []}}. {allow, {ipaddrs, []}}."##;
+
+    import("emqx --acl", acl).unwrap().assert_rights(&[
+        ("a", Subscribe, "a/#", "111100"),
+        ("b1", Publish, "b1/x", "yes"),
+        ("b٣", Publish, "b٣/x", "no"),
+        ("c", Publish, "c/x", "no"),
+        ("", Publish, "live", "101000"),
+        ("", Subscribe, "live", "111100"),
+    ]);
+}
+
+#[test]
+fn what_cannot_be_translated_allows_nothing_and_denies_more() {
+    for (who, topic) in [
+        (r#"{client_attr, "site", "x"}"#, "a/b"),
+        (r#"{'and', [{user, "u"}, {listener, "tcp:default"}]}"#, "a/b"),
+        (r#"{user, {re, "^(?!admin)"}}"#, "a/b"),
+        ("all", "a/${cert_common_name}"),
+        ("all", "$share/group/a/b"),
+    ] {
+        let allow =
+            import("emqx --no-match deny --acl", format!("{{allow, {who}, publish, [{topic:?}]}}.")).unwrap();
+        let deny =
+            import("emqx --no-match allow --acl", format!("{{deny, {who}, publish, [{topic:?}]}}.")).unwrap();
+
+        for (imported, elsewhere) in [(allow, "no"), (deny, "yes")] {
+            imported.assert_rights(&[("u", Publish, "a/b", "no"), ("u", Publish, "b", elsewhere)]);
+            imported.assert_notes(&["line 1"]);
+        }
+    }
+}
+
+#[test]
+fn pairs_of_rules_that_now_refuse_more_subscriptions_are_named() {
+    let acl = r##"{deny, all, subscribe, ["$SYS/#", {eq, "#"}]}.
+        {deny, {user, "u"}, subscribe, ["a/secret"]}.
+        {allow, all, subscribe, ["a/#"]}.
+        {allow, all, subscribe, ["b/#", "a/secret"]}.
+        {allow, {user, "v"}, subscribe, ["a/+"]}.
+        {allow, all}."##;
+
+    let imported = import("emqx --acl", acl).unwrap();
+
+    imported.assert_notes(&["line 2 and line 3", "line 2 and line 6"]);
+    imported.assert_rights(&[
+        ("u", Subscribe, "a/#", "no"),
+        ("v", Subscribe, "a/#", "yes"),
+        ("v", Receive, "c", "yes"),
+    ]);
+}
