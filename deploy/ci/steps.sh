@@ -65,8 +65,17 @@ step_tools() {
 step_binaries() { cargo build --workspace --bins --locked; }
 step_recipe() { deploy/local/selftest.sh; }
 step_standalone() { needs_standalone; e2e standalone; }
-# Third-party clients and a third-party broker: mosquitto's, paho-mqtt, MQTT.js, rumqttd.
-step_interop() { needs_interop; e2e interop; }
+# Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
+step_interop() {
+  local modules=$TOOLS/interop-$INTEROP_VERSION/node_modules
+  needs_interop
+  e2e interop
+  # Not in `scripts`, so that `make check` needs neither Node.js nor Python.
+  deploy/local/tools.sh ruff
+  cd e2e/interop
+  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache
+  NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
+}
 # The long form of the fuzz tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
 step_fuzz() {
   export TIDEMILL_FUZZ_SEED=${TIDEMILL_FUZZ_SEED:-$(date +%s)}
@@ -91,9 +100,13 @@ step_kubernetes() {
 
 # What the test files of a step need beside the binaries.
 needs_standalone() { deploy/local/packages.sh build mosquitto; }
-needs_interop() {
+needs_clients() {
   needs_standalone
   deploy/local/tools.sh interop
+}
+needs_interop() {
+  needs_clients
+  deploy/local/packages.sh doors
 }
 needs_kafka() {
   deploy/local/packages.sh kafka
@@ -101,7 +114,7 @@ needs_kafka() {
   $cluster kafka 1
 }
 needs_processes() {
-  needs_interop
+  needs_clients
   needs_kafka
   deploy/local/packages.sh clocks
   deploy/local/tools.sh etcd kubernetes

@@ -7,6 +7,7 @@
 #   clients     mosquitto_sub and mosquitto_pub, to try a broker with; does not fail where they cannot be installed
 #   check       linters of scripts
 #   mosquitto   clients and a broker to test and to compare with
+#   doors       a browser, a proxy and a TLS client to test listeners with
 #   kafka       what the local Kafka is fetched and run with
 #   clocks      what gives a process a wrong clock
 #   images      packing container images
@@ -27,6 +28,7 @@ for set in "$@"; do
     clients) optional+=(mosquitto-clients) ;;
     check) required+=(git shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
+    doors) required+=(chromium curl haproxy openssl) ;;
     kafka) required+=(java) ;;
     clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;
@@ -34,7 +36,7 @@ for set in "$@"; do
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, kafka, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 

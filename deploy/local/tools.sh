@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
-#   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint interop
+#   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff interop
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -45,8 +45,9 @@ version() {
     kafka) echo "$KAFKA_VERSION-$SLF4J_VERSION" ;;
     cargo-deny) echo "$CARGO_DENY_VERSION" ;;
     actionlint) echo "$ACTIONLINT_VERSION" ;;
+    ruff) echo "$RUFF_VERSION" ;;
     interop) echo "$INTEROP_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, interop; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, interop; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -195,6 +196,11 @@ build_cargo-deny() {
   cargo install cargo-deny --locked --quiet --version "$CARGO_DENY_VERSION" --root "$1" --target-dir "$1/src"
 }
 
+build_ruff() {
+  python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-compile \
+    --only-binary :all: --target "$1" "ruff==$RUFF_VERSION"
+}
+
 # Installs exactly what the lock files name, checks the checksums, and runs no install scripts.
 build_interop() {
   local sources=$here/../../e2e/interop
@@ -214,7 +220,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint interop) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff interop) ;;
     *) wanted+=("$name") ;;
   esac
 done

@@ -19,6 +19,7 @@ pub mod mosquitto;
 pub mod processes;
 pub mod random;
 pub mod raw_client;
+pub mod site;
 pub mod wait;
 pub mod watched;
 pub mod wire;

@@ -2,8 +2,8 @@
 
 use crate::mosquitto::Endpoint;
 use crate::wire::{
-    Arrival, Input, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect, put_connect_with_will,
-    put_publish, put_subscribe, put_unsubscribe,
+    Arrival, Input, Login, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect,
+    put_connect_with_will, put_login, put_publish, put_subscribe, put_unsubscribe,
 };
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut, BytesMut};
@@ -68,6 +68,28 @@ impl RawClient {
         let mut connect = BytesMut::new();
         put_connect_with_will(&mut connect, client_id, clean, expiry(clean), will);
         Self::open(endpoint, 5, connect).await
+    }
+
+    /// Connects in MQTT 5.0 with a clean session.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::connect`].
+    pub async fn log_in(endpoint: &Endpoint, client_id: &str, login: Option<Login<'_>>) -> Result<Self> {
+        let mut connect = BytesMut::new();
+        put_login(&mut connect, 5, client_id, login);
+        Ok(Self::open(endpoint, 5, connect).await?.0)
+    }
+
+    /// Publishes an empty message at QoS 1 and returns the reason code of the PUBACK.
+    ///
+    /// # Errors
+    ///
+    /// When it does not come within 30 s.
+    pub async fn try_publish(&mut self, topic: &str) -> Result<u8> {
+        let publish = Publish { topic, qos: 1, retain: false, dup: false, packet_id: self.next_packet_id() };
+        put_publish(&mut self.output, publish, self.is_v5, 0);
+        Ok(self.answer(kind::PUBACK).await?.body.get(2).copied().unwrap_or(0))
     }
 
     async fn open(endpoint: &Endpoint, level: u8, connect: BytesMut) -> Result<(Self, bool)> {

@@ -67,6 +67,11 @@ impl Input {
         Ok(())
     }
 
+    /// Adds bytes that the caller has read itself.
+    pub fn extend(&mut self, bytes: &[u8]) {
+        self.bytes.put_slice(bytes);
+    }
+
     /// Takes the next complete packet.
     pub fn next_packet(&mut self) -> Option<RawPacket> {
         let mut length = 0;
@@ -163,6 +168,30 @@ pub fn put_connect(output: &mut BytesMut, level: u8, client_id: &str, clean: boo
         body.put_slice(properties);
     }
     put_text(&mut body, client_id);
+    output.put_u8(0x10);
+    put_length(output, body.len());
+    output.put_slice(&body);
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Login<'a> {
+    pub user: &'a str,
+    pub password: &'a str,
+}
+
+/// Writes a clean CONNECT of MQTT 3.1.1 or 5.0 without keep alive.
+pub fn put_login(output: &mut BytesMut, level: u8, client_id: &str, login: Option<Login<'_>>) {
+    let mut body = BytesMut::new();
+    put_text(&mut body, "MQTT");
+    body.put_slice(&[level, if login.is_some() { 0xC2 } else { 2 }, 0, 0]);
+    if level == 5 {
+        body.put_u8(0);
+    }
+    put_text(&mut body, client_id);
+    if let Some(login) = login {
+        put_text(&mut body, login.user);
+        put_text(&mut body, login.password);
+    }
     output.put_u8(0x10);
     put_length(output, body.len());
     output.put_slice(&body);
