@@ -4,6 +4,7 @@
 pub mod backlog;
 pub mod boot;
 pub mod cluster;
+pub mod doors;
 pub mod drain;
 pub mod fan_in;
 pub mod fan_out;

@@ -10,7 +10,7 @@ use tidemill_e2e::bench::pair::{Pace, Plan};
 use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, head, lines, order};
 use tidemill_e2e::bench::{
-    boot, cluster, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie,
+    boot, cluster, doors, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie,
 };
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
@@ -185,6 +185,11 @@ async fn main() -> Result<()> {
     for row in ROWS.iter().filter(|row| arguments.chooses(row.name)) {
         begin_table(head(Some(arguments.other(&row.load))));
         println!("{}", measure(row, &arguments).await.with_context(|| row.name)?);
+    }
+    for row in doors::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(Some("mosquitto")));
+        let (runs, duration) = (arguments.runs.unwrap_or(3), Duration::from_secs_f64(arguments.seconds));
+        println!("{}", row.measure(runs, duration).await.with_context(|| row.name)?);
     }
     for row in cluster::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
         begin_table(head(None));
