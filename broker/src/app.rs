@@ -27,7 +27,7 @@ use std::time::Duration;
 use tidemill_contract::config::{Config, ConfigError};
 use tidemill_core::packet::ReasonCode;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
+
 use tokio_util::sync::CancellationToken;
 
 /// When the broker stops, its clients have this long to receive DISCONNECT and to close.
@@ -202,8 +202,7 @@ fn admin_parts(
 /// Removes expired sessions from shared subscriptions, and delivers what waits for their members. Runs until it is
 /// dropped.
 async fn sweep_shared(router: Arc<Router>) {
-    let mut every = tokio::time::interval(SHARED_SWEEP_EVERY);
-    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut every = crate::tick::every(SHARED_SWEEP_EVERY);
     loop {
         every.tick().await;
         router.sweep_shared();

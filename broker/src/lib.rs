@@ -23,5 +23,6 @@ pub mod reload;
 pub mod router;
 mod sockets;
 pub mod sys;
+mod tick;
 pub mod transport;
 mod yaml;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 const TICK: Duration = Duration::from_millis(250);
 /// A check that runs no later than this is still on the beat.
@@ -10,10 +10,18 @@ const LATENESS_MAX: Duration = Duration::from_millis(5);
 /// How much longer than a tick a check waits while it is off the beat.
 const SHIFT_MAX: Duration = Duration::from_millis(10);
 
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// Ticks at once, then on the beat. `period` is a multiple of 250 ms.
+pub(crate) fn every(period: Duration) -> Interval {
+    let mut ticks = interval_at(Instant::now().min(*ORIGIN), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
 /// When a check that ran at `last` runs again: about 250 ms later. Timeouts are counted in ticks, so a check that is off the
 /// beat returns to it in small steps, and never by catching up.
 pub(crate) fn next_tick(last: Instant) -> Instant {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     last + pause_after(last.saturating_duration_since(*ORIGIN))
 }
 

@@ -15,11 +15,10 @@ use std::collections::BTreeSet;
 /// Which modules of the broker each module may import, from the top layer down. `contract`, `codec` and `core` are
 /// separate crates.
 const MODULES: &[(&str, &[&str])] = &[
-    ("main", &["access_command", "app", "assembly", "config_file", "log_command"]),
+    ("main", &["access_command", "app", "assembly", "config_file", "log_command", "memory"]),
     (
         "assembly",
         &[
-            "sockets",
             "admin",
             "app",
             "clock",
@@ -31,14 +30,15 @@ const MODULES: &[(&str, &[&str])] = &[
             "owner",
             "registry",
             "router",
+            "sockets",
             "sys",
+            "tick",
         ],
     ),
     (
         "app",
         &[
             "access",
-            "reload",
             "admin",
             "cluster",
             "connection",
@@ -47,8 +47,10 @@ const MODULES: &[(&str, &[&str])] = &[
             "metrics",
             "owner",
             "registry",
+            "reload",
             "router",
             "sys",
+            "tick",
         ],
     ),
     ("config_file", &["yaml"]),
@@ -60,7 +62,10 @@ const MODULES: &[(&str, &[&str])] = &[
         "listener",
         &["access", "background", "clock", "connection", "metrics", "reload", "sockets", "transport"],
     ),
-    ("connection", &["access", "transport", "cluster", "mailbox", "metrics", "owner", "registry", "router"]),
+    (
+        "connection",
+        &["access", "cluster", "mailbox", "metrics", "owner", "registry", "router", "tick", "transport"],
+    ),
     ("router", &["cluster", "log", "mailbox", "metrics"]),
     ("registry", &["mailbox", "metrics", "owner"]),
     ("mailbox", &["access", "clock", "metrics", "transport"]),
@@ -77,6 +82,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("background", &[]),
     ("sockets", &[]),
     ("yaml", &[]),
+    ("memory", &[]),
+    ("tick", &[]),
 ];
 
 /// `(module, other)`: `module` may import the traits and values in the root of `other`, but nothing from its

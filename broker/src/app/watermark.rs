@@ -17,7 +17,9 @@ const LIMIT_BYTES_MAX: u64 = 1 << 50;
 pub(super) async fn watch(services: Arc<Services>, troubles: Arc<Troubles>) {
     let mark = services.limits.memory_bytes.or_else(|| Some(container_bytes()? / 10 * 9));
     let Some(mark) = mark else { return std::future::pending().await };
+    let mut every = crate::tick::every(EVERY);
     loop {
+        every.tick().await;
         let is_short = own_bytes().is_some_and(|bytes| bytes > mark);
         services.short_of_memory.store(is_short, Ordering::Relaxed);
         if is_short {
@@ -29,7 +31,6 @@ pub(super) async fn watch(services: Arc<Services>, troubles: Arc<Troubles>) {
         } else {
             troubles.end(Affected::Memory);
         }
-        tokio::time::sleep(EVERY).await;
     }
 }
 

@@ -15,7 +15,7 @@ use tidemill_contract::admin::trouble::{Affected as Named, Trouble as Told};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::time::BootTime;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+
 use tokio_util::sync::CancellationToken;
 
 /// How often it looks.
@@ -59,8 +59,7 @@ impl HealthWatch {
     }
 
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut every = interval(EVERY);
-        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut every = crate::tick::every(EVERY);
         let mut memory = Memory::default();
         let mut reach = LogReach::default();
         let mut absent_owners = AbsentOwners::default();

@@ -3,18 +3,19 @@
 use super::{Services, stall};
 use crate::cluster::Validity;
 use crate::mailbox::{CloseReason, Mailbox, monotonic_us, unix_ms};
+use crate::tick::next_tick;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
-/// How long a broker may keep its clients after its validity has ended.
-const VALIDITY_EVERY: Duration = Duration::from_millis(200);
 /// An expired keep alive is noticed at most about this much later.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The same in ticks. Validity is checked at each one.
+const SWEEP_TICKS: u64 = 4;
 
 /// Larger than any block that the allocator takes from a shared page.
 const LARGE_BLOCK_BYTES: usize = 4 << 20;
@@ -63,12 +64,11 @@ pub(super) async fn time_sweeps(services: &Services, rounds: &watch::Sender<()>)
 }
 
 async fn time_rounds(validity: &Validity, begin_round: impl Fn()) {
-    let mut swept = Instant::now();
-    loop {
+    for tick in 1_u64.. {
         // A broker whose validity cannot end does not need to check it.
-        sleep(if validity.is_for_good() { SWEEP_EVERY } else { VALIDITY_EVERY }).await;
-        if !validity.is_valid() || swept.elapsed() >= SWEEP_EVERY {
-            swept = Instant::now();
+        let (now, is_for_good) = (Instant::now(), validity.is_for_good());
+        sleep_until(if is_for_good { now + SWEEP_EVERY } else { next_tick(now) }).await;
+        if is_for_good || !validity.is_valid() || tick % SWEEP_TICKS == 0 {
             begin_round();
         }
     }
@@ -116,6 +116,6 @@ mod tests {
         assert_eq!(rounds_within(&validity, half).await, 10);
 
         validity.set(0);
-        assert_eq!(rounds_within(&validity, VALIDITY_EVERY + Duration::from_millis(1)).await, 1);
+        assert_eq!(rounds_within(&validity, Duration::from_millis(300)).await, 1);
     }
 }
