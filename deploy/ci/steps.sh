@@ -44,7 +44,7 @@ step_charts() {
 step_lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
 # Of tidemill-e2e only the tests in the library run without services.
 step_unit() {
-  cargo test --workspace --exclude tidemill-e2e --locked --quiet
+  cargo test --workspace --exclude tidemill-e2e --locked --quiet --no-fail-fast
   cargo test -p tidemill-e2e --lib --locked --quiet
 }
 
