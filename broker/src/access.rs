@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tidemill_access::call::Answer;
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::policy::{Act, Policy, Request};
-use tidemill_contract::config::{AclMode, AuthSource, Config, Permission};
+use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission};
 use tidemill_core::packet::{ReasonCode, Will};
 use tokens::Tokens;
 
@@ -42,7 +42,39 @@ enum Source {
 }
 
 /// Tells why a login does not hold any more. Called after files were read again.
-pub type Withdrawal = Box<dyn Fn() -> Option<&'static str> + Send + Sync>;
+pub type Withdrawal = Box<dyn Fn() -> Option<LoginEnd> + Send + Sync>;
+
+/// Why the broker closes a connection that it had let in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoginEnd {
+    #[error("the token or the login has expired")]
+    Expired,
+    #[error("the password was changed")]
+    PasswordChanged,
+    #[error("the user was removed")]
+    UserRemoved,
+    #[error("the certificate was revoked")]
+    Revoked,
+    #[error("the session has its right to a shared subscription back; connect again")]
+    Rejoin,
+}
+
+impl LoginEnd {
+    #[must_use]
+    pub fn reason(self) -> ReasonCode {
+        if self == Self::Rejoin {
+            ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR
+        } else {
+            ReasonCode::NOT_AUTHORIZED
+        }
+    }
+
+    /// Whether the client has no rights left, not even to its will.
+    #[must_use]
+    pub fn is_for_good(self) -> bool {
+        matches!(self, Self::UserRemoved | Self::Revoked)
+    }
+}
 
 /// The verified certificate of a client.
 pub struct Certificate {
@@ -138,9 +170,21 @@ impl Gate {
             });
         }
         let own = config.clone();
+        if config.acl.mode == AclMode::Report {
+            tracing::warn!("acl.mode is report: no rule of any file, token or service refuses anything");
+        }
+        if sources.is_empty()
+            && !rule_files::paths(config).is_empty()
+            && !config.listeners.0.iter().any(Listener::takes_certificates)
+        {
+            tracing::warn!(
+                "there is no source of users: to the rules every client is anonymous, whatever name it sends"
+            );
+        }
         Ok(Arc::new(Self {
             sources,
-            policy: reloads.watch("acl", rule_files::paths(config), move |_| rule_files::load(&own))?,
+            policy: reloads
+                .watch("acl", rule_files::paths(config), move |former| rule_files::load(&own, former))?,
             rights: Service::of_rights(auth, reloads)?,
             mode: config.acl.mode,
             reloads: Arc::clone(reloads),

@@ -172,9 +172,8 @@ impl CheckAcl {
         if !is_allowed && config.acl.mode == AclMode::Report {
             writeln!(output, "with acl.mode: report, the broker lets it through")?;
         }
-        if let Err(unmet) = expectation::check(&policy) {
-            writeln!(output, "a broker does not take these rules: {unmet}")?;
-        }
+        expectation::check(&policy)
+            .map_err(|unmet| FileError::new("a broker does not take these rules", unmet))?;
         Ok(is_allowed)
     }
 }

@@ -23,6 +23,7 @@ pub use lobby::Lobby;
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
 
+use crate::access::LoginEnd;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch, monotonic_us};
 use crate::metrics::{ClosedBy, Visitor};
 use crate::registry::Registered;
@@ -181,8 +182,7 @@ impl Connection {
         }
         self.end(reason);
         let words = self.words.take().filter(|_| self.mailbox.closing() == Some(reason)).map(|words| *words);
-        let words =
-            words.or_else(|| self.mailbox.with_guard(|guard| guard.end())?.map(ByteString::from_static));
+        let words = words.or_else(|| Some(self.login_end()?.to_string().into()));
         self.report_end(reason, words.clone());
         let farewell = self.mailbox.closing().and_then(|reason| farewell(reason, words));
         let Self { services, mailbox, writer, input, place: _until_closed, .. } = *self;
@@ -227,11 +227,13 @@ impl Connection {
         self.services.registry.end(&self.registered);
     }
 
-    /// The owner publishes the will, unless the client disconnected normally.
+    /// The owner publishes the will, unless the client disconnected normally or has lost all rights.
     fn will_outcome(&self, reason: CloseReason) -> WillOutcome {
         if self.registered.request.will.is_none() {
             WillOutcome::Absent
-        } else if reason == CloseReason::ClientDisconnect(ReasonCode::SUCCESS) {
+        } else if reason == CloseReason::ClientDisconnect(ReasonCode::SUCCESS)
+            || self.login_end().is_some_and(LoginEnd::is_for_good)
+        {
             WillOutcome::Over
         } else if reason.is_brokers_own() {
             WillOutcome::DueUnlessBack

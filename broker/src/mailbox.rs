@@ -270,8 +270,8 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         let reason = if inner.keep_alive.is_expired(monotonic_ms) {
             ReasonCode::KEEP_ALIVE_TIMEOUT
-        } else if inner.guard.as_mut().is_some_and(|guard| guard.check_end(unix_ms)) {
-            ReasonCode::NOT_AUTHORIZED
+        } else if let Some(end) = inner.guard.as_mut().and_then(|guard| guard.check_end(unix_ms)) {
+            end.reason()
         } else {
             return;
         };

@@ -14,6 +14,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
+/// rustls warns of each odd handshake, with which anybody could fill the log.
+const USUAL_LINES: &str = "info,rustls=off,fjall=warn,lsm_tree=warn";
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -33,7 +36,7 @@ enum Command {
     Serve(Serve),
     /// Set the password of a user in a password file. It is asked for, or read from standard input.
     Passwd(Passwd),
-    /// Say which rule decides. Exits with 0 if it allows, 1 if it denies, 2 if the rules cannot be read.
+    /// Say which rule decides. Exits with 0 if it allows, 1 if it denies, 2 if the rules cannot be used.
     CheckAcl {
         #[command(flatten)]
         question: CheckAcl,
@@ -271,7 +274,7 @@ impl Signals {
 /// Lines for people on a terminal, JSON elsewhere. `TIDEMILL_LOG` filters; the default is `info`.
 fn start_logging() -> anyhow::Result<()> {
     let directives = std::env::var("TIDEMILL_LOG").ok().filter(|directives| !directives.trim().is_empty());
-    let filter = log_filter(directives.as_deref().unwrap_or("info"))?;
+    let filter = log_filter(directives.as_deref().unwrap_or(USUAL_LINES))?;
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)

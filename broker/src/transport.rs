@@ -2,6 +2,7 @@
 //! socket wraps, whoever reads from it unwraps.
 
 pub mod frames;
+pub(crate) mod hints;
 pub(crate) mod pem;
 
 use bytes::BytesMut;

@@ -104,7 +104,7 @@ fn expected_words(expected: &str) -> String {
         "sequence start" | "a sequence" => "a list",
         "mapping start" | "a map" => "keys with values below it",
         "a string" | "path string" | "string" => "text",
-        "scalar" | "string scalar" => "one value",
+        "scalar" | "string scalar" => "one value, in quotes if it has brackets",
         _ if expected.starts_with("struct ") => "keys with values below it",
         _ => expected,
     };
@@ -156,8 +156,8 @@ mod tests {
             ("auth: {anonymous: maybe}", "auth.anonymous: expected true or false"),
             ("coordination: kubernets", "coordination is 'kubernets', allowed is local, kubernetes"),
             (
-                "listeners: [{name: a, protocol: mqtts, address: b}]",
-                "listeners[0].protocol is 'mqtts', allowed is mqtt",
+                "listeners: [{name: a, protocol: quic, address: b}]",
+                "listeners[0].protocol is 'quic', allowed is mqtt, mqtts, ws, wss",
             ),
             ("listeners: [{name: a, protocol: mqtt}]", "listeners[0].address is missing"),
             (

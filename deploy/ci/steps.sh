@@ -80,6 +80,7 @@ step_interop() {
 step_fuzz() {
   export TIDEMILL_FUZZ_SEED=${TIDEMILL_FUZZ_SEED:-$(date +%s)}
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
+  PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
   TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test standalone_fuzz -- --nocapture
 }
 step_kafka() { needs_kafka; e2e kafka; }

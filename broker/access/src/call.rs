@@ -137,8 +137,6 @@ impl Answer {
         match status {
             200 => {}
             204 => return Ok(Self::Allow(Grant::default())),
-            // Many services say this of a wrong password. It must not look like an outage.
-            401 | 403 => return Ok(Self::Ignore),
             _ => return Err(CallError::Status(status)),
         }
         let form =
@@ -153,7 +151,9 @@ impl Answer {
             })),
             Some("deny") => Ok(Self::Deny),
             Some("ignore") => Ok(Self::Ignore),
-            _ => Err(CallError::Answer("result is not allow, deny or ignore".to_owned())),
+            _ => Err(CallError::Answer(
+                r#"expected JSON such as {"result": "allow"}, or deny or ignore"#.to_owned(),
+            )),
         }
     }
 }

@@ -56,6 +56,8 @@ pub(crate) fn time_ms(document: &Value, key: &str) -> Result<Option<u64>, String
         return Ok(None);
     }
     let secs = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    // Issuers that write milliseconds by mistake must not make tokens that last for millennia.
+    let secs = secs.map(|secs| if secs >= 1e12 { secs / 1e3 } else { secs });
     let time = secs.and_then(|secs| std::time::Duration::try_from_secs_f64(secs).ok());
     Ok(Some(u64::try_from(time.ok_or_else(|| format!("{key} is no time"))?.as_millis()).unwrap_or(u64::MAX)))
 }
@@ -123,7 +125,13 @@ fn filters(value: &Value) -> Result<Vec<String>, String> {
         .ok_or("a topic is no text")?
         .into_iter()
         .filter(|text| !SubscriptionTarget::is_shared_text(text));
-    Ok(plain.map(str::to_owned).collect())
+    // EMQX 4 wrote placeholders as mosquitto does.
+    let modern = |level| match level {
+        "%u" => "${username}",
+        "%c" => "${clientid}",
+        other => other,
+    };
+    Ok(plain.map(|text| text.split('/').map(modern).collect::<Vec<_>>().join("/")).collect())
 }
 
 fn levels(value: &Value) -> Option<Vec<u8>> {

@@ -207,6 +207,13 @@ impl Pattern {
                 "{text:?}: a shared subscription is judged by its filter; leave out the name of the group"
             ));
         }
+        // As a deny, it would silently refuse nothing.
+        if filter
+            .split('/')
+            .any(|level| ["%u", "%c", "{username}", "{clientid}", "$username", "$clientid"].contains(&level))
+        {
+            return Err(format!("{text:?}: placeholders are written ${{username}} and ${{clientid}}"));
+        }
         Self::new(Template::parse(filter, NAMES)?, literal.is_some())
             .map_err(|reason| format!("{text:?}: {reason}"))
     }

@@ -29,6 +29,7 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
 
             // Its flags depend on the version.
             (kind::CONNECT, _) => Ok(()),
+            _ if first_byte == b'G' => Err(DecodeError::Protocol("HTTP at a listener without WebSocket")),
             _ => Err(DecodeError::Protocol("the first packet is not CONNECT")),
         };
     };

@@ -94,7 +94,7 @@ pub(crate) fn one_or_more<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
         type Value = Vec<T>;
 
         fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-            formatter.write_str("one value or a list")
+            formatter.write_str("one value or a list (names that look like numbers need quotes)")
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Vec<T>, E> {

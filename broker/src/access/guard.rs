@@ -1,6 +1,7 @@
 //! The rights of one connection. It follows changes of the rules with the next message.
 
-use super::{Gate, Withdrawal, publishing};
+use super::{Gate, LoginEnd, Withdrawal, publishing};
+use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,6 +11,7 @@ use tidemill_access::policy::{Act, Policy, Request, Rights};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, Will, WillAuthor};
+use tidemill_core::queue::dead_letter;
 use tidemill_core::topic::SubscriptionTarget;
 
 /// Bytes of the service's answers that a connection remembers; beyond that it forgets all.
@@ -38,9 +40,11 @@ pub struct Guard {
     /// The generation at which they were last called. Files may have changed during the login.
     withdrawals_of: Option<u64>,
     /// Why the connection must end.
-    end: Option<&'static str>,
+    end: Option<LoginEnd>,
     /// Present if there is a service for rights.
     answers: Option<Box<Answers>>,
+    /// Groups of its session that it had no right to when it connected.
+    left_out: Box<[StoredSubscription]>,
 }
 
 /// What the service has said.
@@ -69,6 +73,7 @@ impl Guard {
             withdrawals,
             withdrawals_of: None,
             end: None,
+            left_out: Box::default(),
             answers,
         }
     }
@@ -76,6 +81,15 @@ impl Guard {
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Whom its session belongs to. A name that nothing has proved keeps others out, too, but is no user's.
+    #[must_use]
+    pub fn session_user(&self) -> Option<ByteString> {
+        self.client
+            .user
+            .clone()
+            .or_else(|| Some(format!("(unproved) {}", self.grant.claimed_user.as_ref()?).into()))
     }
 
     /// Whether [`Self::may_publish`] needs a new answer of the service first.
@@ -112,6 +126,20 @@ impl Guard {
             })
     }
 
+    /// Whether a dead letter is of a topic that the client may receive: queues hold what their clients may not, too.
+    pub fn may_see_origin(&mut self, message: &Message, qos: QoS) -> bool {
+        let properties = message.properties.iter().flat_map(|properties| &properties.user_properties);
+        let mut origins = properties.rev().filter(|(name, _)| name == dead_letter::TOPIC);
+        origins.next().is_none_or(|(_, topic)| {
+            self.judge(Request { act: Act::Receive, topic, qos, retain: false }, |_| true)
+        })
+    }
+
+    /// The connection ends when rules allow one of these again, so that its next one joins.
+    pub fn leave_out(&mut self, groups: Vec<StoredSubscription>) {
+        self.left_out = groups.into();
+    }
+
     /// What a subscription asks for.
     #[must_use]
     pub fn subscribing(subscription: &StoredSubscription) -> Request<'_> {
@@ -120,6 +148,14 @@ impl Guard {
     }
 
     pub fn decide_subscription(&mut self, subscription: &StoredSubscription) -> Decision {
+        self.rule_on(subscription, |guard, request, rule| guard.gate.refuse(&guard.client, request, rule))
+    }
+
+    fn rule_on(
+        &mut self,
+        subscription: &StoredSubscription,
+        refuse: fn(&Self, Request<'_>, Option<&str>) -> Decision,
+    ) -> Decision {
         self.follow_rules();
         let request = Self::subscribing(subscription);
         let verdict = self.rights.decide(request);
@@ -131,7 +167,7 @@ impl Guard {
             });
         }
         match denial {
-            Some(denial) => self.gate.refuse(&self.client, request, denial.rule),
+            Some(denial) => refuse(self, request, denial.rule),
             None if is_open => Decision::Ask,
             None => Decision::Allow,
         }
@@ -163,20 +199,28 @@ impl Guard {
         (!is_settled).then(|| Box::new(WillAuthor { user, address, listener }))
     }
 
-    /// Whether the login has ended by now.
-    pub fn check_end(&mut self, now_ms: u64) -> bool {
+    /// Whether the login has ended by now, and why.
+    pub fn check_end(&mut self, now_ms: u64) -> Option<LoginEnd> {
         let generation = self.gate.reloads.generation();
         if self.grant.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
-            self.end = Some("the token or the login has expired");
+            self.end = Some(LoginEnd::Expired);
         } else if self.withdrawals_of.replace(generation) != Some(generation) {
             self.end = self.end.or_else(|| self.withdrawals.iter().find_map(|withdrawal| withdrawal()));
+            if self
+                .left_out
+                .clone()
+                .iter()
+                .any(|group| self.rule_on(group, |_, _, _| Decision::Deny) == Decision::Allow)
+            {
+                self.end.get_or_insert(LoginEnd::Rejoin);
+            }
         }
-        self.end.is_some()
+        self.end
     }
 
-    /// Why [`Self::check_end`] said so.
+    /// What [`Self::check_end`] has said.
     #[must_use]
-    pub fn end(&self) -> Option<&'static str> {
+    pub fn end(&self) -> Option<LoginEnd> {
         self.end
     }
 

@@ -1,6 +1,6 @@
 //! Users of password files. A slow hash is computed in the background, and only until it has fitted once.
 
-use super::{Credentials, Finding, Login, LoginError, Withdrawal};
+use super::{Credentials, Finding, Login, LoginEnd, LoginError, Withdrawal};
 use crate::background::Background;
 use crate::reload::{Current, FileError, Reloads, read_text};
 use ring::hmac;
@@ -59,12 +59,13 @@ impl Passwords {
             return Ok(Finding::Unknown("the user is not in the password file"));
         };
         if !self.verify(&user, credentials.password.unwrap_or_default()).await {
-            return Err(LoginError::Wrong(format!("the password of {name:?} is wrong")));
+            let fault = if credentials.password.is_some() { "wrong" } else { "missing" };
+            return Err(LoginError::Wrong(format!("the password of {name:?} is {fault}")));
         }
         let login = Login::of_user("password", Some(name.clone()));
         let withdrawal: Withdrawal = Box::new(move || match file.get().get(&*name) {
-            None => Some("the user was removed"),
-            Some(current) => (current.hash != user.hash).then_some("the password was changed"),
+            None => Some(LoginEnd::UserRemoved),
+            Some(current) => (current.hash != user.hash).then_some(LoginEnd::PasswordChanged),
         });
         Ok(Finding::Known(Login { withdrawal: Some(withdrawal), ..login }))
     }

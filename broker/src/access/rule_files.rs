@@ -13,7 +13,13 @@ pub(crate) fn paths(config: &Config) -> Vec<PathBuf> {
 }
 
 /// All rules, if they pass their tests.
-pub(super) fn load(config: &Config) -> Result<Policy, FileError> {
+pub(super) fn load(config: &Config, former: Option<&Policy>) -> Result<Policy, FileError> {
+    // It would refuse everything, and so empty the queues of sessions.
+    if let Some(path) = former.and(of_mosquitto(config))
+        && read_text(path)?.trim().is_empty()
+    {
+        return Err(FileError::new(path, "it is empty; if nobody is to have rights, say so in a comment"));
+    }
     let policy = read(config)?;
     expectation::check(&policy).map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
     let is_unknown = |name: &&str| config.listeners.0.iter().all(|listener| listener.name != *name);
@@ -26,7 +32,12 @@ pub(super) fn load(config: &Config) -> Result<Policy, FileError> {
 pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
     let mut files = Vec::new();
     for path in &config.acl.files {
-        let file = yaml::parse(&read_text(path)?).map_err(|fault| FileError::new(path, fault))?;
+        let text = read_text(path)?;
+        let is_of_mosquitto =
+            text.lines().any(|line| line.starts_with("topic ") || line.starts_with("pattern "));
+        let hint =
+            if is_of_mosquitto { "; a file of mosquitto belongs in auth.mosquitto.aclFile" } else { "" };
+        let file = yaml::parse(&text).map_err(|fault| FileError::new(path, format_args!("{fault}{hint}")))?;
         files.push(
             RuleSet::compile(&file, &path.to_string_lossy()).map_err(|error| FileError::new(path, error))?,
         );

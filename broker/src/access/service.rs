@@ -12,6 +12,7 @@ use tidemill_access::client::{Client, Grant};
 use tidemill_access::policy::Request;
 use tidemill_contract::config::{Auth, AuthHttp, HttpCall};
 
+const LOGIN: &str = "auth.http.login";
 const TIMEOUT_SECS: u16 = 5;
 const CACHE_SECS: u32 = 60;
 
@@ -28,7 +29,7 @@ pub(super) struct Service {
 impl Service {
     pub(super) fn of_logins(auth: &Auth, reloads: &Arc<Reloads>) -> Result<Option<Self>, FileError> {
         let Some(http @ AuthHttp { login: Some(call), .. }) = &auth.http else { return Ok(None) };
-        Self::open("auth.http.login", http, call, call::LOGIN, reloads).map(Some)
+        Self::open(LOGIN, http, call, call::LOGIN, reloads).map(Some)
     }
 
     pub(super) fn of_rights(auth: &Auth, reloads: &Arc<Reloads>) -> Result<Option<Self>, FileError> {
@@ -93,7 +94,7 @@ impl Service {
                 }))
             }
             Answer::Deny => Err(LoginError::Denied("auth.http.login denies it".to_owned())),
-            Answer::Ignore => Ok(Finding::Unknown("auth.http.login does not know it")),
+            Answer::Ignore => Ok(Finding::Unknown("auth.http.login answers ignore, 401 or 403")),
         }
     }
 
@@ -108,8 +109,11 @@ impl Service {
         };
         request.headers_mut().extend(HeaderMap::clone(&self.secret_headers.get()));
         let answer = self.web.send(request).await;
-        let answer =
-            answer.and_then(|(status, body)| Answer::parse(status, &body).map_err(|error| error.to_string()));
+        let answer = answer.and_then(|(status, body)| match status {
+            // Many services say this of a wrong password, which must not look like an outage.
+            401 | 403 if self.key == LOGIN => Ok(Answer::Ignore),
+            _ => Answer::parse(status, &body).map_err(|error| error.to_string()),
+        });
         self.reloads.complain(
             self.key,
             answer.as_ref().err().map(|reason| format!("the last request failed: {reason}")),

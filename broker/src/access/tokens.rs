@@ -5,6 +5,7 @@ use super::{Credentials, Finding, Login, LoginError};
 use crate::clock::unix_ms;
 use crate::reload::{Current, FileError, Reloads, read_secret, read_text};
 use parking_lot::RwLock;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::call::Call;
@@ -16,6 +17,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 const KEY: &str = "auth.jwt.jwksUrl";
+/// RFC 7518 section 3.2.
+const SECRET_BYTES_MIN: usize = 32;
 const FETCH_EVERY: Duration = Duration::from_secs(300);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// A token of an unknown key has them fetched at once, but forged tokens must not flood the issuer.
@@ -54,7 +57,7 @@ impl Tokens {
                         .map_err(|error| FileError::new(path, error))?;
                 }
                 if let Some(path) = &secret_file {
-                    all.push(Key::secret(&read_secret(path, 1)?));
+                    all.push(shared_secret(path)?);
                 }
                 Ok(all)
             },
@@ -81,7 +84,11 @@ impl Tokens {
             TokenPlace::Password => (credentials.password, claimed.user.clone()),
             TokenPlace::Username => (claimed.user.as_deref().map(str::as_bytes), None),
         };
-        let Some(token) = text.and_then(Token::parse) else { return Ok(Finding::Unknown("it has no token")) };
+        let Some(token) = text.and_then(Token::parse) else {
+            return Ok(Finding::Unknown(
+                "it has nothing in the form of a token (three parts, without Bearer)",
+            ));
+        };
         let claims = match (token.verify(&self.of_files.get()), &self.issuer) {
             (None, Some(issuer)) => issuer.verify(&token).await?,
             (claims, _) => claims,
@@ -130,4 +137,18 @@ impl Issuer {
             (status, _) => Err(format!("it answers with the status {status}")),
         }
     }
+}
+
+fn shared_secret(path: &Path) -> Result<Key, FileError> {
+    let secret = read_secret(path, 1)?;
+    if secret.starts_with(b"-----BEGIN") {
+        return Err(FileError::new(
+            path,
+            "PEM belongs in keysFile: as a secret, whoever has it could sign tokens",
+        ));
+    }
+    if secret.len() < SECRET_BYTES_MIN {
+        tracing::warn!("auth.jwt.secretFile has fewer than 32 bytes: it may be guessed from one token");
+    }
+    Ok(Key::secret(&secret))
 }

@@ -1,6 +1,7 @@
 //! The HTTP client for one service. It follows no redirect, and its errors never have the URL, which may hold a password.
 
 use crate::reload::{Current, FileError, Reloads};
+use crate::transport::hints::explained;
 use crate::transport::pem;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -92,5 +93,5 @@ impl Web {
 }
 
 fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
+    error.source().map_or_else(|| explained(&error), root_cause)
 }

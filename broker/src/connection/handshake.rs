@@ -4,7 +4,7 @@ mod terms;
 
 use super::input::Input;
 use super::lobby::{Limit, Wait};
-use super::rights::refusals;
+use super::rights::judge_resumed;
 use super::{Origin, Services};
 use crate::access::{Certificate, Credentials, Gate, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch};
@@ -24,7 +24,6 @@ use tidemill_core::packet::{
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
-use tidemill_core::topic::SubscriptionTarget;
 
 /// Largest CONNECT: a will and a user property of full size fit.
 const CONNECT_BYTES_MAX: u32 = 256 * 1024;
@@ -270,7 +269,7 @@ async fn attach(
         clean_start: connect.clean_start,
         lifetime: lifetime(services, connect),
         window: window(services, connect).get(),
-        user: mailbox.with_guard(|guard| guard.client().user.clone()).flatten(),
+        user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
         will: connect.will.clone(),
     };
 
@@ -285,15 +284,9 @@ async fn attach(
     let request = AttachRequest { lifetime: granted_lifetime(&grant, request.lifetime), ..request };
 
     let unbegun = OwnerNotice::Detach(Detach::unbegun(client_id.clone(), grant.connection));
-    match refusals(&services.gate, mailbox, &grant.subscriptions).await {
-        // It stays out of groups that it has lost the right to. Messages of other subscriptions are judged one by one.
-        Ok(lost) => grant.subscriptions.retain(|one| {
-            matches!(one.target, SubscriptionTarget::Filter(_)) || !lost.contains_key(&one.target)
-        }),
-        Err(error) => {
-            services.owner.tell(group, unbegun);
-            return Err(error.into());
-        }
+    if let Err(error) = judge_resumed(&services.gate, mailbox, &mut grant.subscriptions).await {
+        services.owner.tell(group, unbegun);
+        return Err(error.into());
     }
     let resumed = Resumed::of(&mut grant);
 

@@ -1,7 +1,7 @@
 //! Asks the client's guard about its publishes and subscriptions, and the service where the guard cannot tell.
 
 use super::Connection;
-use crate::access::{Decision, Gate, Guard, LoginError};
+use crate::access::{Decision, Gate, Guard, LoginEnd, LoginError};
 use crate::mailbox::{CloseReason, Mailbox};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,6 +17,10 @@ use tidemill_core::topic::SubscriptionTarget;
 pub(super) type Refusals = BTreeMap<SubscriptionTarget, ReasonCode>;
 
 impl Connection {
+    pub(super) fn login_end(&self) -> Option<LoginEnd> {
+        self.mailbox.with_guard(|guard| guard.end())?
+    }
+
     pub(super) fn may_publish(&self, message: &Message) -> bool {
         let request = Request {
             act: Act::Publish,
@@ -63,8 +67,23 @@ impl Connection {
     }
 }
 
+/// Takes the groups out of a resumed session that its client has lost the right to. Messages of its other subscriptions are
+/// judged one by one.
+pub(super) async fn judge_resumed(
+    gate: &Gate,
+    mailbox: &Mailbox,
+    stored: &mut Vec<StoredSubscription>,
+) -> Result<(), LoginError> {
+    let lost = refusals(gate, mailbox, stored).await?;
+    let is_left_out = |one: &mut StoredSubscription| {
+        matches!(one.target, SubscriptionTarget::Shared(_)) && lost.contains_key(&one.target)
+    };
+    mailbox.with_guard(|guard| guard.leave_out(stored.extract_if(.., is_left_out).collect()));
+    Ok(())
+}
+
 /// Waits only if the service is asked.
-pub(super) async fn refusals(
+async fn refusals(
     gate: &Gate,
     mailbox: &Mailbox,
     wanted: &[StoredSubscription],

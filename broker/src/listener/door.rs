@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::reload::{FileError, Reloads};
 use crate::transport::Layers;
 use crate::transport::frames::FrameReader;
+use crate::transport::hints::explained;
 use std::io;
 use std::net::{self, IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ enum GreetingError {
     Silent,
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    #[error(transparent)]
+    #[error("{}", explained(.0))]
     Tls(io::Error),
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),

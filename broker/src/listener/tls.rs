@@ -4,7 +4,7 @@ mod names;
 mod tickets;
 mod verifier;
 
-use crate::access::Certificate;
+use crate::access::{Certificate, LoginEnd};
 use crate::clock::system_ms;
 use crate::metrics::Metrics;
 use crate::reload::{Current, FileError, Reloads, read, read_secret};
@@ -68,6 +68,9 @@ impl Tls {
                 Ok(loaded)
             },
         )?;
+        if loaded.get().has_expired() {
+            tracing::warn!(listener, "the certificate has expired");
+        }
         let (reloads, metrics) = (Arc::clone(reloads), metrics.clone());
         Ok(Self { listener: listener.to_owned(), user_name: config.user_name, loaded, reloads, metrics })
     }
@@ -121,10 +124,7 @@ impl Tls {
         let (serials, loaded): (Vec<_>, _) = (chain.iter().map(Serial::of).collect(), self.loaded.clone());
         let withdrawal = Box::new(move || {
             let verifier = loaded.get().verifier.clone()?;
-            serials
-                .iter()
-                .any(|serial| verifier.has_revoked(*serial))
-                .then_some("the certificate was revoked")
+            serials.iter().any(|serial| verifier.has_revoked(*serial)).then_some(LoginEnd::Revoked)
         });
         Ok(Some(Certificate { user: user.map(Into::into), common_name, subject, withdrawal }))
     }

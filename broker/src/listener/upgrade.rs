@@ -43,7 +43,7 @@ pub enum UpgradeError {
     BadRequest(&'static str),
     #[error("the path is not that of the listener")]
     Path,
-    #[error("pages of {0:?} are not among allowedOrigins")]
+    #[error("pages of {0:?} may not connect, see allowedOrigins (null is a file or a sandbox)")]
     Page(String),
 }
 

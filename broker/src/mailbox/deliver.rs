@@ -304,6 +304,9 @@ fn encode(
         context.metrics.count_drop(DropReason::Expired);
         return not_written(inner, sending, done);
     }
+    if inner.guard.as_mut().is_some_and(|guard| !guard.may_see_origin(message, sending.qos)) {
+        return withhold(inner, context, sending, done);
+    }
     let parts = PublishParts {
         dup: sending.dup,
         retain: outgoing.retain,

@@ -42,10 +42,10 @@ async fn beyond_loopback_the_api_needs_the_token_of_this_moment() {
             .to_owned()
     };
 
-    assert_eq!([TOKEN, &TOKEN[..20], ""].map(|token| status("/v1/sessions", token)), ["200", "401", "401"]);
+    assert_eq!([TOKEN, &TOKEN[..20], ""].map(|token| status("/v1/status", token)), ["200", "401", "401"]);
     assert_eq!(status("/metrics", ""), "200");
     site.replace("token", &"x".repeat(20)).await;
-    assert_eq!(status("/v1/sessions", TOKEN), "401");
+    assert_eq!(status("/v1/status", TOKEN), "401");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -124,9 +124,17 @@ async fn a_member_that_loses_its_right_takes_nothing_from_its_group_and_can_come
 
         all_go_to_bert().await;
         assert_eq!(anna.farewell().await, 0x87);
-        let mut anna = site.enter(connect).await;
+        let mut anna = site.enter(connect.clone()).await;
         all_go_to_bert().await;
         assert_eq!(anna.ping().await, []);
+        if !connect.clean_start {
+            site.replace("rules", OPEN).await;
+            assert_eq!(anna.farewell().await, 0x83);
+            bert.vanish().await;
+            let mut anna = site.enter(connect).await;
+            root.put("t/secret").await;
+            assert_eq!(anna.next_topic().await, "t/secret");
+        }
     }
 }
 
@@ -184,4 +192,45 @@ async fn in_report_mode_everything_passes_and_is_counted_and_named() {
         site.until_counted(&format!("acl_would_deny_total{{action=\"{action}\"}}"), count).await;
     }
     assert!(site.line_with("would be denied").await.contains("rule 1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_denied_message_does_not_come_back_as_a_dead_letter() {
+    let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 1, policy: deadLetter}}}}");
+    let (site, mut root) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
+    let mut away = site.enter(lasting(user("anna"))).await;
+    away.ask_for("t/#").await;
+    away.vanish().await;
+    let mut spy = site.enter(Connect { client_id: "spy".into(), ..user("anna") }).await;
+    spy.ask_for("$dead/anna").await;
+
+    for topic in ["t/secret", "t/secret", "t/open", "t/open"] {
+        root.put(topic).await;
+    }
+
+    assert!(String::from_utf8_lossy(&spy.receive().await.body).contains("t/open"));
+    site.line_with(r#""client_id":"spy","user":"anna","address":"127.0.0.1","action":"receive""#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_that_is_removed_leaves_no_will() {
+    let (site, mut root) = start(OPEN, CONFIG).await;
+    root.ask_for("t/#").await;
+    let mut anna = site.enter(Connect { will: will("t/secret", 0), ..user("anna") }).await;
+
+    site.replace("users", &users(&["bert", "root"])).await;
+
+    assert_eq!(anna.farewell().await, 0x87);
+    site.enter(Connect { will: will("t/end", 0), ..user("bert") }).await.vanish().await;
+    assert_eq!(root.next_topic().await, "t/end");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_file_of_mosquitto_that_was_emptied_is_not_taken() {
+    let (site, mut root) =
+        start("pattern #", "auth: {mosquitto: {passwordFile: users, aclFile: rules}}").await;
+    for (text, code) in [("", 0), ("# nobody", 0x87)] {
+        site.replace("rules", text).await;
+        assert_eq!(root.put("t").await, code);
+    }
 }

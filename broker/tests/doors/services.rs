@@ -96,6 +96,12 @@ async fn a_token_brings_its_rights_and_closes_its_connection_when_it_ends() {
     let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 6;
     assert_eq!(holder(json!({"sub": "anna", "exp": soon})).await.farewell().await, 0x87);
     site.line_with("has expired").await;
+    let _nameless = holder(json!({})).await;
+    assert_eq!(
+        site.answer(login("root", &token(1, &json!({"sub": "root"})))).await,
+        0x87,
+        "its session is not free"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -111,6 +117,7 @@ async fn a_login_service_gets_the_template_and_is_used_again_after_it_failed_or_
         (500, "allow", 0x88),
         (200, "deny", 0x87),
         (200, "ignore", 0x86),
+        (401, "", 0x86),
         (200, "perhaps", 0x88),
         (HANGS, "", 0x88),
         (204, "", 0),
@@ -151,7 +158,7 @@ async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_sess
 
     let mut anna = site.enter(lasting(user("anna"))).await;
     site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 1).await;
-    service.says(500, Value::Null);
+    service.says(401, Value::Null);
     assert_eq!(anna.ask_for("u").await, 0x80);
     anna.publish("u", b"x", Some(1)).await;
     assert_eq!([anna.farewell().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);

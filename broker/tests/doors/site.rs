@@ -70,7 +70,9 @@ impl Folder {
         let field = |name: &str| started["fields"][name].as_str().unwrap().to_owned();
         let list = field("addresses");
         let addresses = list[1..list.len() - 1].split(", ").map(|one| one.parse().unwrap()).collect();
-        Site { child, folder: self, log, addresses, admin: field("admin").parse().unwrap() }
+        let site = Site { child, folder: self, log, addresses, admin: field("admin").parse().unwrap() };
+        site.until_shown("/readyz", "ready\n").await;
+        site
     }
 
     fn command(&self, line: &str) -> Command {

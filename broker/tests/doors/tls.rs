@@ -94,7 +94,10 @@ async fn only_a_valid_certificate_of_the_authority_gets_in_and_one_that_is_revok
     assert_eq!(revoked.receive().unwrap().body[0], 0x87);
     assert!(enter(&site, &pump, "p").is_none(), "its ticket does not let it in either");
     assert_eq!(other.after(b"\xc0\0").receive().unwrap().first_byte, 0xD0);
-    site.replace("ca", &Authority::new().pem()).await;
+    let foreign = Authority::new();
+    site.replace("crl", &foreign.revoke("lost")).await;
+    assert!(enter(&site, &pump, "p").is_none(), "the list of another authority replaces nothing");
+    site.replace("ca", &foreign.pem()).await;
     assert!(enter(&site, &valve, "v").is_none());
 }
 
@@ -164,4 +167,19 @@ async fn a_certificate_in_a_mounted_secret_is_renewed_under_load_and_a_broken_on
     }
     site.until_shown("/v1/status", "the former files stay in force").await;
     assert_eq!(standing.after(b"\xc0\0").receive().unwrap().first_byte, 0xD0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_revoked_intermediate_authority_takes_its_clients_along_also_if_it_is_in_the_file() {
+    let root = Authority::new();
+    let (folder, below) = (folder(&root), root.intermediate());
+    folder.write("ca", &(root.pem() + &below.pem()));
+    let site = folder.serve(&listener("caFile: ca, crlFile: crl")).await;
+    let client = root.client(&TLS13, Some(&below.issue("pump")));
+    let mut open = enter(&site, &client, "p").unwrap();
+
+    site.replace("crl", &root.revoke("below")).await;
+
+    assert_eq!(open.receive().unwrap().body[0], 0x87);
+    assert!(enter(&site, &client, "p").is_none());
 }

@@ -81,6 +81,13 @@ fn claims_say_when_a_token_holds_and_who_its_user_is() {
 }
 
 #[test]
+fn an_end_in_milliseconds_is_taken_for_that() {
+    for exp in [1_800_000_000_u64, 1_800_000_000_000] {
+        assert_eq!(judge("{}", &json!({"exp": exp})).unwrap().ends_ms, Some(1_800_000_000_000));
+    }
+}
+
+#[test]
 fn an_object_of_rights_is_final_a_list_is_not_and_an_unproved_name_opens_no_rule_of_the_broker() {
     let policy = policy("rules: [{allow: all, users: root}, {allow: all, topics: ['public', 'shut']}]");
     let list = json!([
@@ -89,7 +96,7 @@ fn an_object_of_rights_is_final_a_list_is_not_and_an_unproved_name_opens_no_rule
         {"permission": "deny", "action": "all", "topics": ["shut"]},
     ]);
     for (claims, expected) in [
-        (json!({"acl": {"pub": ["up/${username}"], "all": []}}), [true, false, false, false]),
+        (json!({"acl": {"pub": ["up/%u"], "all": []}}), [true, false, false, false]),
         (json!({"acl": list}), [true, true, false, false]),
         (json!({}), [false, true, true, false]),
         (json!({"is_superuser": true}), [true; 4]),

@@ -17,10 +17,10 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use tidemill_contract::config::{ClientCertificates, ListenerTls};
-use x509_parser::num_bigint::BigUint;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name, X509Version};
 use xxhash_rust::xxh3::xxh3_128;
@@ -30,11 +30,12 @@ use xxhash_rust::xxh3::xxh3_128;
 pub(super) struct Serial(u128);
 
 impl Serial {
-    pub(super) fn of(certificate: &X509Certificate<'_>) -> Self {
-        Self::new(certificate.issuer(), &certificate.serial)
+    /// Its own, and the one that stands for all of its issuer.
+    pub(super) fn of(certificate: &X509Certificate<'_>) -> [Self; 2] {
+        [Self::new(certificate.issuer(), &certificate.serial), Self::new(certificate.issuer(), "all")]
     }
 
-    fn new(issuer: &X509Name<'_>, number: &BigUint) -> Self {
+    fn new(issuer: &X509Name<'_>, number: impl Display) -> Self {
         Self(xxh3_128(format!("{number} {issuer}").as_bytes()))
     }
 }
@@ -63,6 +64,8 @@ impl Verifier {
             .map_err(|error| FileError::new(ca_file, error))?;
         let (mut revoked, mut updates) = (HashSet::new(), Vec::new());
         if let Some(path) = &files.crl_file {
+            let known: Vec<_> = authorities.iter().filter_map(|one| parse(one).ok()).collect();
+            let mut is_theirs = false;
             for list in pem::revocation_lists(path)? {
                 let (_, list) = x509_parser::parse_x509_crl(&list)
                     .map_err(|_| FileError::new(path, "a list is damaged"))?;
@@ -70,7 +73,13 @@ impl Verifier {
                     list.iter_revoked_certificates().map(|entry| Serial::new(list.issuer(), entry.serial())),
                 );
                 updates.extend(list.next_update());
+                is_theirs |=
+                    known.iter().any(|authority| list.verify_signature(authority.public_key()).is_ok());
             }
+            if !is_theirs {
+                return Err(FileError::new(path, "no authority in caFile has signed any of its lists"));
+            }
+            revoke_authorities(&known, &mut revoked);
         }
         Ok(Self {
             usual: WebPkiClientVerifier::builder(Arc::new(roots))
@@ -84,8 +93,8 @@ impl Verifier {
         })
     }
 
-    pub(super) fn has_revoked(&self, serial: Serial) -> bool {
-        self.revoked.contains(&serial)
+    pub(super) fn has_revoked(&self, serials: [Serial; 2]) -> bool {
+        serials.iter().any(|serial| self.revoked.contains(serial))
     }
 
     fn verify_version_1(&self, own: &X509Certificate<'_>) -> Result<ClientCertVerified, CertificateError> {
@@ -163,6 +172,15 @@ impl ClientCertVerifier for Verifier {
         };
         verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, &self.algorithms)
     }
+}
+
+/// A client need not show an intermediate authority that is in the file, so all that a revoked one has issued is revoked.
+fn revoke_authorities(authorities: &[X509Certificate<'_>], revoked: &mut HashSet<Serial>) {
+    let mut revoke = |one: &X509Certificate<'_>| {
+        Serial::of(one).iter().any(|serial| revoked.contains(serial))
+            && revoked.insert(Serial::new(one.subject(), "all"))
+    };
+    while authorities.iter().any(&mut revoke) {}
 }
 
 pub(super) fn parse<'a>(
