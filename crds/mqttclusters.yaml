@@ -46,6 +46,170 @@ spec:
           spec:
             description: A cluster of Tidemill MQTT brokers.
             properties:
+              acl:
+                description: "What clients may publish and receive. Default: everything, unless their `MqttUser` or `auth` brings rules."
+                properties:
+                  expect:
+                    description: Tests of the rules, such as `pump-7 may not read plant/secret/temp`. Rules that break one are not used.
+                    items:
+                      maxLength: 1024
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                  files:
+                    description: Files of rules, tried after `rules` and before those of `MqttUser` resources.
+                    items:
+                      description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                      properties:
+                        configMapName:
+                          description: Name of the ConfigMap.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                        key:
+                          description: The key that has the file.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                          type: string
+                        secretName:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                      required:
+                      - key
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of secretName and configMapName must be given
+                        rule: has(self.secretName) != has(self.configMapName)
+                    maxItems: 16
+                    type: array
+                  mode:
+                    description: "`enforce`, or `report`: what rules would refuse is counted, logged and allowed. Default: `enforce`."
+                    enum:
+                    - enforce
+                    - report
+                    type: string
+                  otherwise:
+                    description: "What holds where no rule decides: `allow` or `deny`. Default: `deny`."
+                    enum:
+                    - allow
+                    - deny
+                    type: string
+                  rules:
+                    description: Rules; the first one that applies decides. Changing them restarts no broker.
+                    items:
+                      description: A rule that says whom it is for.
+                      properties:
+                        addresses:
+                          description: "Where the client connects from: addresses, or ranges such as `10.0.0.0/8`."
+                          items:
+                            maxLength: 64
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        allow:
+                          description: "What it allows: `publish`, `subscribe`, `receive` or `all`."
+                          items:
+                            description: What a client does.
+                            enum:
+                            - publish
+                            - subscribe
+                            - receive
+                            - all
+                            type: string
+                          maxItems: 4
+                          minItems: 1
+                          type: array
+                        anonymous:
+                          description: Only clients without a user, or only those with one.
+                          type: boolean
+                        clientIdRegex:
+                          description: A regular expression that is found in the client id.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        clientIds:
+                          description: Client ids.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        deny:
+                          description: What it refuses. Give either this or `allow`.
+                          items:
+                            description: What a client does.
+                            enum:
+                            - publish
+                            - subscribe
+                            - receive
+                            - all
+                            type: string
+                          maxItems: 4
+                          minItems: 1
+                          type: array
+                        listeners:
+                          description: Names of listeners.
+                          items:
+                            maxLength: 15
+                            minLength: 1
+                            type: string
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                        name:
+                          description: What the log calls it.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        qos:
+                          description: QoS of the message, or what the subscription asks for.
+                          items:
+                            maximum: 2
+                            minimum: 0
+                            type: integer
+                          maxItems: 3
+                          minItems: 1
+                          type: array
+                        retain:
+                          description: Only messages that are published with, or without, the retain flag.
+                          type: boolean
+                        topics:
+                          description: "Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics."
+                          items:
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        userRegex:
+                          description: A regular expression that is found in the user name.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        users:
+                          description: User names.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 256
+                          minItems: 1
+                          type: array
+                      type: object
+                    maxItems: 1024
+                    type: array
+                type: object
               admin:
                 description: "The admin API. Default: only `kubectl port-forward` reaches it."
                 properties:
@@ -64,16 +228,393 @@ spec:
                     type: object
                 type: object
               auth:
-                description: Who may connect. There is no default, so that no cluster is open by accident.
+                description: "Who may connect. Default: `MqttUser` resources, and one generated user whose Secret the status names. With `{}` only `MqttUser` resources."
                 properties:
                   anonymous:
                     default: false
-                    description: Allows clients without credentials. Must be `true`, because this version has no authentication yet.
+                    description: Allows clients without credentials.
                     type: boolean
+                  http:
+                    description: A service that answers as those for EMQX do.
+                    properties:
+                      caFile:
+                        description: "The authorities of the service. Default: public authorities."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                      cacheSecs:
+                        description: "How long a connection remembers an answer about rights. Default: 60."
+                        maximum: 86400
+                        minimum: 1
+                        type: integer
+                      headerFiles:
+                        additionalProperties:
+                          description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                          properties:
+                            configMapName:
+                              description: Name of the ConfigMap.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: The key that has the file.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                              type: string
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - key
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of secretName and configMapName must be given
+                            rule: has(self.secretName) != has(self.configMapName)
+                        description: "Headers whose values are secret: name of the header, file with its value."
+                        maxProperties: 16
+                        type: object
+                      login:
+                        description: Asks whether a client may connect.
+                        properties:
+                          body:
+                            additionalProperties:
+                              description: A value of a map.
+                              maxLength: 4096
+                              minLength: 0
+                              type: string
+                            description: "Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name."
+                            type: object
+                          encoding:
+                            description: "How POST sends the fields: `json` or `form`. Default: `json`."
+                            enum:
+                            - json
+                            - form
+                            type: string
+                          headers:
+                            additionalProperties:
+                              description: A value of a map.
+                              maxLength: 4096
+                              minLength: 0
+                              type: string
+                            description: Headers, with placeholders.
+                            type: object
+                          method:
+                            description: "`post` or `get`. Default: `post`."
+                            enum:
+                            - post
+                            - get
+                            type: string
+                          url:
+                            description: "`http` or `https`. Path and query may have placeholders."
+                            maxLength: 2048
+                            minLength: 1
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      rights:
+                        description: Asks whether it may publish or subscribe, where no rule decides.
+                        properties:
+                          body:
+                            additionalProperties:
+                              description: A value of a map.
+                              maxLength: 4096
+                              minLength: 0
+                              type: string
+                            description: "Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name."
+                            type: object
+                          encoding:
+                            description: "How POST sends the fields: `json` or `form`. Default: `json`."
+                            enum:
+                            - json
+                            - form
+                            type: string
+                          headers:
+                            additionalProperties:
+                              description: A value of a map.
+                              maxLength: 4096
+                              minLength: 0
+                              type: string
+                            description: Headers, with placeholders.
+                            type: object
+                          method:
+                            description: "`post` or `get`. Default: `post`."
+                            enum:
+                            - post
+                            - get
+                            type: string
+                          url:
+                            description: "`http` or `https`. Path and query may have placeholders."
+                            maxLength: 2048
+                            minLength: 1
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      timeoutSecs:
+                        description: "Time limit of a request. Default: 5."
+                        maximum: 60
+                        minimum: 1
+                        type: integer
+                    type: object
+                    x-kubernetes-validations:
+                    - message: http needs login or rights
+                      rule: has(self.login) || has(self.rights)
+                  jwt:
+                    description: JSON Web Tokens.
+                    properties:
+                      aclClaim:
+                        description: "The claim with the client's rights. Default: `acl`."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      caFile:
+                        description: "The authorities of `jwksUrl`. Default: public authorities."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                      claims:
+                        additionalProperties:
+                          description: A value of a map.
+                          maxLength: 4096
+                          minLength: 0
+                          type: string
+                        description: What claims must be, such as `iss` and `aud`. Values may have `${username}` and `${clientid}`.
+                        type: object
+                      from:
+                        description: "The field of CONNECT that has the token: `password` or `username`. Default: `password`."
+                        enum:
+                        - password
+                        - username
+                        type: string
+                      jwksUrl:
+                        description: Where the issuer publishes its keys.
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      keysFile:
+                        description: Public keys or certificates in PEM format, or a JWKS document.
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                      secretFile:
+                        description: The secret for HS256, HS384 and HS512.
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                      trustUserName:
+                        description: "The user is whom CONNECT names, as in EMQX: the holder of any token can be any user. Default: false."
+                        type: boolean
+                      userClaim:
+                        description: "The claim that names the user. Default: `sub`."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: jwt needs jwksUrl, keysFile or secretFile
+                      rule: has(self.jwksUrl) || has(self.keysFile) || has(self.secretFile)
+                  mosquitto:
+                    description: The files of mosquitto, as they are.
+                    properties:
+                      aclFile:
+                        description: Its `acl_file`.
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                      passwordFile:
+                        description: Its `password_file`.
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: The key that has the file.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be given
+                          rule: has(self.secretName) != has(self.configMapName)
+                    type: object
+                    x-kubernetes-validations:
+                    - message: mosquitto needs passwordFile or aclFile
+                      rule: has(self.passwordFile) || has(self.aclFile)
+                  mqttUsers:
+                    description: "Takes the `MqttUser` resources that name this cluster. Default: true, unless `anonymous` is true."
+                    type: boolean
+                  order:
+                    description: "The sources to try first. Default: `passwordFiles` (with `MqttUser` resources), `mosquitto`, `jwt`, `http`."
+                    items:
+                      description: A source of users.
+                      enum:
+                      - passwordFiles
+                      - mosquitto
+                      - jwt
+                      - http
+                      type: string
+                    maxItems: 4
+                    type: array
+                  passwordFiles:
+                    description: Files with one `user:hash` on each line.
+                    items:
+                      description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                      properties:
+                        configMapName:
+                          description: Name of the ConfigMap.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                        key:
+                          description: The key that has the file.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                          type: string
+                        secretName:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                      required:
+                      - key
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of secretName and configMapName must be given
+                        rule: has(self.secretName) != has(self.configMapName)
+                    maxItems: 16
+                    type: array
                 type: object
-                x-kubernetes-validations:
-                - message: "nobody could connect: this version knows only auth: {anonymous: true}"
-                  rule: self.anonymous
               embedded:
                 description: Stores messages and state on the volume of a single broker. Give either this or `kafka`.
                 properties:
@@ -285,6 +826,11 @@ spec:
                     maximum: 4294967295
                     minimum: 1
                     type: integer
+                  connectionsPerSecond:
+                    description: "Maximum number of new connections in a second. Default: no limit."
+                    maximum: 4294967295
+                    minimum: 1
+                    type: integer
                   inFlight:
                     description: "Maximum number of QoS 1 and 2 messages in flight to a 3.x client. Default: 100."
                     maximum: 65535
@@ -305,6 +851,26 @@ spec:
                     maximum: 268435455
                     minimum: 128
                     type: integer
+                  memoryBytes:
+                    description: "Memory of a broker above which new clients are refused and publishers are slowed. Default: nine tenths of `resources.limits.memory`, if that is set."
+                    maximum: 1099511627776
+                    minimum: 1048576
+                    type: integer
+                  pendingConnections:
+                    description: "Maximum number of connections that have not logged in yet. Default: 20,000."
+                    maximum: 4294967295
+                    minimum: 1
+                    type: integer
+                  publishBytesPerSecond:
+                    description: "Bytes of messages that are read from one client in a second. Default: no limit."
+                    maximum: 4294967295
+                    minimum: 1
+                    type: integer
+                  publishesPerSecond:
+                    description: "Messages that are read from one client in a second. Default: no limit."
+                    maximum: 4294967295
+                    minimum: 1
+                    type: integer
                   receiveMaximum:
                     description: "Maximum number of QoS 1 and 2 messages from a client that are not acknowledged yet. Default: 1,000."
                     maximum: 65535
@@ -320,6 +886,11 @@ spec:
                     maximum: 4294967295
                     minimum: 1
                     type: integer
+                  topicLevels:
+                    description: "Maximum number of levels of a topic or filter. Default: 128."
+                    maximum: 128
+                    minimum: 1
+                    type: integer
                 type: object
               listeners:
                 default:
@@ -332,6 +903,18 @@ spec:
                 items:
                   description: A port for clients, with a Service `<cluster>-<name>`.
                   properties:
+                    allowedOrigins:
+                      description: "Web pages that may connect, such as `https://app.example.com`, or `*`. Default: all, unless clients get in by a certificate."
+                      items:
+                        maxLength: 512
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                    anonymous:
+                      description: Replaces `auth.anonymous` for this listener.
+                      type: boolean
                     name:
                       description: "Unique name: at most 15 of a-z, 0-9 and '-'. Not `peers` and not `admin`."
                       maxLength: 15
@@ -341,6 +924,12 @@ spec:
                       x-kubernetes-validations:
                       - message: the names peers and admin are taken by the brokers' own ports
                         rule: "!(self in ['peers', 'admin'])"
+                    path:
+                      description: "The only path of `ws` and `wss`. Default: any."
+                      maxLength: 1024
+                      minLength: 1
+                      pattern: ^/
+                      type: string
                     port:
                       description: Port of the brokers and of the Service, 1024 or higher. Not 7883 (peers) and not 8080 (admin).
                       maximum: 65535
@@ -351,15 +940,66 @@ spec:
                         rule: "!(self in [7883, 8080])"
                     protocol:
                       default: mqtt
-                      description: Protocol.
+                      description: "`mqtt`, `mqtts`, `ws` or `wss`."
                       enum:
                       - mqtt
+                      - mqtts
+                      - ws
+                      - wss
                       type: string
+                    proxyProtocol:
+                      description: "Each connection begins with a PROXY header, version 1 or 2. Default: false."
+                      type: boolean
                     service:
                       default:
                         type: ClusterIP
                       description: The Service of this listener. It selects ready brokers only.
                       properties:
+                        annotations:
+                          additionalProperties:
+                            description: A value of a map.
+                            maxLength: 4096
+                            minLength: 0
+                            type: string
+                          description: Annotations of the Service, which configure load balancers.
+                          type: object
+                        externalTrafficPolicy:
+                          description: "`Cluster`, or `Local`, with which brokers see the addresses of clients. Default: `Cluster`."
+                          enum:
+                          - Cluster
+                          - Local
+                          type: string
+                        ipFamilyPolicy:
+                          description: "`SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: `SingleStack`."
+                          enum:
+                          - SingleStack
+                          - PreferDualStack
+                          - RequireDualStack
+                          type: string
+                        loadBalancerClass:
+                          description: Which implementation makes the load balancer. Kubernetes does not let it change.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        loadBalancerSourceRanges:
+                          description: "Ranges of addresses that the load balancer lets in. Default: all."
+                          items:
+                            maxLength: 64
+                            minLength: 1
+                            type: string
+                          maxItems: 256
+                          minItems: 1
+                          type: array
+                        nodePort:
+                          description: "Port on every node. Default: Kubernetes chooses one."
+                          maximum: 65535
+                          minimum: 1
+                          type: integer
+                        port:
+                          description: "Port of the Service, such as 443. Default: that of the listener."
+                          maximum: 65535
+                          minimum: 1
+                          type: integer
                         type:
                           default: ClusterIP
                           description: Type of the Service.
@@ -369,10 +1009,110 @@ spec:
                           - LoadBalancer
                           type: string
                       type: object
+                      x-kubernetes-validations:
+                      - message: externalTrafficPolicy and nodePort need the type NodePort or LoadBalancer
+                        rule: self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) || has(self.nodePort))
+                      - message: loadBalancerSourceRanges and loadBalancerClass need the type LoadBalancer
+                        rule: self.type == 'LoadBalancer' || !(has(self.loadBalancerSourceRanges) || has(self.loadBalancerClass))
+                    tls:
+                      description: Needed for `mqtts` and `wss`.
+                      properties:
+                        caFile:
+                          description: The authorities of client certificates. Without it clients are not asked for one.
+                          properties:
+                            configMapName:
+                              description: Name of the ConfigMap.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: The key that has the file.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                              type: string
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - key
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of secretName and configMapName must be given
+                            rule: has(self.secretName) != has(self.configMapName)
+                        clientCertificates:
+                          description: "`required` or `optional`. Default with `caFile`: `required`."
+                          enum:
+                          - required
+                          - optional
+                          type: string
+                        crlFile:
+                          description: Revocation lists of these authorities.
+                          properties:
+                            configMapName:
+                              description: Name of the ConfigMap.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: The key that has the file.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                              type: string
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - key
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of secretName and configMapName must be given
+                            rule: has(self.secretName) != has(self.configMapName)
+                        secretName:
+                          description: Secret with `tls.crt` and `tls.key`, as cert-manager writes it. A renewal is used without a restart.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                        userName:
+                          description: "The part of a client's certificate that is its user name, `commonName` or `subject`; it then needs no password. Default: none."
+                          enum:
+                          - commonName
+                          - subject
+                          type: string
+                      required:
+                      - secretName
+                      type: object
+                      x-kubernetes-validations:
+                      - message: crlFile, clientCertificates and userName need caFile
+                        rule: has(self.caFile) || !(has(self.crlFile) || has(self.clientCertificates) || has(self.userName))
+                    trustedProxies:
+                      description: "Addresses or ranges that may send a PROXY header (default: all) and `X-Forwarded-For` (default: none)."
+                      items:
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
                   required:
                   - name
                   - port
                   type: object
+                  x-kubernetes-validations:
+                  - message: mqtts and wss need tls, and no other protocol takes it
+                    rule: has(self.tls) == (self.protocol in ['mqtts', 'wss'])
+                  - message: path and allowedOrigins are only for ws and wss
+                    rule: self.protocol in ['ws', 'wss'] || !(has(self.path) || has(self.allowedOrigins))
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -609,8 +1349,6 @@ spec:
                 type: integer
             type: object
             x-kubernetes-validations:
-            - message: "auth is missing: say who may connect, for example auth: {anonymous: true}"
-              rule: has(self.auth)
             - message: "a listener has the port of the admin API: choose another admin.tls.port"
               rule: "!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)"
             - message: "exactly one of kafka and embedded must be given: it is where messages are kept"
@@ -664,6 +1402,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              defaultUserSecretName:
+                description: Secret with `username` and `password` of the generated user. Only for a spec without `auth`.
+                type: string
               endpoints:
                 description: Addresses for clients.
                 items:

@@ -93,11 +93,13 @@ const CONTRACTS: &[(&str, &str)] = &[("owner", "cluster"), ("cluster", "owner")]
 /// The modules of the operator's controller, from the top layer down, with the clients of other services. Each may
 /// import only those below it.
 const CONTROLLER: &[&str] = &[
+    "unserved",
     "reconcile",
     "status",
     "apply",
     "build",
     "plan",
+    "users",
     "ownership",
     "dereference",
     "clients",
@@ -108,6 +110,7 @@ const CONTROLLER: &[&str] = &[
     "names",
     "platform",
     "validate",
+    "rules",
     "broker_config",
 ];
 

@@ -45,5 +45,5 @@ serviceAccount:
 rbac:
   # Make the (Cluster)Roles and their bindings.
   create: true
-  # Let the built-in roles view, edit and admin see and change MqttClusters.
+  # Let the built-in roles view, edit and admin see and change MqttClusters and MqttUsers.
   aggregate: true

@@ -1,6 +1,9 @@
 //! `MqttCluster`: one Tidemill cluster.
 
+pub(crate) mod acl;
 pub(crate) mod admin;
+pub(crate) mod auth;
+pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
 pub(crate) mod sessions;
@@ -8,14 +11,16 @@ pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod status;
 
+use acl::Acl;
 use admin::Admin;
+use auth::Auth;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
 use listener::Listener;
 use serde::{Deserialize, Serialize};
 use sessions::Sessions;
-use settings::{Auth, Limits, Membership, Mqtt, Storage};
+use settings::{Limits, Membership, Mqtt, Storage};
 use shared::SharedSubscriptions;
 use status::MqttClusterStatus;
 
@@ -64,8 +69,6 @@ use status::MqttClusterStatus;
         .message("the name becomes part of pod and Service names: at most 40 of a-z, 0-9 and '-', starting with a letter")
 )]
 #[x_kube(
-    validation = Rule::new("has(self.auth)")
-        .message("auth is missing: say who may connect, for example auth: {anonymous: true}"),
     validation = Rule::new("!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)")
         .message("a listener has the port of the admin API: choose another admin.tls.port"),
     validation = Rule::new("has(self.kafka) != has(self.embedded)")
@@ -107,9 +110,13 @@ pub struct MqttClusterSpec {
     /// Stores messages and state on the volume of a single broker. Give either this or `kafka`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
-    /// Who may connect. There is no default, so that no cluster is open by accident.
+    /// Who may connect. Default: `MqttUser` resources, and one generated user whose Secret the status names. With `{}`
+    /// only `MqttUser` resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+    /// What clients may publish and receive. Default: everything, unless their `MqttUser` or `auth` brings rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acl: Option<Acl>,
     /// The admin API. Default: only `kubectl port-forward` reaches it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin: Option<Admin>,
@@ -142,6 +149,14 @@ pub struct MqttClusterSpec {
     /// Stops all changes by the operator. It still reports the status.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+}
+
+impl MqttClusterSpec {
+    /// Whether `MqttUser` resources count. Not by default with `anonymous`: brokers that have users refuse unknown names.
+    #[must_use]
+    pub fn takes_users(&self) -> bool {
+        self.auth.as_ref().is_none_or(|auth| auth.mqtt_users.unwrap_or(!auth.anonymous))
+    }
 }
 
 fn default_replicas() -> i32 {

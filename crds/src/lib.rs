@@ -10,16 +10,26 @@
 
 mod cluster;
 mod definition;
+mod user;
 
+pub use cluster::acl::{Acl, AclMode, Action, ClusterRule, Permission, TopicRule};
 pub use cluster::admin::{Admin, AdminTls};
+pub use cluster::auth::{
+    Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, TokenPlace,
+};
+pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls, SaslMechanism};
 pub use cluster::kafka::{Durability, Embedded, Kafka, TopicManagement};
-pub use cluster::listener::{Listener, ListenerProtocol, ListenerService, ServiceType};
+pub use cluster::listener::{
+    CertificateName, ClientCertificates, IpFamilyPolicy, Listener, ListenerProtocol, ListenerService,
+    ListenerTls, ServiceType, TrafficPolicy,
+};
 pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
-pub use cluster::settings::{Auth, Limits, Membership, Mqtt, Storage};
+pub use cluster::settings::{Limits, Membership, Mqtt, Storage, Text};
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
     Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, TopicStatus, condition,
 };
 pub use cluster::{MqttCluster, MqttClusterSpec};
-pub use definition::{mqtt_cluster_definition, mqtt_cluster_yaml};
+pub use definition::{mqtt_cluster_definition, mqtt_cluster_yaml, mqtt_user_definition, mqtt_user_yaml};
+pub use user::{MqttUser, MqttUserSpec, MqttUserStatus, PasswordSource};

@@ -1,5 +1,7 @@
 //! The checked-in definition and reference are what the types say. `TIDEMILL_UPDATE_GOLDEN=1` writes them anew.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
 use serde_json::Value;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -18,10 +20,13 @@ fn assert_golden(path: &Path, generated: &str) {
 
 #[test]
 fn the_checked_in_definition_is_the_generated_one() {
-    let generated = tidemill_crds::mqtt_cluster_yaml();
-
-    assert_golden(&root().join("crds/mqttclusters.yaml"), &generated);
-    assert_golden(&root().join("charts/tidemill-crds/templates/mqttclusters.yaml"), &generated);
+    for (file, generated) in [
+        ("mqttclusters.yaml", tidemill_crds::mqtt_cluster_yaml()),
+        ("mqttusers.yaml", tidemill_crds::mqtt_user_yaml()),
+    ] {
+        assert_golden(&root().join("crds").join(file), &generated);
+        assert_golden(&root().join("charts/tidemill-crds/templates").join(file), &generated);
+    }
 }
 
 #[test]
@@ -35,17 +40,22 @@ fn the_definition_fits_into_a_client_side_apply() {
 #[test]
 fn the_definition_has_nothing_that_a_chart_would_expand() {
     assert!(!tidemill_crds::mqtt_cluster_yaml().contains("{{"));
+    assert!(!tidemill_crds::mqtt_user_yaml().contains("{{"));
 }
 
 #[test]
 fn the_reference_lists_every_key_of_the_spec() {
+    assert_reference("docs/reference/mqttcluster.md", &tidemill_crds::mqtt_cluster_definition());
+    assert_reference("docs/reference/mqttuser.md", &tidemill_crds::mqtt_user_definition());
+}
+
+fn assert_reference(page: &str, definition: &Value) {
     const BEGIN: &str = "<!-- generated from the definition by `make crds`: begin spec -->\n";
     const END: &str = "<!-- end spec -->";
-    let path = root().join("docs/reference/mqttcluster.md");
+    let path = root().join(page);
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
-    let definition = tidemill_crds::mqtt_cluster_definition();
     let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let mut table = String::from("| key | default | what |\n|---|---|---|\n");
     list_keys("", spec, &mut table);
@@ -67,8 +77,8 @@ fn list_keys(prefix: &str, schema: &Value, table: &mut String) {
         };
         let what = property["description"].as_str().unwrap_or_default().replace('\n', " ");
         writeln!(table, "| `{path}` | {default} | {what} |").expect("a String takes everything");
-        // Kubernetes documents its own types.
-        if path != "resources" {
+        // Kubernetes documents its own types, and the page says once how a file is named.
+        if path != "resources" && nested["properties"]["configMapName"].is_null() {
             list_keys(&format!("{path}."), nested, table);
         }
     }

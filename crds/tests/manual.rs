@@ -12,7 +12,12 @@ fn root() -> PathBuf {
 
 #[test]
 fn every_cluster_of_the_manual_and_the_samples_is_read() {
-    let pages = ["README.md", "docs/install-kubernetes.md", "docs/reference/mqttcluster.md"];
+    let pages = [
+        "README.md",
+        "docs/install-kubernetes.md",
+        "docs/reference/mqttcluster.md",
+        "docs/security/kubernetes.md",
+    ];
     let mut shown: Vec<String> = Vec::new();
     for page in pages {
         let text = fs::read_to_string(root().join(page)).unwrap();

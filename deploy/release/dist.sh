@@ -70,6 +70,8 @@ manifest() {
   local namespace=tidemill-system
   {
     cat crds/mqttclusters.yaml
+    echo ---
+    cat crds/mqttusers.yaml
     printf -- '---\napiVersion: v1\nkind: Namespace\nmetadata:\n  name: %s\n' "$namespace"
     "$helm" template tidemill "$out/tidemill-$tag.tgz" --namespace "$namespace" --kube-version "$KUBERNETES_VERSION" |
       sed -e '/helm\.sh\/chart: /d' -e '/managed-by: Helm/d'

@@ -4,7 +4,7 @@ use crate::environment::kubeconfig;
 use crate::mosquitto::Endpoint;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
@@ -151,4 +151,16 @@ pub async fn kill_pod(client: &Client, namespace: &str, name: &str) -> Result<()
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     pods.delete(name, &DeleteParams { grace_period_seconds: Some(0), ..DeleteParams::default() }).await?;
     Ok(())
+}
+
+/// The text at `key` of a Secret.
+///
+/// # Errors
+///
+/// When there is none.
+pub async fn secret_text(client: &Client, namespace: &str, name: &str, key: &str) -> Result<String> {
+    let secret = Api::<Secret>::namespaced(client.clone(), namespace).get(name).await?;
+    let value =
+        secret.data.unwrap_or_default().remove(key).with_context(|| format!("{name} has no {key}"))?;
+    Ok(String::from_utf8(value.0)?)
 }

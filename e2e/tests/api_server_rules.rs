@@ -12,21 +12,25 @@ use kube::discovery::{Scope, pinned_kind};
 use kube::runtime::wait::{await_condition, conditions};
 use serde_json::{Value, json};
 use std::time::Duration;
-use tidemill_crds::{MqttCluster, mqtt_cluster_definition};
+use tidemill_crds::{MqttCluster, MqttUser, mqtt_cluster_definition, mqtt_user_definition};
 use tidemill_e2e::kubernetes::client;
 
-const DEFINITION: &str = "mqttclusters.tidemill.dev";
 const NAMESPACE: &str = "tidemill-rules";
 const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Installs the resource definition of this source tree and creates a namespace to try it in.
+/// Installs the resource definitions of this source tree and creates a namespace to try them in.
 async fn clusters() -> anyhow::Result<Api<MqttCluster>> {
     let client = client().await?;
     let params = PatchParams::apply("tidemill-rules").force();
     let definitions = Api::<CustomResourceDefinition>::all(client.clone());
-    definitions.patch(DEFINITION, &params, &Patch::Apply(mqtt_cluster_definition())).await?;
-    let established = await_condition(definitions, DEFINITION, conditions::is_crd_established());
-    tokio::time::timeout(ESTABLISH_TIMEOUT, established).await.context("definition not established")??;
+    for definition in [mqtt_cluster_definition(), mqtt_user_definition()] {
+        let name = definition["metadata"]["name"].as_str().context("its name")?;
+        definitions.patch(name, &params, &Patch::Apply(&definition)).await?;
+        let established = await_condition(definitions.clone(), name, conditions::is_crd_established());
+        tokio::time::timeout(ESTABLISH_TIMEOUT, established)
+            .await
+            .context("definition not established")??;
+    }
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
     Api::<Namespace>::all(client.clone()).patch(NAMESPACE, &params, &Patch::Apply(namespace)).await?;
     Ok(Api::namespaced(client, NAMESPACE))
@@ -103,9 +107,6 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
     let timings = json!({"renewIntervalSecs": 5, "stopAfterSecs": 10, "leaseDurationSecs": 20});
     let twice = json!([{"name": "a", "port": 1883}, {"name": "b", "port": 1883}]);
     let refused = [
-        (kafka(&[("auth", Value::Null)]), "auth is missing: say who may connect"),
-        (kafka(&[("auth", json!({}))]), "nobody could connect"),
-        (kafka(&[("auth/anonymous", json!(false))]), "nobody could connect"),
         (kafka(&[("kafka", Value::Null)]), "exactly one of kafka and embedded must be given"),
         (kafka(&[("embedded", json!({}))]), "exactly one of kafka and embedded must be given"),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
@@ -314,5 +315,62 @@ async fn scaling_goes_through_the_scale_subresource() -> anyhow::Result<()> {
 
     assert_eq!(clusters.get("scaled").await?.spec.replicas, 5);
     clusters.delete("scaled", &DeleteParams::default()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn keys_of_listeners_and_users_fit_each_other_or_are_refused() -> anyhow::Result<()> {
+    let clusters = clusters().await?;
+    let with = |key, value| changed(kafka_spec(), &[(key, value)]);
+    let listener =
+        |keys| with("listeners", json!([changed(keys, &[("name", json!("a")), ("port", json!(8081))])]));
+    let every_key = serde_saphyr::from_str(include_str!("../../operator/tests/specs/access.yaml"))?;
+    let every_key = changed(every_key, &[("kafka", kafka_spec()["kafka"].take())]);
+
+    for spec in [every_key, with("auth", Value::Null), with("auth", json!({})), listener(json!({}))] {
+        dry_run(&clusters, "access", &spec).await.map_err(anyhow::Error::msg)?;
+    }
+
+    let refused = [
+        (listener(json!({"protocol": "wss"})), "mqtts and wss need tls"),
+        (listener(json!({"tls": {"secretName": "a"}})), "no other protocol takes it"),
+        (listener(json!({"path": "/mqtt"})), "only for ws and wss"),
+        (
+            listener(json!({"protocol": "mqtts", "tls": {"secretName": "a", "userName": "subject"}})),
+            "need caFile",
+        ),
+        (listener(json!({"service": {"externalTrafficPolicy": "Local"}})), "NodePort or LoadBalancer"),
+        (listener(json!({"service": {"loadBalancerClass": "a"}})), "need the type LoadBalancer"),
+        (with("auth/jwt", json!({})), "jwt needs jwksUrl"),
+        (with("auth/passwordFiles", json!([{"key": "a"}])), "exactly one of secretName and configMapName"),
+        (with("auth/passwordFiles", json!([{"secretName": "a", "key": ".."}])), "passwordFiles[0].key"),
+        (with("acl", json!({"rules": [{"allow": ["all"], "users": []}]})), "rules[0].users"),
+    ];
+    for (spec, words) in &refused {
+        assert_refused(&clusters, "refused", spec, words).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_sample_user_is_taken_and_keeps_its_name_and_cluster() -> anyhow::Result<()> {
+    let users = Api::<MqttUser>::namespaced(clusters().await?.into_client(), NAMESPACE);
+    let params = PatchParams::apply("tidemill-rules").force();
+    let sample: Value = serde_saphyr::from_str(include_str!("../../deploy/samples/user.yaml"))?;
+    users.patch("pump-7", &params, &Patch::Apply(&sample)).await?;
+
+    let refused = [
+        (json!({"cluster": "other"}), "cluster cannot change"),
+        (json!({"username": "other"}), "username cannot change"),
+        (json!({"external": true, "passwordFrom": {"secretName": "a"}}), "has no password"),
+        (json!({"rules": [{"allow": ["all"], "topics": []}]}), "rules[0].topics"),
+    ];
+    for (spec, words) in refused {
+        let answer =
+            users.patch("pump-7", &PatchParams::default(), &Patch::Merge(json!({"spec": spec}))).await;
+        let answer = answer.unwrap_err().to_string();
+        assert!(answer.contains(words), "{words}: {answer}");
+    }
+    users.delete("pump-7", &DeleteParams::default()).await?;
     Ok(())
 }

@@ -5,8 +5,12 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
+use socket2::{Domain, Socket, Type};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::net::TcpListener;
 
 /// Whether every watch of clusters has received its first complete list.
 #[derive(Debug, Default)]
@@ -33,6 +37,31 @@ impl Readiness {
     }
 }
 
+/// Opens the port. `0.0.0.0` and `[::]` both mean every address of both families, or of IPv4 on a machine without IPv6.
+///
+/// # Errors
+///
+/// When the address is taken or is none of this machine.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    if !address.ip().is_unspecified() {
+        return bind(address);
+    }
+    let port = address.port();
+    bind((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|_| bind((Ipv4Addr::UNSPECIFIED, port).into()))
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(128)?;
+    TcpListener::from_std(socket.into())
+}
+
 /// The routes of the admin port. `/healthz` answers 200 while the process runs: a watch that ends for good ends the
 /// process.
 pub fn router(metrics: Arc<Metrics>, readiness: Arc<Readiness>) -> Router {
@@ -56,6 +85,17 @@ async fn show_metrics(State(metrics): State<Arc<Metrics>>) -> Result<String, (St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn every_address_means_both_families_where_the_machine_has_them() {
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+
+        let listener = listen("0.0.0.0:0".parse().unwrap()).unwrap();
+
+        let port = listener.local_addr().unwrap().port();
+        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert_eq!(std::net::TcpStream::connect((Ipv6Addr::LOCALHOST, port)).is_ok(), has_ipv6);
+    }
 
     #[test]
     fn ready_means_that_every_watch_has_received_its_first_list() {

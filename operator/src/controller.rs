@@ -1,4 +1,4 @@
-//! Watches MqttClusters and the objects they own, and reconciles each cluster that changed.
+//! Watches MqttClusters, their users and the objects they own, and reconciles each cluster that changed.
 
 pub mod apply;
 pub(crate) mod broker_config;
@@ -13,9 +13,12 @@ pub mod ownership;
 pub mod plan;
 pub mod platform;
 pub mod reconcile;
+pub mod rules;
 pub mod status;
 pub mod topics;
 pub mod trigger;
+mod unserved;
+pub mod users;
 pub mod validate;
 
 use crate::admin::Readiness;
@@ -38,7 +41,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::names::LABEL_CLUSTER;
-use tidemill_crds::MqttCluster;
+use tidemill_crds::{MqttCluster, MqttUser};
 use tracing::{Instrument, debug, info_span, warn};
 
 type Guarded = DeserializeGuard<MqttCluster>;
@@ -98,12 +101,22 @@ pub async fn run(
         .predicate_filter(predicates::generation.combine(predicates::annotations), Default::default());
     let leases =
         trigger::lease_changes(watcher(scope.api::<Lease>(&client), of_clusters()).backoff(WatchPause));
+    let (user_reader, user_writer) = reflector::store();
+    let users = watcher(scope.api::<DeserializeGuard<MqttUser>>(&client), watcher::Config::default())
+        .backoff(WatchPause)
+        .modify(|user| user.0.iter_mut().for_each(dereference::access::shrink))
+        .reflect(user_writer)
+        .touched_objects()
+        .filter(|change| std::future::ready(!change.as_ref().is_err_and(is_undefined)));
     let controller =
         Controller::for_stream(without_errors("MqttCluster", &context, clusters), reader.clone())
             .owns_stream(without_errors("StatefulSet", &context, owned::<StatefulSet>(&scope, &client)))
             .owns_stream(without_errors("Service", &context, owned::<Service>(&scope, &client)))
             .owns_stream(without_errors("ConfigMap", &context, owned::<ConfigMap>(&scope, &client)))
             .owns_stream(without_errors("Lease", &context, leases))
+            .watches_stream(without_errors("MqttUser", &context, users), |user| {
+                user.0.as_ref().ok().map(unserved::cluster_of)
+            })
             .with_config(Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY))
             .graceful_shutdown_on(shutdown)
             .run(reconcile_guarded, after_failure, passes)
@@ -114,13 +127,23 @@ pub async fn run(
                 }
                 std::future::ready(())
             });
-    let first_list = report_first_list(reader, readiness);
-    tokio::pin!(controller, first_list);
+    let reports = async {
+        report_first_list(reader.clone(), readiness).await;
+        unserved::report(&client, &reader, &user_reader).await
+    };
     tokio::select! {
-        () = &mut controller => return,
-        () = &mut first_list => {}
+        () = controller => {}
+        never = reports => match never {},
     }
-    controller.await;
+}
+
+/// The definition of the resource is not installed. The watch begins when it is.
+fn is_undefined(error: &watcher::Error) -> bool {
+    matches!(
+        error,
+        watcher::Error::InitialListFailed(kube::Error::Api(status))
+            | watcher::Error::WatchStartFailed(kube::Error::Api(status)) if status.code == 404
+    )
 }
 
 async fn report_first_list(reader: Store<Guarded>, readiness: Arc<Readiness>) {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::Config;
-use tidemill_operator::admin::{Readiness, router};
+use tidemill_operator::admin::{Readiness, listen, router};
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::{self, Scope, reconcile};
@@ -72,7 +72,7 @@ fn main() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no runtime")?;
     match arguments.command {
         Command::Crds => {
-            print!("{}", tidemill_crds::mqtt_cluster_yaml());
+            print!("{}---\n{}", tidemill_crds::mqtt_cluster_yaml(), tidemill_crds::mqtt_user_yaml());
             Ok(())
         }
         Command::Run { watch_namespaces, broker_image, admin } => {
@@ -123,13 +123,13 @@ async fn run(watch_namespaces: Vec<String>, broker_image: String, admin: SocketA
         kafka: KafkaObserver::default(),
         default_image: broker_image,
         platform,
+        hashing: tokio::sync::Semaphore::new(1),
         metrics: metrics.clone(),
     });
-    let admin = platform.listen_at(admin);
-    let listener =
-        tokio::net::TcpListener::bind(admin).await.with_context(|| format!("cannot listen on {admin}"))?;
+    let listener = listen(admin).with_context(|| format!("cannot listen on {admin}"))?;
+    let admin = listener.local_addr()?;
     let (stop, stopping) = watch::channel(false);
-    info!(version = env!("CARGO_PKG_VERSION"), %admin, ?scopes, "operator started");
+    info!(version = env!("CARGO_PKG_VERSION"), %admin, ?scopes, ?platform, "operator started");
     let mut tasks = JoinSet::new();
     for scope in scopes {
         tasks.spawn(controller::run(scope, context.clone(), readiness.clone(), stopped(stopping.clone())));

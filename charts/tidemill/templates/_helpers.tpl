@@ -41,10 +41,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 the grant: get, list, watch and update of leases, and get, list and watch of pods. */}}
 {{- define "tidemill.rules" -}}
 - apiGroups: [tidemill.dev]
-  resources: [mqttclusters]
+  resources: [mqttclusters, mqttusers]
   verbs: [get, list, watch]
 - apiGroups: [tidemill.dev]
-  resources: [mqttclusters/status]
+  resources: [mqttclusters/status, mqttusers/status]
   verbs: [get, patch, update]
 # An owner reference that blocks deletion asks for this right where the API server checks it.
 - apiGroups: [tidemill.dev]

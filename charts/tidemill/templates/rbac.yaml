@@ -67,7 +67,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [tidemill.dev]
-    resources: [mqttclusters]
+    resources: [mqttclusters, mqttusers]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -80,7 +80,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [tidemill.dev]
-    resources: [mqttclusters, mqttclusters/scale]
+    resources: [mqttclusters, mqttclusters/scale, mqttusers]
     verbs: [create, update, patch, delete]
 {{- end }}
 {{- end }}

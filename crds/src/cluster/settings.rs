@@ -4,16 +4,10 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who may connect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(validation = Rule::new("self.anonymous")
-    .message("nobody could connect: this version knows only auth: {anonymous: true}"))]
-#[serde(rename_all = "camelCase")]
-pub struct Auth {
-    /// Allows clients without credentials. Must be `true`, because this version has no authentication yet.
-    #[serde(default)]
-    pub anonymous: bool,
-}
+/// A value of a map.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct Text(#[schemars(length(min = 0, max = 4096))] pub String);
 
 /// Behaviour that MQTT leaves to the broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
@@ -73,6 +67,31 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub retained_bytes: Option<u64>,
+    /// Maximum number of connections that have not logged in yet. Default: 20,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub pending_connections: Option<u32>,
+    /// Maximum number of levels of a topic or filter. Default: 128.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 128))]
+    pub topic_levels: Option<u8>,
+    /// Maximum number of new connections in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub connections_per_second: Option<u32>,
+    /// Messages that are read from one client in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub publishes_per_second: Option<u32>,
+    /// Bytes of messages that are read from one client in a second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub publish_bytes_per_second: Option<u32>,
+    /// Memory of a broker above which new clients are refused and publishers are slowed. Default: nine tenths of
+    /// `resources.limits.memory`, if that is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1_048_576, max = 1_099_511_627_776_u64))]
+    pub memory_bytes: Option<u64>,
 }
 
 /// Lease timings. By default brokers renew every 2 s (from 17 brokers 5 s), stop after 25 s, and are replaced after 30 s.

@@ -21,6 +21,8 @@ pub mod condition {
     pub const TOPICS_READY: &str = "TopicsReady";
     /// Every broker holds its lease and every partition group has an owner.
     pub const MEMBERSHIP_HEALTHY: &str = "MembershipHealthy";
+    /// Certificates, users and rules can be used as they are.
+    pub const ACCESS_READY: &str = "AccessReady";
     /// `spec.paused` is set, and the operator changes nothing.
     pub const PAUSED: &str = "Paused";
 }
@@ -48,6 +50,9 @@ pub struct MqttClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub endpoints: Vec<Endpoint>,
+    /// Secret with `username` and `password` of the generated user. Only for a spec without `auth`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_user_secret_name: Option<String>,
     /// The Kafka topics of the cluster, from when all of them existed. If one disappears, or another one takes its
     /// name, that is an alarm, and the operator creates no new one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -115,7 +115,7 @@ pub async fn create_lease(client: &Client, namespace: &str, lease: &Lease) -> Re
     }
 }
 
-async fn apply_object<K>(client: &Client, namespace: &str, object: &K) -> Result<K, ApplyError>
+pub(crate) async fn apply_object<K>(client: &Client, namespace: &str, object: &K) -> Result<K, ApplyError>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
         + Clone

@@ -3,14 +3,15 @@
 //! Only what differs from the defaults is written: a newer operator that knows more keys writes the same file for the
 //! same spec, so that upgrading it restarts no broker, and an older broker never meets a key it does not know.
 
+pub(crate) mod access;
 pub(crate) mod kafka;
 mod settings;
 
 use serde_json::Value;
 use std::path::PathBuf;
-use tidemill_contract::config::{self, Config, Coordination, Kafka, Membership, PeerTls, Peers, Protocol};
+use tidemill_contract::config::{self, Config, Coordination, Kafka, Membership, PeerTls, Peers};
 use tidemill_contract::{names, ports};
-use tidemill_crds::{Auth, ListenerProtocol, MqttClusterSpec};
+use tidemill_crds::MqttClusterSpec;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Mount path of the Secret with the brokers' certificates.
@@ -21,17 +22,23 @@ pub(crate) const ADMIN_TLS_DIRECTORY: &str = "/etc/tidemill-admin-tls";
 pub(crate) const DATA_DIRECTORY: &str = "/var/lib/tidemill";
 
 /// The config of every broker of the cluster. What differs between pods is read from environment variables.
-pub(crate) fn broker_config(namespace: &str, name: &str, spec: &MqttClusterSpec, auth: &Auth) -> Config {
+pub(crate) fn broker_config(
+    namespace: &str,
+    name: &str,
+    spec: &MqttClusterSpec,
+    access: access::Sections,
+) -> Config {
     let mut config = Config {
         cluster: config::ClusterName(name.to_owned()),
-        listeners: config::Listeners(spec.listeners.iter().map(listener).collect()),
+        listeners: access.listeners,
         admin: config::Admin {
             address: format!("0.0.0.0:{}", ports::ADMIN),
             tls: admin_port(spec).map(admin_tls),
             token_file: None,
         },
         data: config::Data { directory: PathBuf::from(DATA_DIRECTORY) },
-        auth: config::Auth { anonymous: auth.anonymous, ..config::Auth::default() },
+        auth: access.auth,
+        acl: access.acl,
         ..Config::default()
     };
     if let Some(kafka) = &spec.kafka {
@@ -63,17 +70,6 @@ pub(crate) fn broker_config(namespace: &str, name: &str, spec: &MqttClusterSpec,
 /// The number is written even if it is the default: the partitioning of a cluster must not change with a later default.
 fn groups_of(wanted: Option<u16>, partitions: u16) -> u16 {
     wanted.unwrap_or_else(|| config::default_partition_groups(partitions))
-}
-
-fn listener(listener: &tidemill_crds::Listener) -> config::Listener {
-    config::Listener {
-        name: listener.name.clone(),
-        protocol: match listener.protocol {
-            ListenerProtocol::Mqtt => Protocol::Mqtt,
-        },
-        address: format!("0.0.0.0:{}", listener.port),
-        ..config::Listener::default()
-    }
 }
 
 fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {

@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub(crate) mod config_map;
 pub(crate) mod disruption;
+pub(crate) mod files;
 pub(crate) mod leases;
 pub(crate) mod secrets;
 pub(crate) mod services;

@@ -1,9 +1,12 @@
 //! All reads of a pass. They go to the API server and to Kafka, not to a cache: no decision rests on outdated objects.
 
+pub mod access;
+
 use crate::clients::kafka::KafkaObserver;
 use crate::clients::kafka_access::{KafkaAccess, SecretsError, secret_names};
 use crate::controller::topics::{KafkaObservation, desired_topics};
 use crate::controller::validate::{Store, ValidatedCluster};
+use access::{ObservedAccess, observe_access};
 use futures::future::try_join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -42,6 +45,7 @@ pub struct Observed {
     pub known_topics: Vec<TopicStatus>,
     /// What has the names of the cluster's objects, whoever made it. Leases are not in it.
     pub named: Vec<Named>,
+    pub access: ObservedAccess,
 }
 
 /// An object that exists under a name that the cluster uses.
@@ -106,6 +110,7 @@ pub async fn dereference(
         kafka_access,
         known_topics,
         named: named?,
+        access: Box::pin(observe_access(client, cluster)).await?,
     })
 }
 
@@ -122,6 +127,8 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
         of_peers(cluster.peer_secret()),
         of_admin(cluster.admin_server_secret()),
         of_admin(cluster.admin_client_secret()),
+        cluster.access_secret(),
+        cluster.default_user_secret(),
     ];
     let secrets = try_join_all(secrets.map(|name| get_named::<Secret>(client, cluster, name)));
     let (set, account, role, binding, config, budget, secrets, services) = tokio::try_join!(

@@ -146,6 +146,17 @@ pub(crate) fn chosen_embedded_cluster() -> MqttCluster {
     with(with(embedded_cluster(), choices()), own)
 }
 
+/// [`kafka_cluster`] with every choice of listeners, users and rules.
+pub(crate) fn chosen_access_cluster() -> MqttCluster {
+    with(kafka_cluster(), serde_saphyr::from_str(include_str!("../../tests/specs/access.yaml")).unwrap())
+}
+
+/// [`kafka_cluster`] with the choice that [`chosen_access_cluster`] excludes.
+pub(crate) fn chosen_trusting_cluster() -> MqttCluster {
+    let jwt = json!({"jwksUrl": "https://login.example/keys", "trustUserName": true});
+    with(kafka_cluster(), json!({"auth": {"anonymous": true, "jwt": jwt}}))
+}
+
 fn cluster(name: &str, spec: Value) -> MqttCluster {
     serde_json::from_value(json!({
         "apiVersion": "tidemill.dev/v1alpha1",

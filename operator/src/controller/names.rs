@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Resource;
 use std::collections::BTreeMap;
 use tidemill_contract::names;
-use tidemill_crds::{Listener, MqttCluster};
+use tidemill_crds::{Listener, MqttCluster, MqttUser};
 
 /// Annotation of a pod: hash of its config file. Another value restarts the pods one by one.
 pub(crate) const ANNOTATION_CONFIG: &str = "tidemill.dev/config-hash";
@@ -15,6 +15,15 @@ pub(crate) const ANNOTATION_AUTHORITY: &str = "tidemill.dev/peer-authority";
 /// Annotation of the Secret with the brokers' certificates: when each of them expires, as JSON
 /// `{"pod": "2027-01-01T00:00:00Z"}`.
 pub(crate) const ANNOTATION_EXPIRY: &str = "tidemill.dev/certificates-expire";
+
+/// The Secret with the password of `user`. The name of a generated one ends like that of no Secret of a cluster.
+pub(crate) fn user_secret(user: &MqttUser) -> Option<String> {
+    match &user.spec.password_from {
+        _ if user.spec.external => None,
+        Some(source) => Some(source.secret_name.clone()),
+        None => Some(format!("{}-mqtt", user.metadata.name.as_ref()?)),
+    }
+}
 
 impl ValidatedCluster {
     /// Name of the pod number `ordinal`, which is also its member name.
@@ -84,6 +93,18 @@ impl ValidatedCluster {
     #[must_use]
     pub fn admin_client_secret(&self) -> String {
         format!("{}-admin-client", self.name)
+    }
+
+    /// The Secret with password hashes, rules and the key of TLS tickets, if the brokers need one of them.
+    #[must_use]
+    pub fn access_secret(&self) -> Option<String> {
+        self.mounts.has_access_secret.then(|| format!("{}-access", self.name))
+    }
+
+    /// The Secret with the credentials of the generated user, if there is one. No broker mounts it.
+    #[must_use]
+    pub fn default_user_secret(&self) -> Option<String> {
+        self.has_default_user.then(|| format!("{}-default-user", self.name))
     }
 
     /// The labels that select the brokers' pods. They must never change, because the selector of a StatefulSet is

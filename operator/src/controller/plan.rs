@@ -6,6 +6,7 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::topics::{KafkaObservation, report_topics};
+use crate::controller::users::files::read_files;
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -61,6 +62,8 @@ pub struct Plan {
     pub certificates: Option<CertificatePlan>,
     /// Topics that are missing or differ from the spec.
     pub topics: TopicReport,
+    /// What is wrong with the Secrets and ConfigMaps of listeners, `auth` and `acl`.
+    pub unusable_files: Vec<String>,
     /// Running brokers keep their config and image, because they could not start with their topics or Secrets.
     pub holds_brokers: bool,
     pub surplus: Vec<Surplus>,
@@ -95,6 +98,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         granted_leases: granted_leases.into_iter().collect(),
         certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
         topics: topic_report(cluster, observed),
+        unusable_files: read_files(cluster, &observed.access).faults,
         holds_brokers: false,
         surplus: surplus(cluster, observed),
     }
@@ -114,8 +118,8 @@ impl Plan {
         let is_refused = !self.topics.refusals().is_empty();
         let is_missing = !self.topics.missing.is_empty() && !manages_topics(cluster);
         let has_no_credentials = matches!(observed.kafka, Some(KafkaObservation::NoCredentials { .. }));
-        self.holds_brokers =
-            self.operation != Operation::Create && (is_refused || is_missing || has_no_credentials);
+        self.holds_brokers = self.operation != Operation::Create
+            && (is_refused || is_missing || has_no_credentials || !self.unusable_files.is_empty());
     }
 }
 

@@ -1,5 +1,7 @@
 //! One reconcile pass: validate, read, plan, build, apply, and write the status.
 
+pub(crate) mod access;
+
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
 use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus};
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_crds::{MqttCluster, MqttClusterStatus, condition};
 use tidemill_kafka::CreateError;
+use tokio::sync::Semaphore;
 use tracing::warn;
 
 /// Deadline of one pass. A call that hangs delays only its own cluster.
@@ -38,6 +41,8 @@ pub struct Context {
     /// Image of new clusters whose spec names none.
     pub default_image: String,
     pub platform: Platform,
+    /// One cluster at a time hashes passwords, because a hash takes 19 MiB.
+    pub hashing: Semaphore,
     pub metrics: Arc<Metrics>,
     /// Publishes events of the clusters.
     pub recorder: Recorder,
@@ -58,6 +63,8 @@ pub enum PassError {
     Topics(#[from] CreateError),
     #[error("writing the status failed: {0}")]
     Status(#[source] kube::Error),
+    #[error("the system gives no random numbers")]
+    Random,
     #[error("the pass took longer than {} s", PASS_TIMEOUT.as_secs())]
     TimedOut,
 }
@@ -82,6 +89,7 @@ pub async fn reconcile(cluster: &MqttCluster, context: &Context) -> Result<Optio
             | PassError::Name(_)
             | PassError::Authority(_)
             | PassError::Apply(_)
+            | PassError::Random
             | PassError::Topics(_)
             | PassError::Status(_),
         ) => Outcome::Failed,
@@ -114,14 +122,22 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
     let mut plan = plan(&validated, &observed, &context.default_image, now);
+    let mut refused_users = 0;
     if !validated.paused {
         warn_once_per_generation(cluster, &validated, context).await;
+        // First, so that no failure of another object keeps a deleted user in.
+        let observed_access = std::mem::take(&mut observed.access);
+        let shortfall = Box::pin(access::write_access(&validated, observed_access, context, now)).await?;
+        refused_users = shortfall.refused_users;
+        plan.unusable_files.extend(shortfall.failed_test);
         write_objects(&validated, &mut plan, &mut observed, context, now).await?;
     }
     let status = build_status(status, &validated, &plan, &observed, now);
     let ready = is_true(&status, condition::READY);
     context.metrics.set_ready(&validated.namespace, &validated.name, ready);
-    let is_steady = ready && plan.operation == Operation::Steady && plan.topics.missing.is_empty();
+    let has_access = refused_users == 0 && plan.unusable_files.is_empty();
+    let is_steady =
+        ready && has_access && plan.operation == Operation::Steady && plan.topics.missing.is_empty();
     write_status(cluster, status, context).await.map_err(PassError::Status)?;
     Ok((Outcome::Done, Some(if is_steady { RECHECK_READY } else { RECHECK_UNSETTLED })))
 }

@@ -3,10 +3,13 @@
 
 mod conditions;
 
+use crate::controller::broker_config::access::alike;
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
+use crate::controller::names::user_secret;
 use crate::controller::plan::Plan;
 use crate::controller::topics::{KafkaObservation, remember_topics};
+use crate::controller::users::UserRefusal;
 use crate::controller::validate::{Refusal, ValidatedCluster};
 use conditions::Facts;
 pub(crate) use conditions::NOT_POWER_LOSS_DURABLE;
@@ -17,7 +20,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use tidemill_crds::{
-    Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, PartitionGroupsStatus, condition,
+    Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
+    condition,
 };
 
 /// State of a member without a lease.
@@ -44,6 +48,7 @@ pub fn build_status(
         updated_replicas: replicas.updated,
         selector: Some(selector(cluster)),
         endpoints: endpoints(cluster, &observed.services),
+        default_user_secret_name: cluster.default_user_secret(),
         topics: match &observed.kafka {
             Some(KafkaObservation::Reached { topics }) => {
                 remember_topics(cluster, topics, &observed.known_topics)
@@ -54,7 +59,12 @@ pub fn build_status(
         },
         members: members(cluster, &membership),
         partition_groups: cluster.has_leases().then(|| partition_groups(cluster, &membership)),
-        conditions: merge_conditions(old, findings, cluster.generation, now),
+        conditions: merge_conditions(
+            old.map_or(&[], |old| &old.conditions),
+            findings,
+            cluster.generation,
+            now,
+        ),
     }
 }
 
@@ -82,12 +92,31 @@ pub fn failed_status(cluster: &MqttCluster, error: &str, now: Timestamp) -> Mqtt
 fn amended_status(cluster: &MqttCluster, findings: Vec<Finding>, now: Timestamp) -> MqttClusterStatus {
     let generation = cluster.metadata.generation.unwrap_or_default();
     let mut status = cluster.status.clone().unwrap_or_default();
-    let amended = merge_conditions(Some(&status), findings, generation, now);
+    let amended = merge_conditions(&status.conditions, findings, generation, now);
     let kept = status.conditions.into_iter().filter(|old| amended.iter().all(|new| new.type_ != old.type_));
     status.conditions = amended.iter().cloned().chain(kept).collect();
     status.conditions.sort_by(|left, right| left.type_.cmp(&right.type_));
     status.observed_generation = Some(generation);
     status
+}
+
+/// The status of a user that is in the files of its cluster, or has been refused.
+#[must_use]
+pub fn user_status(user: &MqttUser, refusal: Option<&UserRefusal>, now: Timestamp) -> MqttUserStatus {
+    let ready = match refusal {
+        None => {
+            Finding::new(condition::READY, ConditionStatus::True, "Written", "written to the cluster's files")
+        }
+        Some(refusal) => {
+            Finding::new(condition::READY, ConditionStatus::False, refusal.reason(), &refusal.to_string())
+        }
+    };
+    let old = user.status.as_ref().map_or(&[][..], |old| &old.conditions);
+    MqttUserStatus {
+        observed_generation: user.metadata.generation,
+        secret_name: user_secret(user).filter(|_| refusal.is_none()),
+        conditions: merge_conditions(old, vec![ready], user.metadata.generation.unwrap_or_default(), now),
+    }
 }
 
 /// Numbers of broker pods from the status of the StatefulSet.
@@ -135,12 +164,12 @@ fn endpoints(cluster: &ValidatedCluster, services: &[Service]) -> Vec<Endpoint> 
             .and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref())
             .into_iter()
             .flatten();
-        let scheme = match listener.protocol {
-            tidemill_crds::ListenerProtocol::Mqtt => "mqtt",
-        };
+        let scheme: String = alike(listener.protocol);
+        let number = listener.service.port.unwrap_or(listener.port);
+        let path = listener.path.as_deref().unwrap_or_default();
         Endpoint {
             name: listener.name.clone(),
-            url: format!("{scheme}://{name}.{}.svc:{}", cluster.namespace, listener.port),
+            url: format!("{scheme}://{name}.{}.svc:{number}{path}", cluster.namespace),
             node_port: port.and_then(|port| port.node_port),
             load_balancer: ingress
                 .filter_map(|one| one.ip.clone().or_else(|| one.hostname.clone()))
@@ -189,7 +218,7 @@ fn count(number: usize) -> i32 {
 
 /// A condition whose status is the same as before keeps its transition time.
 fn merge_conditions(
-    old: Option<&MqttClusterStatus>,
+    old: &[Condition],
     findings: Vec<Finding>,
     generation: i64,
     now: Timestamp,
@@ -199,7 +228,8 @@ fn merge_conditions(
         .into_iter()
         .map(|finding| {
             let before = old
-                .and_then(|old| old.conditions.iter().find(|condition| condition.type_ == finding.type_))
+                .iter()
+                .find(|condition| condition.type_ == finding.type_)
                 .filter(|before| before.status == finding.status.as_str());
             Condition {
                 last_transition_time: before

@@ -1,10 +1,15 @@
 //! Checks the spec of an MqttCluster. Pure. It repeats the validation rules of the definition, because objects in the
 //! API server may be older than a rule.
 
+use crate::controller::broker_config::access::{Mounts, sections};
 use crate::controller::broker_config::{admin_port, broker_config};
+use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
-use tidemill_contract::config::{Config, ConfigError};
+use tidemill_access::call::{CallTemplate, LOGIN, RIGHTS};
+use tidemill_access::token::Terms;
+use tidemill_contract::config::{Auth, Config, ConfigError};
 use tidemill_contract::names;
+use tidemill_contract::rules::RulesFile;
 use tidemill_crds::{Embedded, Kafka, Listener, MqttCluster, Storage};
 
 pub const REPLICAS_MAX: i32 = 64;
@@ -22,8 +27,10 @@ pub enum Refusal {
     Name(String),
     #[error("replicas is {0}, allowed is 1 to 64")]
     Replicas(i32),
-    #[error("auth is missing: say who may connect, for example auth: {{anonymous: true}}")]
-    AuthMissing,
+    #[error("{key}: {reason}")]
+    Value { key: &'static str, reason: String },
+    #[error("acl: {0}")]
+    Rules(#[from] RulesError),
     #[error("exactly one of kafka and embedded must be given: it is where messages are kept")]
     StoreChoice,
     #[error("embedded keeps everything in one broker: replicas must be 1, not {0}")]
@@ -65,6 +72,12 @@ pub struct ValidatedCluster {
     pub store: Store,
     /// The config file of every broker.
     pub config: Config,
+    pub mounts: Mounts,
+    /// `acl.rules` and `acl.expect`.
+    pub rules: RulesFile,
+    /// Whether `MqttUser` resources count.
+    pub takes_users: bool,
+    pub has_default_user: bool,
     /// Of one broker.
     pub resources: Option<ResourceRequirements>,
     /// Of one broker.
@@ -91,7 +104,6 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         return Err(Refusal::Replicas(spec.replicas));
     }
     check_listeners(&spec.listeners)?;
-    let auth = spec.auth.as_ref().ok_or(Refusal::AuthMissing)?;
     let store = match (&spec.kafka, &spec.embedded) {
         (Some(kafka), None) => {
             let prefix =
@@ -102,8 +114,11 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         (None, Some(_)) => return Err(Refusal::EmbeddedReplicas(spec.replicas)),
         (Some(_), Some(_)) | (None, None) => return Err(Refusal::StoreChoice),
     };
-    let config = broker_config(&namespace, &name, spec, auth);
+    let mut mounts = Mounts::default();
+    let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
+    let config = broker_config(&namespace, &name, spec, access);
     config.check()?;
+    check_placeholders(&config.auth)?;
     Ok(ValidatedCluster {
         name,
         namespace,
@@ -114,12 +129,35 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         listeners: spec.listeners.clone(),
         admin_port: admin_port(spec),
         store,
+        rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         config,
+        mounts,
+        takes_users: spec.takes_users(),
+        has_default_user: spec.auth.is_none(),
         resources: spec.resources.clone(),
         storage: spec.storage.clone().unwrap_or_default(),
         paused: spec.paused,
         gives_user_ids: false,
     })
+}
+
+fn check_placeholders(auth: &Auth) -> Result<(), Refusal> {
+    if let Some(jwt) = &auth.jwt {
+        Terms::new(jwt).map_err(|error| wrong("auth.jwt", &error))?;
+    }
+    let Some(http) = &auth.http else { return Ok(()) };
+    for (key, call, names) in
+        [("auth.http.login", &http.login, LOGIN), ("auth.http.rights", &http.rights, RIGHTS)]
+    {
+        if let Some(call) = call {
+            CallTemplate::new(call, names).map_err(|error| wrong(key, &error))?;
+        }
+    }
+    Ok(())
+}
+
+fn wrong(key: &'static str, reason: &impl ToString) -> Refusal {
+    Refusal::Value { key, reason: reason.to_string() }
 }
 
 fn check_name(name: &str) -> Result<(), Refusal> {
@@ -174,22 +212,8 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_missing_auth_choice_is_refused_in_plain_words() {
-        let mut cluster = kafka_cluster();
-        cluster.spec.auth = None;
-
-        let refusal = validate(&cluster).unwrap_err();
-
-        assert_eq!(
-            refusal.to_string(),
-            "auth is missing: say who may connect, for example auth: {anonymous: true}"
-        );
-    }
-
-    #[test]
     fn an_auth_choice_that_lets_nobody_in_is_refused() {
-        let mut cluster = kafka_cluster();
-        cluster.spec.auth.as_mut().unwrap().anonymous = false;
+        let cluster = with(kafka_cluster(), json!({"auth": {"mqttUsers": false}}));
 
         assert!(matches!(validate(&cluster), Err(Refusal::Config(ConfigError::OpenListener { .. }))));
     }
@@ -235,6 +259,11 @@ mod tests {
             json!({"sharedSubscriptions": {"groups": [group(first), group(second)]}})
         };
         let cases = [
+            (json!({"listeners": [{"name": "a", "port": 1883, "trustedProxies": ["lb"]}]}), "trustedProxies"),
+            (json!({"listeners": [{"name": "a", "port": 8883, "protocol": "mqtts"}]}), "listeners[0].tls"),
+            (json!({"acl": {"rules": [{"allow": ["all"], "topics": ["a/#/b"]}]}}), "acl"),
+            (json!({"acl": {"expect": ["all is well"]}}), "acl"),
+            (json!({"auth": {"http": {"login": {"url": "http://users/${who}"}}}}), "auth.http.login"),
             (json!({"threads": 0}), "threads"),
             (json!({"threads": 1025}), "threads"),
             (json!({"embedded": {"syncIntervalMs": 5}}), "embedded.syncIntervalMs"),

@@ -101,6 +101,11 @@ pub(super) fn limits(spec: &MqttClusterSpec) -> Limits {
         mailbox_bytes: wanted.mailbox_bytes.unwrap_or(default.mailbox_bytes),
         subscriptions: wanted.subscriptions.unwrap_or(default.subscriptions),
         retained_bytes: wanted.retained_bytes.unwrap_or(default.retained_bytes),
-        ..default
+        pending_connections: wanted.pending_connections.unwrap_or(default.pending_connections),
+        topic_levels: wanted.topic_levels.unwrap_or(default.topic_levels),
+        connections_per_second: wanted.connections_per_second,
+        publishes_per_second: wanted.publishes_per_second,
+        publish_bytes_per_second: wanted.publish_bytes_per_second,
+        memory_bytes: wanted.memory_bytes,
     }
 }

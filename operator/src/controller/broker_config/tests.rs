@@ -2,8 +2,8 @@ mod keys;
 
 use super::*;
 use crate::controller::fixtures::{
-    chosen_embedded_cluster, chosen_kafka_cluster, chosen_token_cluster, embedded_cluster, kafka_cluster,
-    samples,
+    chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster, chosen_token_cluster,
+    chosen_trusting_cluster, embedded_cluster, kafka_cluster, samples,
 };
 use crate::controller::validate::validate;
 use std::collections::BTreeSet;
@@ -11,7 +11,8 @@ use tidemill_crds::MqttCluster;
 
 #[test]
 fn the_file_reads_back_as_the_config_it_was_made_from() {
-    let chosen = [chosen_kafka_cluster(), chosen_token_cluster(), chosen_embedded_cluster()];
+    let chosen =
+        [chosen_access_cluster(), chosen_kafka_cluster(), chosen_token_cluster(), chosen_embedded_cluster()];
     for cluster in chosen.into_iter().chain([kafka_cluster(), embedded_cluster()]) {
         let cluster = validate(&cluster).unwrap();
         let file = config_yaml(&cluster.config);
@@ -87,7 +88,13 @@ fn spec_document(cluster: &MqttCluster) -> Value {
 fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     let shared = keys::shared_keys();
     let mut chosen = BTreeSet::new();
-    for cluster in [chosen_kafka_cluster(), chosen_token_cluster(), chosen_embedded_cluster()] {
+    for cluster in [
+        chosen_access_cluster(),
+        chosen_trusting_cluster(),
+        chosen_kafka_cluster(),
+        chosen_token_cluster(),
+        chosen_embedded_cluster(),
+    ] {
         let written = keys::values(&config_document(&validate(&cluster).unwrap().config));
         for (key, choice) in keys::values(&spec_document(&cluster)) {
             if shared.contains(&key) {
@@ -111,7 +118,7 @@ fn a_number_below_what_the_definition_allows_is_refused_with_its_key() {
         schema.pointer(&format!("/properties/{path}"))?.get("minimum")?.as_i64()
     };
     let mut refused = 0;
-    for cluster in [chosen_kafka_cluster(), chosen_embedded_cluster()] {
+    for cluster in [chosen_access_cluster(), chosen_kafka_cluster(), chosen_embedded_cluster()] {
         for key in keys::values(&spec_document(&cluster)).into_keys().filter(|key| shared.contains(key)) {
             let Some(minimum) = minimum_of(&key).filter(|minimum| *minimum > 0) else { continue };
             let mut document = serde_json::to_value(&cluster).unwrap();

@@ -1,12 +1,15 @@
-//! The Secrets with the cluster's certificate authority and with the certificates that it has signed.
+//! The Secrets: the cluster's certificate authority, the certificates that it has signed, and what users need.
 
 use super::metadata;
 use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential};
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
+use crate::controller::users::SecretContent;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kube::Resource;
 use std::collections::BTreeMap;
+use tidemill_crds::MqttUser;
 
 pub(crate) fn build_secrets(cluster: &ValidatedCluster, identity: &ClusterIdentity) -> Vec<Secret> {
     let mut secrets = vec![build_authority_secret(cluster, identity)];
@@ -57,6 +60,27 @@ fn build_signed_secret(
         (ANNOTATION_EXPIRY.to_owned(), serde_json::to_string(&expiry).expect("a map of text is JSON")),
     ]));
     Secret { metadata, data: Some(files), type_: Some("Opaque".to_owned()), ..Secret::default() }
+}
+
+pub(crate) fn build_secret(cluster: &ValidatedCluster, content: &SecretContent) -> Secret {
+    let data = content.keys.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.clone())));
+    Secret {
+        metadata: metadata(cluster, content.name.clone()),
+        data: Some(data.collect()),
+        type_: Some("Opaque".to_owned()),
+        ..Secret::default()
+    }
+}
+
+/// It is deleted with its user, and outlives the cluster.
+pub(crate) fn build_user_secret(
+    cluster: &ValidatedCluster,
+    user: &MqttUser,
+    content: &SecretContent,
+) -> Secret {
+    let mut secret = build_secret(cluster, content);
+    secret.metadata.owner_references = user.owner_ref(&()).map(|owner| vec![owner]);
+    secret
 }
 
 /// The Secrets use `data`, because a server-side apply does not remove keys that came with `stringData`.

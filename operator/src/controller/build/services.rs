@@ -1,6 +1,7 @@
 //! Services: one through which brokers find each other, one per listener for clients, and one for the admin API.
 
 use super::metadata;
+use crate::controller::broker_config::access::alike;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -30,12 +31,21 @@ fn build_peer_service(cluster: &ValidatedCluster) -> Service {
 }
 
 fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Service {
+    let wanted = &listener.service;
+    let mut metadata = metadata(cluster, cluster.listener_service(listener));
+    metadata.annotations = (!wanted.annotations.is_empty()).then(|| alike(&wanted.annotations));
+    let port = port(&listener.name, wanted.port.unwrap_or(listener.port), &listener.name);
+    let ranges = &wanted.load_balancer_source_ranges;
     Service {
-        metadata: metadata(cluster, cluster.listener_service(listener)),
+        metadata,
         spec: Some(ServiceSpec {
-            type_: Some(listener.service.type_.as_str().to_owned()),
+            type_: Some(wanted.type_.as_str().to_owned()),
             selector: Some(cluster.selector()),
-            ports: Some(vec![port(&listener.name, listener.port, &listener.name)]),
+            ports: Some(vec![ServicePort { node_port: wanted.node_port.map(i32::from), ..port }]),
+            external_traffic_policy: wanted.external_traffic_policy.map(alike),
+            load_balancer_class: wanted.load_balancer_class.clone(),
+            load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
+            ip_family_policy: wanted.ip_family_policy.map(alike),
             ..ServiceSpec::default()
         }),
         ..Service::default()

@@ -1,6 +1,7 @@
 //! The StatefulSet of the brokers.
 
 use super::config_map::CONFIG_FILE;
+use super::files::build_file_volumes;
 use super::metadata;
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
 use crate::controller::broker_config::{ADMIN_TLS_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY, config_hash};
@@ -207,6 +208,9 @@ fn volume_mounts(cluster: &ValidatedCluster) -> Vec<VolumeMount> {
     if kafka_secrets(cluster).is_some() {
         mounts.push(mount("kafka", KAFKA_DIRECTORY, true));
     }
+    mounts.extend(
+        build_file_volumes(cluster).iter().map(|files| mount(&files.volume.name, &files.directory, true)),
+    );
     mounts
 }
 
@@ -224,6 +228,7 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
     }
     volumes.extend(cluster.admin_port.map(|_| secret_volume("admin-tls", cluster.admin_server_secret())));
     volumes.extend(kafka_secrets(cluster));
+    volumes.extend(build_file_volumes(cluster).into_iter().map(|files| files.volume));
     match cluster.store {
         Store::Kafka { .. } => volumes.push(Volume {
             name: "data".to_owned(),

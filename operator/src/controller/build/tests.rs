@@ -6,8 +6,8 @@ use crate::clients::authority::issue;
 use crate::controller::certificates::{AdminCredentials, PEER_VALIDITY};
 use crate::controller::dereference::Observed;
 use crate::controller::fixtures::{
-    assert_golden, chosen_embedded_cluster, chosen_kafka_cluster, chosen_token_cluster, embedded_cluster,
-    identity, kafka_cluster, now, with,
+    assert_golden, chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster,
+    chosen_token_cluster, embedded_cluster, identity, kafka_cluster, now, with,
 };
 use crate::controller::plan::{Surplus, plan};
 use crate::controller::validate::validate;
@@ -74,6 +74,16 @@ fn the_keys_of_the_users_secrets_become_the_files_that_the_config_names() {
             &(document(&objects.config_map) + &document(&objects.stateful_set)),
         );
     }
+}
+
+#[test]
+fn listeners_users_and_rules_are_built_as_checked_in() {
+    let Objects { config_map, services, stateful_set, .. } = built(&chosen_access_cluster());
+
+    assert_golden(
+        "access.yaml",
+        &(document(&config_map) + &document(&services[1]) + &document(&stateful_set)),
+    );
 }
 
 #[test]

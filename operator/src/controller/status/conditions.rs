@@ -104,15 +104,21 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let progressing = progressing(facts, &membership);
     let of_kafka = findings.iter().find(|finding| !finding.holds() && finding.reason != CREATING);
     let of_kafka = of_kafka.map(|finding| (finding.reason, finding.message.clone()));
-    let problems: Vec<_> = [of_kafka, users_not_served(facts.membership), clocks_off(facts.membership)]
-        .into_iter()
-        .flatten()
-        .collect();
+    let problems: Vec<_> = [
+        of_kafka,
+        waiting_for_files(facts),
+        users_not_served(facts.membership),
+        memory_high(facts.membership),
+        clocks_off(facts.membership),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
     let degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
     findings.push(ready(cluster, &progressing, &degraded, &membership, facts.replicas));
     findings.push(available(facts.replicas));
     findings.push(paused(cluster));
-    findings.extend([progressing, membership, degraded]);
+    findings.extend([progressing, membership, degraded, access_ready(facts)]);
     findings
 }
 
@@ -133,13 +139,40 @@ fn told(membership: &Membership, is_meant: impl Fn(Affected) -> bool) -> Vec<Str
 
 /// Reason and message if brokers say that sessions or publishes of theirs wait.
 fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
-    let told = told(membership, |affected| ![Affected::Storage, Affected::Clock].contains(&affected));
+    let told = told(membership, |affected| match affected {
+        Affected::Topics | Affected::Appends | Affected::PartitionGroups | Affected::Partitions => true,
+        Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory => false,
+    });
     (!told.is_empty()).then(|| ("UsersNotServed", told.join("; ")))
 }
 
 fn clocks_off(membership: &Membership) -> Option<(&'static str, String)> {
     let told = told(membership, |affected| affected == Affected::Clock);
     (!told.is_empty()).then(|| ("ClockOff", told.join("; ")))
+}
+
+fn memory_high(membership: &Membership) -> Option<(&'static str, String)> {
+    let told = told(membership, |affected| affected == Affected::Memory);
+    (!told.is_empty()).then(|| ("MemoryHigh", told.join("; ")))
+}
+
+/// Brokers that run keep the files that they have. Only one that has to start is held up by an unusable file.
+fn waiting_for_files(Facts { cluster, plan, replicas, .. }: &Facts<'_>) -> Option<(&'static str, String)> {
+    let must_start = plan.operation != Operation::Steady || replicas.ready < cluster.replicas;
+    (must_start && !plan.unusable_files.is_empty()).then(|| ("FileUnusable", plan.unusable_files.join("; ")))
+}
+
+fn access_ready(facts: &Facts<'_>) -> Finding {
+    let finding =
+        |status, reason, message: &str| Finding::new(condition::ACCESS_READY, status, reason, message);
+    let told = told(facts.membership, |affected| affected == Affected::Access);
+    if !facts.plan.unusable_files.is_empty() {
+        finding(ConditionStatus::False, "FileUnusable", &facts.plan.unusable_files.join("; "))
+    } else if !told.is_empty() {
+        finding(ConditionStatus::False, "ReportedByBrokers", &told.join("; "))
+    } else {
+        finding(ConditionStatus::True, "NoFault", "no fault of certificates, users or rules is known")
+    }
 }
 
 fn kafka_ready(seen: &KafkaObservation, silent_for: &[String]) -> Finding {
@@ -215,7 +248,7 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
             condition::PROGRESSING,
             ConditionStatus::False,
             "Held",
-            "the brokers keep their config and image, because they could not start again; see KafkaReady and TopicsReady",
+            "the brokers keep their config and image, because they could not start again; see AccessReady, KafkaReady and TopicsReady",
         ),
         Operation::Roll => finding("Rolling", "the brokers are restarted one by one with a new pod template"),
         Operation::Steady

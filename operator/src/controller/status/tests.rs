@@ -1,5 +1,5 @@
 use super::*;
-use crate::controller::fixtures::{all_topics, healthy, kafka_cluster, lease, now};
+use crate::controller::fixtures::{all_topics, chosen_access_cluster, healthy, kafka_cluster, lease, now};
 use crate::controller::plan::plan;
 use crate::controller::topics::KafkaObservation;
 use crate::controller::validate::validate;
@@ -117,13 +117,15 @@ fn one_replica_in_kafka_is_said_to_be_not_power_loss_durable() {
 fn a_refused_spec_is_told_in_its_own_words_and_nothing_else_is_forgotten() {
     let mut cluster = kafka_cluster();
     cluster.status = Some(status(&cluster, &healthy_with_kafka()));
-    cluster.spec.auth = None;
+    cluster.spec.kafka = None;
     let refusal = validate(&cluster).unwrap_err();
 
     let status = refused_status(&cluster, &refusal, now());
 
     assert_eq!(status_and_reason(&status, condition::READY), ("False", "SpecInvalid"));
-    assert!(condition_of(&status, condition::DEGRADED).message.starts_with("auth is missing"));
+    assert!(
+        condition_of(&status, condition::DEGRADED).message.starts_with("exactly one of kafka and embedded")
+    );
     assert_eq!(status_and_reason(&status, condition::AVAILABLE), ("True", "BrokerReady"));
     assert_eq!(status.ready_replicas, 3);
 }
@@ -231,4 +233,32 @@ fn a_wrong_clock_needs_attention_and_is_not_taken_for_users_who_wait() {
     let status = status(&kafka_cluster(), &observed);
 
     assert_eq!(status_and_reason(&status, condition::DEGRADED), ("True", "ClockOff"));
+}
+
+#[test]
+fn trouble_with_access_leaves_the_cluster_ready_and_lack_of_memory_does_not() {
+    let [access, memory] = ["access", "memory"].map(|affected| {
+        let mut observed = healthy_with_kafka();
+        observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
+        let text = format!(r#"[{{"affected":"{affected}","since":"2026-11-30T18:02:11Z","reason":"why"}}]"#);
+        observed.leases.push(troubled("demo-1", &text));
+        status(&kafka_cluster(), &observed)
+    });
+
+    assert_eq!(status_and_reason(&access, condition::ACCESS_READY), ("False", "ReportedByBrokers"));
+    assert_eq!(status_and_reason(&access, condition::READY), ("True", "AllReady"));
+    assert_eq!(status_and_reason(&memory, condition::READY), ("False", "MemoryHigh"));
+}
+
+#[test]
+fn brokers_are_not_restarted_into_a_missing_secret() {
+    let (cluster, observed) = (validate(&chosen_access_cluster()).unwrap(), healthy_with_kafka());
+    let mut plan = plan(&cluster, &observed, "image", now());
+
+    plan.decide_restarts(&cluster, &observed);
+
+    let status = build_status(None, &cluster, &plan, &observed, now());
+    assert_eq!(status_and_reason(&status, condition::PROGRESSING), ("False", "Held"));
+    assert!(condition_of(&status, condition::READY).message.contains("Secret web-tls does not exist"));
+    assert_eq!(status.endpoints[0].url, "wss://demo-web.messaging.svc:443/mqtt");
 }

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 25] = [
+const OF_THE_OPERATOR: [&str; 29] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -21,6 +21,12 @@ const OF_THE_OPERATOR: [&str; 25] = [
     "admin.tls.caFile",
     "admin.tls.certificateFile",
     "admin.tls.keyFile",
+    "listeners[].tls.ticketKeyFile",
+    // In Kubernetes the admin API takes certificates.
+    "admin.tokenFile",
+    // The resource has `secretName`.
+    "listeners[].tls.certificateFile",
+    "listeners[].tls.keyFile",
     // The volume.
     "data.directory",
     // The resource has `topicManagement`: topics are the operator's business.
@@ -47,7 +53,10 @@ const OF_THE_OPERATOR: [&str; 25] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 14] = [
+const OF_KUBERNETES: [&str; 18] = [
+    "acl.expect[]",
+    "acl.rules[]",
+    "auth.mqttUsers",
     "admin.tls.port",
     "image",
     "kafka.sasl.caSecretName",
@@ -56,7 +65,8 @@ const OF_KUBERNETES: [&str; 14] = [
     "kafka.tls.secretName",
     "kafka.topicManagement",
     "listeners[].port",
-    "listeners[].service.type",
+    "listeners[].service",
+    "listeners[].tls.secretName",
     "paused",
     "replicas",
     "resources",
@@ -64,8 +74,27 @@ const OF_KUBERNETES: [&str; 14] = [
     "storage.storageClassName",
 ];
 
-/// Its entries are settings of Kafka's client library, whose names have dots.
-const FREE_KEYS: &str = "kafka.client";
+/// Maps, and what the config file has no keys for. Each counts as one key.
+const WHOLE: [&str; 9] = [
+    "acl.rules[]",
+    "auth.http.login.body",
+    "auth.http.login.headers",
+    "auth.http.rights.body",
+    "auth.http.rights.headers",
+    "auth.jwt.claims",
+    "kafka.client",
+    "listeners[].service",
+    "resources",
+];
+
+/// Where the config file has a path, the resource has a key of a Secret or ConfigMap.
+fn names_files(path: &str) -> bool {
+    ["File", "Files", "Files[]", "files[]"].iter().any(|end| path.ends_with(end))
+}
+
+fn is_whole(path: &str) -> bool {
+    WHOLE.contains(&path) || names_files(path)
+}
 
 #[test]
 fn every_key_of_the_config_file_is_in_the_resource_or_set_by_the_operator() {
@@ -88,7 +117,7 @@ fn every_key_of_the_config_file_is_in_the_resource_or_set_by_the_operator() {
 /// The keys that stand in both, and mean the same.
 pub(super) fn shared_keys() -> BTreeSet<String> {
     let file = config_keys();
-    resource_keys().into_keys().filter(|key| file.contains_key(key)).collect()
+    resource_keys().into_keys().filter(|key| file.contains_key(key) && !names_files(key)).collect()
 }
 
 /// All keys of the resource's spec.
@@ -109,8 +138,7 @@ fn collect_schema_keys(path: &str, schema: &Value, keys: &mut Keys) {
     if let Some(items) = schema.get("items") {
         return collect_schema_keys(&format!("{path}[]"), items, keys);
     }
-    // What Kubernetes defines itself is one key.
-    match schema["properties"].as_object().filter(|_| path != "resources") {
+    match schema["properties"].as_object().filter(|_| !is_whole(path)) {
         Some(properties) => {
             for (name, property) in properties {
                 collect_schema_keys(&below(path, name), property, keys);
@@ -144,12 +172,14 @@ fn collect_config_keys(path: &str, document: &dyn Fn(Value) -> Value, keys: &mut
         for name in names {
             collect_config_keys(&below(path, name), &|probe| document(json!({ name: probe })), keys);
         }
-    } else if expected.starts_with("a sequence") {
+    } else if expected.starts_with("a sequence") || expected.ends_with("or a list") {
         collect_config_keys(&format!("{path}[]"), &|probe| document(json!([probe])), keys);
     } else if answer.starts_with("unknown variant `?`") {
+        // The resource does without the other spelling of methods.
+        let names = names.filter(|name| !["GET", "POST"].contains(name));
         keys.insert(path.to_owned(), names.map(str::to_owned).collect());
     } else {
-        let is_value = answer.starts_with("invalid type: map") || path == FREE_KEYS;
+        let is_value = answer.starts_with("invalid type: map") || is_whole(path);
         assert!(is_value, "{path} takes unknown keys: {answer}");
         keys.insert(path.to_owned(), BTreeSet::new());
     }
@@ -168,7 +198,7 @@ pub(super) fn values(document: &Value) -> BTreeMap<String, Vec<Value>> {
 
 fn collect_values(path: &str, value: &Value, found: &mut BTreeMap<String, Vec<Value>>) {
     match value {
-        Value::Object(entries) if path != FREE_KEYS => {
+        Value::Object(entries) if !is_whole(path) => {
             entries.iter().for_each(|(name, entry)| collect_values(&below(path, name), entry, found));
         }
         Value::Array(items) => {

@@ -1,0 +1,12 @@
+# A user of the cluster in internet.yaml. Its password is generated into the Secret pump-7-mqtt.
+apiVersion: tidemill.dev/v1alpha1
+kind: MqttUser
+metadata:
+  name: pump-7
+spec:
+  cluster: demo
+  rules:
+    - allow: [publish]
+      topics: ["plant/${username}/#"]
+    - allow: [subscribe]
+      topics: ["commands/${username}/#"]

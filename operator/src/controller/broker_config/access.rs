@@ -1,0 +1,191 @@
+//! The sections `listeners`, `auth` and `acl` of the config file, and the files that they name. The config has only paths,
+//! so a change of their content restarts no broker.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+use tidemill_contract::config::{
+    Acl, Auth, AuthHttp, Jwt, Listener, ListenerTls, Listeners, Mosquitto, Permission,
+};
+use tidemill_contract::network::{Network, NetworkError};
+use tidemill_crds::{FileSource, MqttClusterSpec};
+
+/// Mount path of the Secret that the operator writes. Its keys follow.
+pub(crate) const ACCESS_DIRECTORY: &str = "/etc/tidemill-access";
+pub(crate) const PASSWORDS: &str = "passwords";
+pub(crate) const CLUSTER_RULES: &str = "cluster.yaml";
+pub(crate) const USER_RULES: &str = "users.yaml";
+pub(crate) const TICKET_KEY: &str = "ticket.key";
+
+/// A Secret or ConfigMap that the spec names.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Secret(String),
+    ConfigMap(String),
+}
+
+impl Source {
+    /// Its mount path.
+    pub(crate) fn directory(&self) -> String {
+        match self {
+            Self::Secret(name) => format!("/etc/tidemill-secrets/{name}"),
+            Self::ConfigMap(name) => format!("/etc/tidemill-configmaps/{name}"),
+        }
+    }
+
+    pub(crate) fn path(&self, key: &str) -> PathBuf {
+        Path::new(&self.directory()).join(key)
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Secret(name) => write!(formatter, "Secret {name}"),
+            Self::ConfigMap(name) => write!(formatter, "ConfigMap {name}"),
+        }
+    }
+}
+
+/// What pods must mount to have the files of their config.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Mounts {
+    pub keys: BTreeMap<Source, BTreeSet<String>>,
+    /// The Secret that the operator writes.
+    pub has_access_secret: bool,
+}
+
+impl Mounts {
+    fn add(&mut self, file: &FileSource) -> PathBuf {
+        let source = match &file.secret_name {
+            Some(name) => Source::Secret(name.clone()),
+            None => Source::ConfigMap(file.config_map_name.clone().unwrap_or_default()),
+        };
+        self.add_key(source, &file.key)
+    }
+
+    fn add_optional(&mut self, file: Option<&FileSource>) -> Option<PathBuf> {
+        file.map(|file| self.add(file))
+    }
+
+    fn add_key(&mut self, source: Source, key: &str) -> PathBuf {
+        let path = source.path(key);
+        self.keys.entry(source).or_default().insert(key.to_owned());
+        path
+    }
+
+    fn add_own(&mut self, key: &str) -> PathBuf {
+        self.has_access_secret = true;
+        Path::new(ACCESS_DIRECTORY).join(key)
+    }
+}
+
+pub(crate) struct Sections {
+    pub(crate) listeners: Listeners,
+    pub(crate) auth: Auth,
+    pub(crate) acl: Acl,
+}
+
+/// Adds the files that the sections name to `mounts`. Fails on an entry of `trustedProxies`.
+pub(crate) fn sections(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Result<Sections, NetworkError> {
+    let listeners = spec.listeners.iter().map(|wanted| listener(wanted, mounts)).collect::<Result<_, _>>()?;
+    let auth = auth(spec, mounts);
+    Ok(Sections { listeners: Listeners(listeners), acl: acl(spec, &auth, mounts), auth })
+}
+
+/// Converts between two types that are written alike. `tests/keys.rs` holds that for resource and config file.
+pub(crate) fn alike<T: DeserializeOwned>(value: impl Serialize) -> T {
+    serde_json::to_value(value).and_then(serde_json::from_value).expect("both types are written alike")
+}
+
+fn listener(wanted: &tidemill_crds::Listener, mounts: &mut Mounts) -> Result<Listener, NetworkError> {
+    let tls = wanted.tls.as_ref().map(|tls| ListenerTls {
+        certificate_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.crt"),
+        key_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.key"),
+        ca_file: mounts.add_optional(tls.ca_file.as_ref()),
+        crl_file: mounts.add_optional(tls.crl_file.as_ref()),
+        client_certificates: tls.client_certificates.map(alike),
+        user_name: tls.user_name.map(alike),
+        ticket_key_file: Some(mounts.add_own(TICKET_KEY)),
+    });
+    Ok(Listener {
+        name: wanted.name.clone(),
+        protocol: alike(wanted.protocol),
+        address: format!("0.0.0.0:{}", wanted.port),
+        tls,
+        path: wanted.path.clone(),
+        allowed_origins: wanted.allowed_origins.clone(),
+        proxy_protocol: wanted.proxy_protocol.unwrap_or_default(),
+        trusted_proxies: wanted
+            .trusted_proxies
+            .iter()
+            .cloned()
+            .map(Network::try_from)
+            .collect::<Result<_, _>>()?,
+        anonymous: wanted.anonymous,
+    })
+}
+
+fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
+    let wanted = spec.auth.clone().unwrap_or_default();
+    let mut auth = Auth {
+        anonymous: wanted.anonymous,
+        password_files: wanted.password_files.iter().map(|file| mounts.add(file)).collect(),
+        mosquitto: wanted.mosquitto.map(|files| Mosquitto {
+            password_file: mounts.add_optional(files.password_file.as_ref()),
+            acl_file: mounts.add_optional(files.acl_file.as_ref()),
+        }),
+        jwt: wanted.jwt.map(|jwt| Jwt {
+            jwks_url: jwt.jwks_url,
+            ca_file: mounts.add_optional(jwt.ca_file.as_ref()),
+            keys_file: mounts.add_optional(jwt.keys_file.as_ref()),
+            secret_file: mounts.add_optional(jwt.secret_file.as_ref()),
+            from: jwt.from.map(alike).unwrap_or_default(),
+            claims: alike(jwt.claims),
+            user_claim: jwt.user_claim,
+            trust_user_name: jwt.trust_user_name.unwrap_or_default(),
+            acl_claim: jwt.acl_claim,
+        }),
+        http: wanted.http.map(|http| AuthHttp {
+            login: http.login.map(alike),
+            rights: http.rights.map(alike),
+            ca_file: mounts.add_optional(http.ca_file.as_ref()),
+            header_files: http
+                .header_files
+                .into_iter()
+                .map(|(name, file)| (name, mounts.add(&file)))
+                .collect(),
+            timeout_secs: http.timeout_secs,
+            cache_secs: http.cache_secs,
+        }),
+        order: alike(wanted.order),
+    };
+    auth.password_files.extend(spec.takes_users().then(|| mounts.add_own(PASSWORDS)));
+    // Brokers would otherwise go by the order in which the keys are printed.
+    auth.order = auth.sources();
+    auth
+}
+
+fn acl(spec: &MqttClusterSpec, auth: &Auth, mounts: &mut Mounts) -> Acl {
+    let Some(wanted) = &spec.acl else {
+        return if spec.takes_users() { acl_of_users(auth, mounts) } else { Acl::default() };
+    };
+    let mut files = vec![mounts.add_own(CLUSTER_RULES)];
+    files.extend(wanted.files.iter().map(|file| mounts.add(file)));
+    files.extend(spec.takes_users().then(|| mounts.add_own(USER_RULES)));
+    Acl { files, otherwise: wanted.otherwise.map(alike), mode: wanted.mode.map(alike).unwrap_or_default() }
+}
+
+/// Without `spec.acl`, the file with the rules of `MqttUser` resources must change nothing for other clients.
+fn acl_of_users(auth: &Auth, mounts: &mut Mounts) -> Acl {
+    let has_rules = auth.mosquitto.as_ref().is_some_and(|files| files.acl_file.is_some())
+        || auth.http.as_ref().is_some_and(|http| http.rights.is_some());
+    if !has_rules && (auth.jwt.is_some() || auth.http.is_some()) {
+        // Clients that bring rules are denied the rest, and others are allowed all. No value of `otherwise` says both.
+        return Acl::default();
+    }
+    let otherwise = (!has_rules).then_some(Permission::Allow);
+    Acl { files: vec![mounts.add_own(USER_RULES)], otherwise, ..Acl::default() }
+}

@@ -1,0 +1,113 @@
+//! Reads the users of a cluster, their Secrets, and the files that the spec names.
+
+use crate::controller::broker_config::access::Source;
+use crate::controller::names::user_secret;
+use crate::controller::validate::ValidatedCluster;
+use futures::{StreamExt, stream};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::api::ListParams;
+use kube::core::DeserializeGuard;
+use kube::{Api, Client, ResourceExt};
+use std::collections::{BTreeMap, BTreeSet};
+use tidemill_crds::MqttUser;
+
+/// Requests about the users of one cluster that are under way at a time.
+pub(crate) const REQUESTS_MAX: usize = 16;
+const USERS_PER_PAGE: u32 = 250;
+
+/// What certificates, users and rules are made from.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ObservedAccess {
+    /// Without those that are being deleted.
+    pub users: Vec<MqttUser>,
+    pub secrets: BTreeMap<String, Secret>,
+    pub config_maps: BTreeMap<String, ConfigMap>,
+}
+
+/// A file that is not there.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Missing {
+    #[error("{0} does not exist")]
+    Object(Source),
+    #[error("{0} has no key {1}")]
+    Key(Source, String),
+}
+
+impl ObservedAccess {
+    pub(crate) fn file(&self, source: &Source, key: &str) -> Result<&[u8], Missing> {
+        let found = match source {
+            Source::Secret(name) => self.secrets.get(name).map(|secret| (None, &secret.data)),
+            Source::ConfigMap(name) => {
+                self.config_maps.get(name).map(|map| (map.data.as_ref(), &map.binary_data))
+            }
+        };
+        let (texts, binaries) = found.ok_or_else(|| Missing::Object(source.clone()))?;
+        let text = texts.and_then(|texts| texts.get(key)).map(String::as_bytes);
+        text.or_else(|| Some(&binaries.as_ref()?.get(key)?.0))
+            .ok_or_else(|| Missing::Key(source.clone(), key.to_owned()))
+    }
+}
+
+/// Secrets are read one by one, so that the operator needs no right to list them.
+pub(super) async fn observe_access(
+    client: &Client,
+    cluster: &ValidatedCluster,
+) -> Result<ObservedAccess, kube::Error> {
+    let mut observed = ObservedAccess::default();
+    if cluster.takes_users {
+        observed.users = list_users(client, cluster).await?;
+    }
+    let mut names: BTreeSet<_> = observed.users.iter().filter_map(user_secret).collect();
+    names.extend(cluster.access_secret().into_iter().chain(cluster.default_user_secret()));
+    let config_maps = Api::<ConfigMap>::namespaced(client.clone(), &cluster.namespace);
+    for source in cluster.mounts.keys.keys() {
+        match source {
+            Source::Secret(name) => {
+                names.insert(name.clone());
+            }
+            Source::ConfigMap(name) => {
+                observed.config_maps.extend(config_maps.get_opt(name).await?.map(|map| (name.clone(), map)));
+            }
+        }
+    }
+    let secrets = &Api::<Secret>::namespaced(client.clone(), &cluster.namespace);
+    let mut reads = stream::iter(names)
+        .map(|name| async move { secrets.get_opt(&name).await })
+        .buffer_unordered(REQUESTS_MAX);
+    while let Some(read) = reads.next().await {
+        if let Some(mut secret) = read? {
+            secret.metadata.managed_fields = None;
+            observed.secrets.insert(secret.name_any(), secret);
+        }
+    }
+    Ok(observed)
+}
+
+async fn list_users(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<MqttUser>, kube::Error> {
+    let (api, mut users) =
+        (Api::<DeserializeGuard<MqttUser>>::namespaced(client.clone(), &cluster.namespace), Vec::new());
+    let mut params = ListParams::default().limit(USERS_PER_PAGE);
+    loop {
+        let page = match api.list(&params).await {
+            // The definition is not installed.
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(Vec::new()),
+            page => page?,
+        };
+        for mut user in page.items.into_iter().filter_map(|user| user.0.ok()) {
+            if user.spec.cluster == cluster.name && user.metadata.deletion_timestamp.is_none() {
+                shrink(&mut user);
+                users.push(user);
+            }
+        }
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(users);
+        }
+    }
+}
+
+/// Drops what takes most of a user's memory and is never read.
+pub(crate) fn shrink(user: &mut MqttUser) {
+    user.metadata.managed_fields = None;
+    user.metadata.annotations = None;
+}

@@ -1,0 +1,83 @@
+//! The part of a pass that writes credentials, the files of users and rules, and the status of each user.
+
+use super::{Context, PassError, REPORT_TIMEOUT};
+use crate::controller::apply::{FIELD_MANAGER, apply_object};
+use crate::controller::build::secrets::{build_secret, build_user_secret};
+use crate::controller::dereference::access::{ObservedAccess, REQUESTS_MAX};
+use crate::controller::status::user_status;
+use crate::controller::users::{UserPlan, UserRefusal, plan_access};
+use crate::controller::validate::ValidatedCluster;
+use futures::{StreamExt, stream};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client, Resource, ResourceExt};
+use ring::rand::{SystemRandom, generate};
+use serde_json::json;
+use tidemill_crds::MqttUser;
+use tracing::warn;
+
+/// What is not as the resources ask.
+#[derive(Debug, Default)]
+pub(super) struct Shortfall {
+    pub(super) refused_users: usize,
+    pub(super) failed_test: Option<String>,
+}
+
+pub(super) async fn write_access(
+    cluster: &ValidatedCluster,
+    observed: ObservedAccess,
+    context: &Context,
+    now: Timestamp,
+) -> Result<Shortfall, PassError> {
+    let Some(name) = cluster.access_secret() else { return Ok(Shortfall::default()) };
+    let seed = generate(&SystemRandom::new()).map_err(|_| PassError::Random)?.expose();
+    let plan = {
+        let (_turn, cluster) = (context.hashing.acquire().await, cluster.clone());
+        let planning = tokio::task::spawn_blocking(move || plan_access(&cluster, name, &observed, &seed));
+        planning.await.expect("planning is not cancelled, and a panic ends the operator")
+    };
+    let client = &context.client;
+    for content in &plan.secrets {
+        apply_object(client, &cluster.namespace, &build_secret(cluster, content)).await?;
+    }
+    // If a new password does not reach its Secret, the next pass generates another one and replaces the hash.
+    let writes = stream::iter(plan.users).map(|UserPlan { user, outcome }| async move {
+        let refusal = match outcome {
+            Ok(None) => None,
+            Ok(Some(content)) => {
+                let secret = build_user_secret(cluster, &user, &content);
+                let applied = apply_object(client, &cluster.namespace, &secret).await;
+                applied.err().map(|error| UserRefusal::SecretNotWritten(error.to_string()))
+            }
+            Err(refusal) => Some(refusal),
+        };
+        write_user_status(client, &user, refusal.as_ref(), now).await;
+        refusal
+    });
+    let refused_users = writes.buffer_unordered(REQUESTS_MAX).filter_map(std::future::ready).count().await;
+    Ok(Shortfall { refused_users, failed_test: plan.failed_test.map(|error| format!("acl: {error}")) })
+}
+
+/// Writes the status if it differs. A failure is only logged, because it must not hold up other users.
+pub(crate) async fn write_user_status(
+    client: &Client,
+    user: &MqttUser,
+    refusal: Option<&UserRefusal>,
+    now: Timestamp,
+) {
+    let status = user_status(user, refusal, now);
+    if user.status.as_ref() == Some(&status) {
+        return;
+    }
+    let patch =
+        json!({"apiVersion": MqttUser::api_version(&()), "kind": MqttUser::kind(&()), "status": status});
+    let users = Api::<MqttUser>::namespaced(client.clone(), &user.namespace().unwrap_or_default());
+    let (name, params) = (user.name_any(), PatchParams::apply(FIELD_MANAGER).force());
+    match tokio::time::timeout(REPORT_TIMEOUT, users.patch_status(&name, &params, &Patch::Apply(patch))).await
+    {
+        Ok(Ok(_)) => {}
+        Ok(Err(kube::Error::Api(status))) if status.is_not_found() => {}
+        Ok(Err(error)) => warn!(user = name, %error, "cannot write the status of the user"),
+        Err(_) => warn!(user = name, "cannot write the status of the user: no answer in time"),
+    }
+}

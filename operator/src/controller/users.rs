@@ -1,0 +1,135 @@
+//! Decides which users a cluster has, and makes the files of their hashes and rules. Pure: new passwords come from a seed.
+
+mod expectations;
+pub(crate) mod files;
+mod passwords;
+mod roster;
+
+use crate::controller::broker_config::access::{CLUSTER_RULES, PASSWORDS, Source, TICKET_KEY, USER_RULES};
+use crate::controller::dereference::access::{Missing, ObservedAccess};
+use crate::controller::rules::{self, RulesError};
+use crate::controller::validate::ValidatedCluster;
+use expectations::TestError;
+use roster::{Inputs, Roster};
+use tidemill_contract::rules::RulesFile;
+use tidemill_crds::MqttUser;
+
+/// Key of the access Secret from which salts are derived.
+const SALT_KEY: &str = "salt.key";
+
+/// What to write for the users of a cluster.
+pub(crate) struct AccessPlan {
+    /// Those of the cluster that have to change.
+    pub(crate) secrets: Vec<SecretContent>,
+    pub(crate) users: Vec<UserPlan>,
+    /// Why brokers keep the former `acl.rules`.
+    pub(crate) failed_test: Option<TestError>,
+}
+
+pub(crate) struct UserPlan {
+    pub(crate) user: MqttUser,
+    /// Its Secret, if that has to change.
+    pub(crate) outcome: Result<Option<SecretContent>, UserRefusal>,
+}
+
+pub(crate) struct SecretContent {
+    pub(crate) name: String,
+    pub(crate) keys: Vec<(&'static str, Vec<u8>)>,
+}
+
+impl SecretContent {
+    fn if_changed(self, observed: &ObservedAccess) -> Option<Self> {
+        let differs = self
+            .keys
+            .iter()
+            .any(|(key, value)| observed.file(&Source::Secret(self.name.clone()), key) != Ok(value));
+        differs.then_some(self)
+    }
+}
+
+/// Why a user is not in the files of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UserRefusal {
+    #[error("there is no MqttCluster {0} in this namespace")]
+    NoCluster(String),
+    #[error("MqttCluster {0} takes no users: set its auth.mqttUsers to true")]
+    UsersOff(String),
+    #[error("a user name has no control characters, no spaces at its ends and no # at its start")]
+    Name,
+    #[error("the user name is taken by {0}")]
+    Duplicate(String),
+    #[error(transparent)]
+    Rules(#[from] RulesError),
+    #[error(transparent)]
+    Test(#[from] TestError),
+    #[error(
+        "a cluster with auth.jwt or auth.http takes rules of users only if it has acl: set its acl.otherwise"
+    )]
+    NoAcl,
+    #[error(transparent)]
+    Missing(#[from] Missing),
+    #[error("the password in Secret {0} must have 1 to 65535 bytes")]
+    Password(String),
+    #[error("Secret {0} was not made for this user: delete it, or name it in passwordFrom")]
+    ForeignSecret(String),
+    #[error("{0}")]
+    SecretNotWritten(String),
+    #[error("the hashes and rules of the cluster's users fill the 1 MiB of a Secret")]
+    Full,
+    #[error("the password is waiting to be hashed")]
+    Pending,
+}
+
+impl UserRefusal {
+    /// The reason of the condition `Ready`.
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::NoCluster(_) => "ClusterNotFound",
+            Self::UsersOff(_) | Self::NoAcl => "NotEnabled",
+            Self::Name | Self::Rules(_) => "SpecInvalid",
+            Self::Duplicate(_) => "NameTaken",
+            Self::Test(_) => "ExpectationBroken",
+            Self::Missing(_) | Self::Password(_) | Self::ForeignSecret(_) | Self::SecretNotWritten(_) => {
+                "SecretUnusable"
+            }
+            Self::Full => "ClusterFull",
+            Self::Pending => "Pending",
+        }
+    }
+}
+
+/// `name` is that of the access Secret. Takes up to some seconds when there are new passwords.
+pub(crate) fn plan_access(
+    cluster: &ValidatedCluster,
+    name: String,
+    observed: &ObservedAccess,
+    seed: &[u8; 32],
+) -> AccessPlan {
+    let source = Source::Secret(name.clone());
+    let stored = |key| observed.file(&source, key).ok().filter(|bytes| !bytes.is_empty());
+    let lasting = |key| stored(key).map_or_else(|| passwords::generate(seed, key), <[u8]>::to_vec);
+    let (files, salt_key) = (files::read_files(cluster, observed), lasting(SALT_KEY));
+    let stored_passwords = stored(PASSWORDS).unwrap_or_default();
+    let inputs = Inputs { cluster, observed, files: &files, seed, salt_key: &salt_key, stored_passwords };
+    let mut roster = Roster::new(inputs, cluster.rules.clone());
+    let failed_test = roster.failed_test.take();
+    if failed_test.is_some() {
+        let former = stored(CLUSTER_RULES).and_then(|bytes| rules::parse(bytes).ok());
+        let closed = || RulesFile { rules: vec![rules::deny_all()], expect: Vec::new() };
+        let former = former.unwrap_or_else(closed);
+        // With all its tests: one of them may be what keeps a changed file of `acl.files` out of the brokers.
+        roster = Roster { cluster_rules: former.clone(), ..Roster::new(inputs, former) };
+    }
+    let keys = vec![
+        (PASSWORDS, roster.passwords.into_bytes()),
+        (CLUSTER_RULES, rules::print(&roster.cluster_rules).into_bytes()),
+        (USER_RULES, rules::print(&roster.user_rules).into_bytes()),
+        (TICKET_KEY, lasting(TICKET_KEY)),
+        (SALT_KEY, salt_key),
+    ];
+    let secrets = roster.default_user.into_iter().chain(SecretContent { name, keys }.if_changed(observed));
+    AccessPlan { secrets: secrets.collect(), users: roster.users, failed_test }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! Reads the files that the spec names as brokers will, because a broker does not start with an unusable one.
+
+use crate::controller::dereference::access::ObservedAccess;
+use crate::controller::rules;
+use crate::controller::validate::ValidatedCluster;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use tidemill_access::rules::RuleSet;
+use tidemill_access::text::decode;
+use tidemill_access::{mosquitto, password_file, token};
+use tidemill_contract::config::ListenerTls;
+use tidemill_contract::rules::RulesFile;
+
+/// What the usable files have, and what is wrong with the others.
+#[derive(Debug, Default)]
+pub(crate) struct NamedFiles {
+    /// The file of each user.
+    pub(super) users: BTreeMap<String, String>,
+    /// Of `acl.files`, without their tests.
+    pub(super) rules: Vec<RuleSet>,
+    pub(super) expect: Vec<String>,
+    pub(super) mosquitto_rules: Option<RuleSet>,
+    pub(crate) faults: Vec<String>,
+}
+
+pub(crate) fn read_files(cluster: &ValidatedCluster, observed: &ObservedAccess) -> NamedFiles {
+    let (config, mut reader, mut files) =
+        (&cluster.config, Reader::new(cluster, observed), NamedFiles::default());
+    let of_mosquitto = config.auth.mosquitto.clone().unwrap_or_default();
+    for path in config.auth.password_files.iter().chain(&of_mosquitto.password_file) {
+        reader.read(path, |name, bytes| {
+            let users = password_file::parse(&decode(bytes)?)?;
+            files.users.extend(users.into_keys().map(|user| (user, name.to_owned())));
+            Ok(())
+        });
+    }
+    for path in &config.acl.files {
+        reader.read(path, |name, bytes| {
+            let RulesFile { rules, expect } = rules::parse(bytes)?;
+            files.rules.push(RuleSet::compile(&RulesFile { rules, expect: Vec::new() }, name)?);
+            files.expect.extend(expect);
+            Ok(())
+        });
+    }
+    if let Some(path) = &of_mosquitto.acl_file {
+        files.mosquitto_rules = reader.read(path, |name, bytes| Ok(mosquitto::parse(&decode(bytes)?, name)?));
+    }
+    if let Some(path) = config.auth.jwt.as_ref().and_then(|jwt| jwt.keys_file.as_ref()) {
+        reader.read(path, |_, bytes| Ok(token::keys::parse(bytes)?));
+    }
+    for tls in config.listeners.0.iter().filter_map(|listener| listener.tls.as_ref()) {
+        reader.check_tls(tls);
+    }
+    NamedFiles { faults: reader.faults.into_iter().collect(), ..files }
+}
+
+/// Whatever a parser says; it only becomes a message.
+type Fault = Box<dyn Error>;
+
+struct Reader<'a> {
+    /// What messages call each file, and its content, by its path in a pod.
+    files: BTreeMap<PathBuf, (String, &'a [u8])>,
+    faults: BTreeSet<String>,
+}
+
+impl<'a> Reader<'a> {
+    fn new(cluster: &ValidatedCluster, observed: &'a ObservedAccess) -> Self {
+        let (mut files, mut faults) = (BTreeMap::new(), BTreeSet::new());
+        for (source, keys) in &cluster.mounts.keys {
+            for key in keys {
+                match observed.file(source, key) {
+                    Ok(bytes) => {
+                        files.insert(source.path(key), (format!("{key} of {source}"), bytes));
+                    }
+                    Err(missing) => {
+                        faults.insert(missing.to_string());
+                    }
+                }
+            }
+        }
+        Self { files, faults }
+    }
+
+    /// `None` also for the files that the operator writes.
+    fn read<T>(&mut self, path: &Path, parse: impl FnOnce(&str, &[u8]) -> Result<T, Fault>) -> Option<T> {
+        let (name, bytes) = self.files.get(path)?;
+        parse(name, bytes).map_err(|fault| self.faults.insert(format!("{name}: {fault}"))).ok()
+    }
+
+    fn check_tls(&mut self, tls: &ListenerTls) {
+        if let Some(path) = &tls.ca_file {
+            self.read(path, |_, bytes| certificate(bytes));
+        }
+        let Some(first) = self.read(&tls.certificate_file, |_, bytes| certificate(bytes)) else { return };
+        self.read(&tls.key_file, |_, bytes| {
+            let key = PrivateKeyDer::from_pem_slice(decode(bytes)?.as_bytes());
+            let key = key.map_err(|_| "it has no private key in PEM format")?;
+            // Other errors are left to the brokers, which may take certificates that this check cannot read.
+            match CertifiedKey::from_der(vec![first], key, &rustls::crypto::ring::default_provider()) {
+                Err(rustls::Error::InconsistentKeys(_)) => Err("it is not the key of the certificate".into()),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        });
+    }
+}
+
+fn certificate(bytes: &[u8]) -> Result<CertificateDer<'static>, Fault> {
+    CertificateDer::from_pem_slice(decode(bytes)?.as_bytes())
+        .map_err(|_| "it has no certificate in PEM format".into())
+}
