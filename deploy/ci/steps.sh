@@ -42,10 +42,13 @@ step_charts() {
   done
 }
 step_lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
-# Of tidemill-e2e only the tests in the library run without services.
+# All but the files of e2e/tests, which need services. Leaving out that crate instead would change the features of dependencies, and
+# everything would be compiled again for the later steps.
 step_unit() {
-  cargo test --workspace --exclude tidemill-e2e --locked --quiet --no-fail-fast
-  cargo test -p tidemill-e2e --lib --locked --quiet
+  local targets
+  mapfile -t targets < <(git ls-files -co --exclude-standard ':!e2e' | sed -nE '\|/src/|d; s|.*/tests/([^/]+)(/main)?\.rs$|--test=\1|p')
+  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}"
+  cargo test --workspace --locked --quiet --doc
 }
 
 # A target folder that is kept between runs for years would fill the disk. People clean theirs themselves.
@@ -62,7 +65,8 @@ step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
 }
-step_binaries() { cargo build --workspace --bins --locked; }
+# With one test, so that dependencies have the same features as for the tests.
+step_binaries() { cargo build --workspace --bins --test standalone --locked; }
 step_recipe() { deploy/local/selftest.sh; }
 step_standalone() { needs_standalone; e2e standalone; }
 # Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
