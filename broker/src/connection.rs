@@ -221,7 +221,9 @@ impl Connection {
             Box::new(InFlight { retained: self.retained.take_due(), ..self.mailbox.take_in_flight() })
         });
         let connection = self.registered.first;
-        let session_expiry_secs = self.session_expiry_secs;
+        // The next CONNECT can reach the owner before this does, and must not find a session that has ended.
+        let has_ended = self.expiry_secs() == 0 && !matches!(reason, CloseReason::Broker(_));
+        let session_expiry_secs = self.session_expiry_secs.or(has_ended.then_some(0));
         let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
         self.services.registry.end(&self.registered);

@@ -285,11 +285,12 @@ impl<S: BuildHasher + Clone> Owner<S> {
         };
         self.keep_in_flight(&client_id, session, in_flight);
         self.abandon_publishes(&client_id, None);
-        if ended.is_some() && !is_attached {
-            // An attach under way has replaced it, and continues with the session.
+        if ended.is_none() || is_attached {
+            self.clients.detach(&client_id);
+        } else if session_expiry_secs != Some(0) {
+            // An attach under way has replaced it, and continues with the session: the client has not ended that.
             return;
         }
-        self.clients.detach(&client_id);
         if ended.is_none_or(|ended| ended.is_persistent)
             && let Some(queues) = self.queues.served(partition)
         {

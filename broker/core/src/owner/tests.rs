@@ -8,7 +8,7 @@ mod wills;
 use super::attach::OldConnection;
 use super::model_tests::checks::new_owner;
 use super::*;
-use crate::attach::{AttachRequest, SessionLifetime};
+use crate::attach::{AttachRequest, Detach, OwnerReply, SessionLifetime};
 use crate::member::MemberId;
 use crate::packet::Version;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -81,4 +81,28 @@ fn an_attach_begins_although_nobody_waits_any_more_for_the_one_before_it() {
     owner.handle_attach(*fourth, Now::default());
 
     assert!(matches!(owner.poll_effect(), Some(Effect::TakeOver { attach: Some(Ticket(4)), .. })));
+}
+
+#[test]
+fn a_session_that_its_client_has_ended_is_gone_also_if_the_next_attach_overtakes_that() {
+    for (session_expiry_secs, is_present) in [(Some(0), false), (None, true)] {
+        let mut stage = stage::Stage::in_cluster();
+        let lifetime = SessionLifetime::Persistent { expiry_secs: 60 };
+        for ticket in [1, 2] {
+            let resume = Box::new(AttachRequest { clean_start: false, lifetime, ..request() });
+            stage.owner.handle_request(Ticket(ticket), OwnerRequest::Attach(resume), stage.now);
+            stage.settle();
+        }
+        let Some(Ok(OwnerReply::Attached(first))) = stage.answers.pop() else { panic!("no grant") };
+
+        stage.owner.handle_detach(
+            Detach { session_expiry_secs, ..Detach::unbegun("c".into(), first.connection) },
+            stage.now,
+        );
+        stage.owner.handle_taken_over(&"c".into(), Ticket(2), OldConnection::Closed, stage.now);
+        stage.settle();
+
+        let Some(Ok(OwnerReply::Attached(second))) = stage.answers.pop() else { panic!("no grant") };
+        assert_eq!(second.session_present, is_present);
+    }
 }
