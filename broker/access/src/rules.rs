@@ -207,11 +207,7 @@ impl Pattern {
                 "{text:?}: a shared subscription is judged by its filter; leave out the name of the group"
             ));
         }
-        // As a deny, it would silently refuse nothing.
-        if filter
-            .split('/')
-            .any(|level| ["%u", "%c", "{username}", "{clientid}", "$username", "$clientid"].contains(&level))
-        {
+        if has_mistaken_placeholder(filter) {
             return Err(format!("{text:?}: placeholders are written ${{username}} and ${{clientid}}"));
         }
         Self::new(Template::parse(filter, NAMES)?, literal.is_some())
@@ -223,4 +219,12 @@ impl Pattern {
             .map_err(|error| error.to_string())?;
         Ok(Self { filter, is_literal })
     }
+}
+
+/// Whether a level looks like a placeholder and is none. No rule may have one: as a `deny` it would silently refuse nothing.
+#[must_use]
+pub fn has_mistaken_placeholder(filter: &str) -> bool {
+    filter
+        .split('/')
+        .any(|level| ["%u", "%c", "{username}", "{clientid}", "$username", "$clientid"].contains(&level))
 }

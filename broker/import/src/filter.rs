@@ -1,5 +1,6 @@
 //! The topic filters of other brokers' rules.
 
+use tidemill_access::rules::has_mistaken_placeholder;
 use tidemill_core::topic::TopicFilter;
 
 pub(crate) const USER_NAME: &str = "${username}";
@@ -38,15 +39,16 @@ impl Filter {
 
     /// `filled` is `text` without the placeholders that are understood.
     fn checked(text: &str, filled: &str, ours: String) -> Self {
-        let reason = if filled.contains("${") {
-            PLACEHOLDER
-        } else if without_share(text) != text {
-            "rules do not tell shared subscriptions from others"
-        } else if text.starts_with("eq ") || TopicFilter::parse(filled).is_err() {
-            "it is not a filter that a rule can have"
-        } else {
-            return Self::Exact(ours);
-        };
+        let reason =
+            if filled.contains("${") || has_mistaken_placeholder(ours.strip_prefix("eq ").unwrap_or(&ours)) {
+                PLACEHOLDER
+            } else if without_share(text) != text {
+                "rules do not tell shared subscriptions from others"
+            } else if text.starts_with("eq ") || TopicFilter::parse(filled).is_err() {
+                "it is not a filter that a rule can have"
+            } else {
+                return Self::Exact(ours);
+            };
         Self::Foreign { text: text.to_owned(), reason }
     }
 }

@@ -172,7 +172,7 @@ fn collect_config_keys(path: &str, document: &dyn Fn(Value) -> Value, keys: &mut
         for name in names {
             collect_config_keys(&below(path, name), &|probe| document(json!({ name: probe })), keys);
         }
-    } else if expected.starts_with("a sequence") || expected.ends_with("or a list") {
+    } else if expected.starts_with("a sequence") || expected.contains("or a list") {
         collect_config_keys(&format!("{path}[]"), &|probe| document(json!([probe])), keys);
     } else if answer.starts_with("unknown variant `?`") {
         // The resource does without the other spelling of methods.
