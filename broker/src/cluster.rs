@@ -154,6 +154,11 @@ pub trait Coordination: Send + Sync + 'static {
         let _ = digest;
     }
 
+    /// Sets the revision of the streams that this broker captures; shown in the member lease, where the operator reads it.
+    fn set_streams_revision(&self, revision: u64) {
+        let _ = revision;
+    }
+
     /// Sets how the log's storage answers this broker and its peers. A broker that it alone does not answer gives its
     /// groups to others.
     fn set_log_reach(&self, reach: LogReach) {

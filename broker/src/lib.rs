@@ -22,6 +22,7 @@ pub mod registry;
 pub mod reload;
 pub mod router;
 mod sockets;
+pub mod streams;
 pub mod sys;
 mod tick;
 pub mod transport;

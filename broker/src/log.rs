@@ -199,6 +199,17 @@ pub trait Log: Send + Sync + 'static {
         })
     }
 
+    /// If a power cut may have taken the tail of `partition`, moves its end far beyond both the present end and `known_end`, so
+    /// that no offset is used again that a reader has seen. The state is synced first. Called before [`Log::admit`].
+    fn leap(&self, _partition: Partition, _known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Completes when all that is committed in the state would survive a power cut.
+    fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Lets appends to `partition` be committed. A log that only one broker uses may hold them back from its start until the
     /// owner has found that log and state fit together.
     fn admit(&self, _partition: Partition) {}

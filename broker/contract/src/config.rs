@@ -14,6 +14,7 @@ pub use auth::{
     TokenPlace,
 };
 pub use check::ConfigError;
+pub(crate) use check::conflict;
 pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
     default_replication_factor,
@@ -23,7 +24,9 @@ pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 
+use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 /// The config file. Every key has a default: an empty file configures a standalone broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
@@ -61,6 +64,12 @@ pub struct Config {
     pub sessions: Sessions,
     /// Shared subscriptions.
     pub shared_subscriptions: SharedSubscriptions,
+    /// Queues that keep the messages of topic filters. A stream that is taken out of this list stays until it is deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<Stream>,
+    /// Instead of `streams`: a file with a revision, which is read again when it changes. The operator writes one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub streams_file: Option<PathBuf>,
     /// Behaviour that MQTT leaves to the broker.
     pub mqtt: Mqtt,
     /// Limits.

@@ -9,4 +9,6 @@ pub mod names;
 pub mod network;
 pub mod ports;
 pub mod rules;
+pub mod span;
+pub mod streams;
 pub mod topics;

@@ -20,6 +20,7 @@ pub mod routes;
 pub mod session;
 pub mod shared;
 pub mod state;
+pub mod stream;
 pub mod time;
 pub mod topic;
 pub mod trie;

@@ -17,6 +17,7 @@ use crate::owner::OwnerSide;
 use crate::registry::Registry;
 use crate::reload::Reloads;
 use crate::router::Router;
+use crate::streams::Streams;
 use crate::sys::PeerFigures;
 use futures::future::BoxFuture;
 use std::fmt;
@@ -54,6 +55,7 @@ pub struct DataPath {
     pub metrics: Metrics,
     pub gate: Arc<Gate>,
     pub reloads: Arc<Reloads>,
+    pub streams: Arc<Streams>,
     /// What the status tells, beside the troubles of the log.
     pub troubles: Arc<Troubles>,
 }
@@ -106,7 +108,18 @@ impl DataPath {
         let troubles = Arc::default();
         let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
         let gate = Gate::open(config, &reloads, &metrics)?;
-        Ok(Self { own, validity, partitioning, router, registry, metrics, gate, reloads, troubles })
+        Ok(Self {
+            own,
+            validity,
+            partitioning,
+            router,
+            registry,
+            metrics,
+            gate,
+            reloads,
+            streams: Arc::default(),
+            troubles,
+        })
     }
 
     /// Prepares the router, with the stored retained messages. Must complete before anything is published.

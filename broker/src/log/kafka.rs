@@ -236,7 +236,7 @@ impl KafkaStorage {
     }
 
     /// Makes sure of the topic of a stream, then serves it.
-    async fn open_stream(&self, name: &StreamName) -> Result<Arc<KafkaLog>, OpenLogError> {
+    async fn open_topic(&self, name: &StreamName) -> Result<Arc<KafkaLog>, OpenLogError> {
         let id = LogId::Stream(name.clone());
         let topic = stream_topic(&self.settings.topics, name.as_str(), self.settings.topic_numbers());
         let wanted = std::slice::from_ref(&topic);
@@ -262,7 +262,7 @@ impl Logs for KafkaStorage {
         Box::pin(async move {
             let opened = match (self.logs.get(&log)?, &log) {
                 (Some(opened), _) => opened,
-                (None, LogId::Stream(name)) => self.open_stream(name).await?,
+                (None, LogId::Stream(name)) => self.open_topic(name).await?,
                 (None, LogId::Cluster) => return Err(OpenLogError::Closed),
             };
             Ok(opened as Arc<dyn Log>)

@@ -98,6 +98,20 @@ pub trait Logs: Send + Sync + 'static {
     /// [`OpenLogError`] as described there; other logs are not affected.
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>>;
 
+    /// Opens the log of a stream, as [`Self::open_log`] does.
+    fn open_stream(
+        self: Arc<Self>,
+        name: StreamName,
+        _partitions: u16,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
+        self.open_log(LogId::Stream(name))
+    }
+
+    /// Closes the log of a stream, if it is open, and deletes it, if it is there. Appends to it end with `Closed`.
+    fn delete_stream(self: Arc<Self>, _name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// What does not work now, of all logs and the state; empty when all is well. Waits for nothing: it is asked every second.
     fn troubles(&self) -> Vec<Trouble>;
 

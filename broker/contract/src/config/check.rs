@@ -101,6 +101,10 @@ impl Config {
         }
         self.check_embedded()?;
         self.shared_subscriptions.check()?;
+        crate::streams::check_all(&self.streams, self.partition_count())?;
+        if self.streams_file.is_some() && !self.streams.is_empty() {
+            return Err(conflict("streamsFile", "not together with streams"));
+        }
         self.check_limits()?;
         self.sessions.check()?;
         self.check_mqtt()?;
@@ -316,7 +320,7 @@ pub(super) fn range(
     if bounds.contains(&value) { Ok(()) } else { Err(ConfigError::OutOfRange { key, value, allowed }) }
 }
 
-pub(super) fn conflict(key: impl Into<Cow<'static, str>>, reason: &'static str) -> ConfigError {
+pub(crate) fn conflict(key: impl Into<Cow<'static, str>>, reason: &'static str) -> ConfigError {
     ConfigError::Conflict { key: key.into(), reason }
 }
 

@@ -1,0 +1,97 @@
+//! A length of time as people write it.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+/// A hundred years, so that no sum with a time overflows.
+const MS_MAX: u64 = 36_500 * 86_400_000;
+
+/// Whole numbers with the units `ms`, `s`, `m`, `h` and `d`: `30s`, `1h30m`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Span(u64);
+
+/// The text is no [`Span`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a length of time such as 500ms, 30s, 5m, 6h or 7d, up to 36500d")]
+pub struct SpanError;
+
+impl Span {
+    /// So many seconds.
+    #[must_use]
+    pub const fn from_secs(secs: u32) -> Self {
+        Self(secs as u64 * 1_000)
+    }
+
+    /// In milliseconds.
+    #[must_use]
+    pub const fn ms(self) -> u64 {
+        self.0
+    }
+
+    /// For timers.
+    #[must_use]
+    pub const fn duration(self) -> Duration {
+        Duration::from_millis(self.0)
+    }
+}
+
+impl FromStr for Span {
+    type Err = SpanError;
+
+    fn from_str(mut text: &str) -> Result<Self, SpanError> {
+        let mut total = 0_u64;
+        loop {
+            let (number, rest) =
+                text.split_at(text.find(|one: char| !one.is_ascii_digit()).ok_or(SpanError)?);
+            let (unit, rest) =
+                rest.split_at(rest.find(|one: char| one.is_ascii_digit()).unwrap_or(rest.len()));
+            let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or(SpanError)?;
+            total = total.saturating_add(ms.saturating_mul(number.parse().map_err(|_| SpanError)?));
+            if rest.is_empty() {
+                return (total <= MS_MAX).then_some(Self(total)).ok_or(SpanError);
+            }
+            text = rest;
+        }
+    }
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (unit, ms) =
+            UNITS.into_iter().find(|(_, ms)| self.0 > 0 && self.0.is_multiple_of(*ms)).unwrap_or(("s", 1));
+        write!(formatter, "{}{unit}", self.0 / ms)
+    }
+}
+
+impl TryFrom<String> for Span {
+    type Error = SpanError;
+
+    fn try_from(text: String) -> Result<Self, SpanError> {
+        text.parse()
+    }
+}
+
+impl From<Span> for String {
+    fn from(span: Span) -> Self {
+        span.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_has_units_and_is_written_with_the_largest_that_fits() {
+        for (text, written) in [("0ms", "0s"), ("1500ms", "1500ms"), ("1h30m", "90m"), ("48h", "2d")] {
+            assert_eq!(text.parse::<Span>().unwrap().to_string(), written);
+        }
+        for text in ["", "30", "s", "-1s", "1.5s", "1 s", "1h30", "36501d", "99999999999999999999s"] {
+            assert_eq!(text.parse::<Span>(), Err(SpanError), "{text}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The definition of a stream: the same in the config file, in `spec.streams` and in the admin API.
+
+mod archive;
+mod catalog;
+mod words;
+
+pub use archive::StreamArchive;
+pub use catalog::{Catalog, MadeStream};
+pub use words::{Deliveries, StreamKey};
+
+use crate::config::{ConfigError, conflict};
+use crate::span::Span;
+use serde::{Deserialize, Serialize};
+
+/// Each has a topic in Kafka, or a thread and open files.
+pub const STREAMS_MAX: usize = 256;
+/// The longest time that a consumer may have a message, or put it off.
+pub const VISIBILITY_MAX: Span = Span::from_secs(12 * 3_600);
+const FILTERS_MAX: usize = 64;
+const FILTER_BYTES_MAX: usize = 256;
+const DAY_SECS: u32 = 86_400;
+
+/// A queue that keeps the messages of topic filters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Stream {
+    /// 1 to 63 of a-z, 0-9 and `-`.
+    pub name: String,
+    /// What it captures.
+    pub filters: Vec<String>,
+    /// Messages with the same key keep their order. Fixed.
+    pub key: StreamKey,
+    /// At most as many as the cluster has. Fixed.
+    pub partitions: u16,
+    /// The guarantee of messages that name none.
+    pub deliveries: Deliveries,
+    /// After so many deliveries without an acknowledgement, a message of `untilAcked` is a dead letter.
+    pub max_attempts: u16,
+    /// How long a consumer has a message, unless it asks for another time.
+    pub visibility_timeout: Span,
+    /// A consumer is forgotten this long after its last call.
+    pub consumer_expiry: Span,
+    /// Older messages move to the archive.
+    pub hot_for: Span,
+    /// With more than this in the log, the oldest messages move to the archive whatever their age.
+    pub hot_bytes: u64,
+    /// How often old messages are archived that do not fill a segment.
+    pub purge_every: Span,
+    /// What is kept, in log and archive together.
+    pub retention: Retention,
+    /// Without it, messages stay in the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<StreamArchive>,
+}
+
+/// The oldest messages are deleted beyond either limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Retention {
+    /// Default: 7 days; with an archive no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time: Option<Span>,
+    /// Default: `hotBytes`; with an archive no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+impl Default for Stream {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            filters: Vec::new(),
+            key: StreamKey::Topic,
+            partitions: 1,
+            deliveries: Deliveries::UntilAcked,
+            max_attempts: 20,
+            visibility_timeout: Span::from_secs(30),
+            consumer_expiry: Span::from_secs(7 * DAY_SECS),
+            hot_for: Span::from_secs(DAY_SECS),
+            hot_bytes: 10 << 30,
+            purge_every: Span::from_secs(6 * 3_600),
+            retention: Retention::default(),
+            archive: None,
+        }
+    }
+}
+
+impl Stream {
+    /// The retention with its defaults; `None` is no limit.
+    #[must_use]
+    pub fn kept(&self) -> Retention {
+        let Retention { time, bytes } = self.retention;
+        if self.archive.is_some() {
+            return self.retention;
+        }
+        Retention {
+            time: time.or(Some(Span::from_secs(7 * DAY_SECS))),
+            bytes: bytes.or(Some(self.hot_bytes)),
+        }
+    }
+
+    fn check(&self, partitions_max: u16) -> Result<(), ConfigError> {
+        if !is_stream_name(&self.name) {
+            let allowed = "1 to 63 of a-z, 0-9 and -, with no - at an end";
+            return Err(ConfigError::Name {
+                key: "streams[].name".into(),
+                value: self.name.clone(),
+                allowed,
+            });
+        }
+        if let Some(filter) = self.filters.iter().find(|filter| !is_capturable(filter)) {
+            let allowed = "a topic filter of up to 256 bytes, not below $share, $queue, $stream or $SYS";
+            return Err(ConfigError::Name {
+                key: self.key_of("filters").into(),
+                value: filter.clone(),
+                allowed,
+            });
+        }
+        let second = Span::from_secs(1);
+        let rules = [
+            (
+                "filters",
+                (1..=FILTERS_MAX).contains(&self.filters.len()),
+                "a stream has 1 to 64 topic filters",
+            ),
+            (
+                "partitions",
+                (1..=partitions_max).contains(&self.partitions),
+                "at least 1, and at most as many as the log of sessions has",
+            ),
+            ("maxAttempts", self.max_attempts > 0, "at least 1"),
+            (
+                "visibilityTimeout",
+                self.visibility_timeout.ms() > 0 && self.visibility_timeout <= VISIBILITY_MAX,
+                "1ms to 12h",
+            ),
+            ("consumerExpiry", self.consumer_expiry >= second, "at least 1s"),
+            ("hotBytes", self.hot_bytes >= 1 << 20, "at least 1048576"),
+            ("purgeEvery", self.purge_every >= second, "at least 1s"),
+            ("retention.time", self.retention.time.is_none_or(|time| time >= second), "at least 1s"),
+            (
+                "retention.bytes",
+                self.retention.bytes.is_none_or(|bytes| bytes >= 1 << 20),
+                "at least 1048576",
+            ),
+        ];
+        self.hold(rules)?;
+        self.archive.as_ref().map_or(Ok(()), |archive| self.hold(archive.rules()))
+    }
+
+    /// Each rule is a key, whether it holds, and what it asks for.
+    fn hold(
+        &self,
+        rules: impl IntoIterator<Item = (&'static str, bool, &'static str)>,
+    ) -> Result<(), ConfigError> {
+        let broken = rules.into_iter().find(|(_, holds, _)| !holds);
+        broken.map_or(Ok(()), |(key, _, reason)| Err(conflict(self.key_of(key), reason)))
+    }
+
+    fn key_of(&self, key: &str) -> String {
+        format!("streams[{}].{key}", self.name)
+    }
+}
+
+/// Checks streams for a cluster with `partitions_max` partitions.
+///
+/// # Errors
+///
+/// The first [`ConfigError`].
+pub fn check_all<'a>(
+    streams: impl IntoIterator<Item = &'a Stream>,
+    partitions_max: u16,
+) -> Result<(), ConfigError> {
+    let mut names = std::collections::BTreeSet::new();
+    for stream in streams {
+        stream.check(partitions_max)?;
+        stream.hold([
+            ("name", names.insert(&stream.name), "two streams have it"),
+            ("name", names.len() <= STREAMS_MAX, "there are at most 256 streams"),
+        ])?;
+    }
+    Ok(())
+}
+
+/// Such a name can be a folder and a part of a topic's name as it is.
+#[must_use]
+pub fn is_stream_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&name.len()) && name.trim_matches('-') == name && name.bytes().all(is_allowed)
+}
+
+fn is_capturable(filter: &str) -> bool {
+    let first = filter.split('/').next().unwrap_or_default();
+    let is_level = |(from_end, level): (usize, &str)| {
+        from_end < 128
+            && (level == "+" || (level == "#" && from_end == 0) || !level.contains(['+', '#', '\0']))
+    };
+    (1..=FILTER_BYTES_MAX).contains(&filter.len())
+        && !["$share", "$queue", "$stream", "$SYS"].contains(&first)
+        && filter.rsplit('/').enumerate().all(is_level)
+}

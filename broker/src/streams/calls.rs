@@ -1,0 +1,125 @@
+//! What HTTP and MQTT ask of a stream, and what they get.
+
+use bytestring::ByteString;
+use serde::Serialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::streams::Stream;
+use tidemill_core::message::Message;
+use tidemill_core::stream::receipt::Receipt;
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_core::topic::TopicFilter;
+
+/// Most messages of one send.
+pub const SEND_MAX: usize = 1_000;
+/// Most messages of one answer, and ids of one acknowledgement.
+pub const RECEIVE_MAX: usize = 10_000;
+/// An answer takes no further message after so many bytes.
+pub const ANSWER_BYTES_MAX: usize = 8 << 20;
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Each text names the stream and the cause.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StreamError {
+    #[error("there is no stream {stream:?}")]
+    Unknown { stream: String },
+    /// The request is wrong.
+    #[error("stream {stream}: {reason}")]
+    Invalid { stream: String, reason: String },
+    /// The definition cannot be changed like this, or not here.
+    #[error("stream {stream}: {reason}")]
+    Conflict { stream: String, reason: String },
+    #[error("stream {stream}: {reason}")]
+    TooLarge { stream: String, reason: String },
+    /// Too many consumers, or receives that wait.
+    #[error("stream {stream}: {reason}")]
+    TooMany { stream: String, reason: String },
+    /// Trying again can succeed: no owner, log, state or archive now, or the stream is full.
+    #[error("stream {stream} is unavailable: {reason}")]
+    Unavailable { stream: String, reason: String },
+    /// Whoever receives with this `last`, as a consumer or not, goes on behind the damage.
+    #[error("stream {stream}: {reason}")]
+    Damaged { stream: String, reason: String, last: String },
+}
+
+/// One message of a send.
+#[derive(Debug, Clone)]
+pub struct Outgoing {
+    /// Its guarantee is a user property.
+    pub message: Arc<Message>,
+    /// A message with the id of one of the last ten minutes is a repeat.
+    pub unique_id: Option<u128>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Receive {
+    /// Without one, nothing is marked.
+    pub consumer: Option<Consumer>,
+    /// `earliest`, which is the default, `latest`, a time, a timestamp or a token. A consumer begins there if it is new.
+    pub last: Option<String>,
+    /// With 0 the answer has only `last`, and a new consumer is made.
+    pub max: usize,
+    pub bytes_max: usize,
+    pub wait: Duration,
+    pub filter: Option<TopicFilter>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Consumer {
+    pub name: ByteString,
+    /// Default: that of the stream.
+    pub visibility_timeout: Option<Duration>,
+    /// One connection gets all messages in order, so none waits for another of its key.
+    pub is_alone: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Received {
+    pub last: String,
+    /// In the order of their timestamps.
+    pub messages: Vec<Delivered>,
+    /// There may be more already.
+    pub has_more: bool,
+    /// Retention has deleted messages behind `last`, up to this time.
+    pub missed_until_ms: Option<u64>,
+    /// `last` was beyond the end; reading goes on at its time.
+    pub is_repositioned: bool,
+    /// Messages wait until the consumer ends others: of their key, or because it has too many.
+    pub is_blocked: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Delivered {
+    pub id: Receipt,
+    pub timestamp: Timestamp,
+    pub delivered_ms: u64,
+    pub message: Arc<Message>,
+}
+
+/// The answer to `GET /v1/streams/NAME`.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StreamStatus {
+    pub definition: Stream,
+    pub revision: u64,
+    /// All members have the definition.
+    pub capturing: bool,
+    pub partitions: Vec<PartitionStatus>,
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionStatus {
+    pub partition: u16,
+    pub owner: Option<String>,
+    pub hot_messages: u64,
+    pub hot_bytes: u64,
+    pub archived_messages: u64,
+    pub archived_bytes: u64,
+    pub segments: u64,
+    pub consumers: u64,
+    pub last_timestamp: Option<String>,
+    /// What does not work. If the owner does not answer, the numbers are 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
+}
