@@ -155,6 +155,7 @@ pub fn check_files(config: &Config) -> Result<(), StartError> {
     let reloads = Reloads::new(metrics.clone(), Arc::default());
     Gate::open(config, &reloads, &metrics)?;
     Token::open(&config.admin, &reloads)?;
+    crate::streams::Streams::check(config, &reloads)?;
     Ok(config
         .listeners
         .0

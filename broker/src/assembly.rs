@@ -15,10 +15,12 @@ mod survey;
 use crate::app::{self, DataPath, Foundation, PeerWiring, Running, StartError, Wiring};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::peer::handshake::LinkTerms;
-use crate::cluster::peer::releases::OtherReleases;
 use crate::cluster::{Coordination, LocalParts};
 use crate::config_file::Environment;
 use crate::log::embedded::{DataDirectory, LockError};
+use crate::owner::stream::StreamOwner;
+use crate::owner::stream::home::Home;
+use crate::streams::{Owners, Streams};
 
 use crate::owner::metrics::OwnerMetrics;
 use crate::owner::parts::{OwnerParts, Surroundings};
@@ -36,7 +38,7 @@ use survey::Survey;
 use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -107,12 +109,9 @@ fn wire(
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
     let Storage { logs, log, state, retained, directory, embedded, kafka } = storage;
-    if let Some(embedded) = embedded {
-        embedded.register(data_path.metrics.registry())?;
-    }
-    if let Some(kafka) = kafka {
-        kafka.register(data_path.metrics.registry())?;
-    }
+    let registry = data_path.metrics.registry();
+    embedded.map_or(Ok(()), |metrics| metrics.register(registry))?;
+    kafka.map_or(Ok(()), |metrics| metrics.register(registry))?;
 
     let has_peers = peers.is_some();
     let node =
@@ -120,7 +119,9 @@ fn wire(
     let view = coordination.view();
     let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone(), &node));
     let reported = Arc::clone(&data_path.troubles);
-    let owner = OwnerService::new(OwnerParts {
+    let (homes, opened) = mpsc::channel(1);
+    let parts = OwnerParts {
+        homes,
         member: view.borrow().own.clone(),
         partitioning: data_path.partitioning,
         trim_interval: TRIM_INTERVAL,
@@ -136,12 +137,14 @@ fn wire(
         dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
         surroundings,
         validity: coordination.validity(),
-        metrics: OwnerMetrics::register(data_path.metrics.registry())?,
+        metrics: OwnerMetrics::register(registry)?,
         troubles: Arc::clone(&reported),
-    });
+    };
+    tasks.spawn(serve_streams(&data_path.streams, &parts, opened, &node, &coordination));
+    let owner = OwnerService::new(parts);
     let broker = Arc::new(ClusterBridge::new(data_path));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
-    counts::register(data_path.metrics.registry(), &node)?;
+    counts::register(registry, &node)?;
 
     let stop = CancellationToken::new();
     if let Some(commands) = coordination.take_group_commands() {
@@ -150,11 +153,10 @@ fn wire(
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
     let observed =
         Observed { logs, reported, coordination: Arc::clone(&coordination), node: Arc::clone(&node) };
-    let (health, troubles) = HealthWatch::new(observed, data_path.metrics.registry())?;
+    let (health, troubles) = HealthWatch::new(observed, registry)?;
     tasks.spawn(health.run(stop.clone()));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
-    let waiting_for =
-        waiting_for(&coordination, node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
+    let waiting_for = waiting_for(&coordination, &node, Arc::clone(&data_path.streams));
     let links = Arc::clone(node.links());
     let survey = Survey::new(data_path, &owner, &node, view.clone());
     tasks.spawn(Arc::clone(&survey).answer_peers());
@@ -176,6 +178,27 @@ fn wire(
         leave: Box::pin(leave(Arc::clone(&coordination), stop)),
         failed: failed(coordination, tasks, directory),
     })
+}
+
+fn serve_streams(
+    streams: &Arc<Streams>,
+    parts: &OwnerParts,
+    opened: mpsc::Receiver<Home>,
+    node: &Arc<ClusterNode>,
+    coordination: &Arc<dyn Coordination>,
+) -> impl Future<Output = ()> + use<> {
+    let (board, definitions) = streams.for_owner();
+    let local = StreamOwner::new(parts.clone(), board, definitions);
+    let owning = Arc::clone(&local).run(opened);
+    let following = streams.connect(Owners {
+        local,
+        node: Arc::clone(node),
+        coordination: Arc::clone(coordination),
+        partitioning: parts.partitioning,
+    });
+    async {
+        tokio::join!(owning, following);
+    }
 }
 
 fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
@@ -207,14 +230,18 @@ async fn serve_when_ready(
 
 fn waiting_for(
     coordination: &Arc<dyn Coordination>,
-    has_all_routes: watch::Receiver<bool>,
-    other_releases: Arc<OtherReleases>,
+    node: &ClusterNode,
+    streams: Arc<Streams>,
 ) -> Arc<crate::admin::WaitingFor> {
+    let (has_all_routes, other_releases) =
+        (node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
     let view = coordination.view();
     Arc::new(move || {
         let mut waiting_for = Vec::new();
         if !*has_all_routes.borrow() {
             waiting_for.push("routes of peers".to_owned());
+        } else if !streams.is_informed() {
+            waiting_for.push("streams of peers".to_owned());
         }
         let view = view.borrow();
         for member in other_releases.among(&view) {

@@ -9,6 +9,7 @@ pub mod lease;
 pub mod local;
 pub mod node;
 pub mod peer;
+pub mod stream_calls;
 pub mod wire;
 
 use crate::owner::OwnerSide;

@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod parts;
 pub mod refused;
 pub mod service;
+pub mod stream;
 
 use futures::future::BoxFuture;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Routes messages to local mailboxes, to peers with live routes, and to partitions with durable routes. One table has all
 //! three, so a topic is matched once.
 
+mod capture;
 mod countdown;
 mod delivered;
 mod live;
@@ -13,6 +14,7 @@ mod shared;
 mod tables;
 mod unsettled;
 
+pub use capture::{Capture, CaptureParts, Intake};
 pub use countdown::{PublishDone, PublishEnd};
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
@@ -32,7 +34,7 @@ use retained::Retained;
 use routes::KnownRoutes;
 use shared::Groups;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tables::Tables;
 use tidemill_contract::config::SharedSubscriptions;
@@ -59,6 +61,8 @@ pub struct Router {
     unsettled: Arc<Unsettled>,
     /// Not set if this broker does not retain messages.
     retained: OnceLock<Retained>,
+    /// Whether there has been a stream.
+    has_streams: AtomicBool,
 }
 
 /// The connection to the peers. A broker without peers does not have it, and does not track what it would announce.
@@ -96,6 +100,7 @@ impl Router {
             exactly_once: AtomicU64::new(0),
             unsettled: Arc::default(),
             retained: OnceLock::new(),
+            has_streams: AtomicBool::new(false),
         }
     }
 

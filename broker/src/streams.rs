@@ -1,63 +1,200 @@
-//! Signatures.
-#![allow(unused, clippy::missing_errors_doc, reason = "signatures")]
+//! What HTTP and MQTT call at any broker: it appends, asks the owners of a stream's partitions, and merges their answers.
+//! All futures work on any runtime, have their own time limits, and may be dropped.
 
 pub mod calls;
 
-use calls::*;
+mod catalog_file;
+mod owners;
+mod peers;
+mod receive;
+mod send;
+mod shelf;
+mod stream;
+
+pub use owners::Owners;
+
+use crate::cluster::Validity;
+use crate::log::logs::Logs;
+use crate::owner::stream::board::Board;
+use crate::owner::stream::definition::Definitions;
+use crate::reload::{FileError, Reloads};
+use crate::router::Router;
+use calls::{Outgoing, Receive, Received, StreamError, StreamStatus};
+use catalog_file::CatalogFile;
+use peers::Peers;
+use shelf::Shelf;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use stream::Asking;
+use tidemill_contract::config::Config;
 use tidemill_contract::streams::Stream;
+use tidemill_core::member::Member;
+use tidemill_core::stream::call::Request;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
+use tokio::sync::watch;
 
-/// All futures are Send, work on any runtime, have their own time limits and may be dropped.
-#[derive(Debug, Default)]
-pub struct Streams {}
+pub struct StreamParts {
+    pub own: Member,
+    pub validity: Arc<Validity>,
+    pub router: Arc<Router>,
+    pub logs: Arc<dyn Logs>,
+    pub board: Arc<Board>,
+}
 
+/// The streams of the cluster, at one broker.
+pub struct Streams {
+    file: Arc<CatalogFile>,
+    shelf: Shelf,
+    peers: Peers,
+    owners: OnceLock<Arc<Owners>>,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each error is for the caller, and StreamError describes them")]
 impl Streams {
+    /// Reads the definitions.
+    pub fn open(config: &Config, parts: StreamParts, reloads: &Reloads) -> Result<Arc<Self>, FileError> {
+        let file = Arc::new(CatalogFile::open(config, reloads)?);
+        file.save_configured()?;
+        Ok(Arc::new(Self {
+            file,
+            shelf: Shelf::new(parts, &config.cluster.0),
+            peers: Peers::default(),
+            owners: OnceLock::new(),
+        }))
+    }
+
+    /// Reads the definitions as a start would, and changes nothing.
+    pub fn check(config: &Config, reloads: &Reloads) -> Result<(), FileError> {
+        CatalogFile::open(config, reloads).map(drop)
+    }
+
+    /// Must complete before anything is published.
+    pub async fn prepare(&self) {
+        let catalog = self.file.wanted.borrow().clone();
+        self.shelf.apply(&catalog, &Default::default()).await;
+    }
+
+    /// What the owner of their partitions works with.
+    #[must_use]
+    pub fn for_owner(&self) -> (Arc<Board>, watch::Receiver<Definitions>) {
+        (Arc::clone(&self.shelf.parts.board), self.shelf.definitions.subscribe())
+    }
+
+    /// The future follows the definitions and serves the peers until it is dropped.
+    pub fn connect(self: &Arc<Self>, owners: Owners) -> impl Future<Output = ()> + use<> {
+        let (streams, owners) = (Arc::clone(self), Arc::clone(self.owners.get_or_init(|| Arc::new(owners))));
+        async move {
+            let Self { file, shelf, peers, .. } = &*streams;
+            tokio::join!(
+                shelf.follow(file, peers, &owners),
+                peers.tell(shelf, &owners),
+                peers.answer(file, &owners)
+            );
+        }
+    }
+
+    /// Whether this broker has captured the streams of all its peers, now or at an earlier call.
+    #[must_use]
+    pub fn is_informed(&self) -> bool {
+        let revision = self.shelf.applied.borrow().revision;
+        self.owners.get().is_some_and(|owners| self.peers.have_told(owners, revision))
+    }
+
     #[must_use]
     pub fn definitions(&self) -> Vec<Stream> {
-        Vec::new()
+        self.shelf.applied.borrow().streams.iter().map(|made| made.definition.clone()).collect()
     }
+
     #[must_use]
     pub fn definition(&self, name: &str) -> Option<Stream> {
-        None
+        self.shelf.get(name).map(|stream| stream.made.definition.clone())
     }
+
     pub async fn status(&self, name: &str) -> Result<StreamStatus, StreamError> {
-        todo!()
+        let asking = self.asking(name)?;
+        let (made, partitions) = (&asking.stream.made, asking.partition_statuses().await);
+        let capturing = asking.stream.capture.log.get().is_some()
+            && self.peers.all(asking.owners, |catalog| catalog.streams.contains(made));
+        Ok(StreamStatus {
+            definition: made.definition.clone(),
+            revision: self.shelf.applied.borrow().revision,
+            capturing,
+            partitions,
+        })
     }
+
     /// Makes or changes a stream; true if it is new.
     pub async fn define(&self, stream: Stream) -> Result<bool, StreamError> {
-        todo!()
+        self.change(stream.name.clone(), Some(stream)).await
     }
+
+    /// Deletes a stream with its messages and its archive.
     pub async fn delete(&self, name: &str) -> Result<(), StreamError> {
-        todo!()
+        self.change(name.to_owned(), None).await.map(drop)
     }
-    /// Stores the messages and publishes them to subscribers. Topics must match the stream. `None`: stored, but no owner told the timestamps in time.
+
+    async fn change(&self, name: String, to: Option<Stream>) -> Result<bool, StreamError> {
+        let (file, stream) = (Arc::clone(&self.file), name.clone());
+        let changing = async {
+            let changed = tokio::task::spawn_blocking(move || file.change(name, to)).await.ok()?;
+            let revision = self.file.wanted.borrow().revision;
+            self.shelf.applied.subscribe().wait_for(|applied| applied.revision >= revision).await.ok()?;
+            Some(changed)
+        };
+        let changed = tokio::time::timeout(calls::WAIT_MAX, changing).await.ok().flatten();
+        changed.ok_or_else(|| StreamError::Unavailable {
+            stream,
+            reason: "the change is not in force yet".into(),
+        })?
+    }
+
+    /// Stores the messages and publishes them to subscribers. `None`: stored, but no owner told the timestamps in time.
     pub async fn send(
         &self,
         name: &str,
         messages: Vec<Outgoing>,
     ) -> Result<Option<Vec<Timestamp>>, StreamError> {
-        todo!()
+        send::send(&self.asking(name)?, &messages).await
     }
+
     /// Dropped while it waits, it has taken nothing; dropped while it takes, that counts as offered.
     pub async fn receive(&self, name: &str, request: Receive) -> Result<Received, StreamError> {
-        todo!()
+        Box::pin(receive::receive(&self.asking(name)?, &request)).await
     }
-    /// Completes when it is stored. Returns the ids whose verdict did not count. An empty list keeps nothing alive.
+
+    /// Completes when it is stored. Returns the ids whose verdict did not count.
     pub async fn settle(
         &self,
         name: &str,
         consumer: &str,
         verdicts: Vec<(Receipt, Verdict)>,
     ) -> Result<Vec<Receipt>, StreamError> {
-        todo!()
+        self.asking(name)?.settle(consumer, verdicts).await
     }
+
     /// All that the consumer has out is due at once.
     pub async fn reclaim(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
-        todo!()
+        self.asking(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await
     }
+
     /// Deletes the consumer, if it is there.
     pub async fn forget(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
-        todo!()
+        self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await
+    }
+
+    fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {
+        let (stream, owners) = self
+            .shelf
+            .get(name)
+            .zip(self.owners.get())
+            .ok_or_else(|| StreamError::Unknown { stream: name.to_owned() })?;
+        Ok(Asking { stream, owners, parts: &self.shelf.parts })
+    }
+}
+
+impl fmt::Debug for Streams {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Streams")
     }
 }

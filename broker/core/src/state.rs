@@ -18,6 +18,7 @@
 //! | 11 | session, connection (owner epoch, counter) | a will that is being published, as kind 6 |
 //! | 12 | offset | a [fence](crate::fence) |
 //! | 13 | queue | [`GroupLifetime`](value::GroupLifetime) |
+//! | 14 | stream, partition, part | see [`crate::stream::key`] |
 //!
 //! Numbers and lengths are unsigned LEB128, fixed-size integers little endian.
 

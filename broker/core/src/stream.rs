@@ -1,6 +1,19 @@
-//! Streams: queues whose messages have unique, ordered send timestamps.
+//! Streams: queues whose messages have unique, ordered send timestamps. [`partition::StreamPartition`] is what the owner of
+//! one partition knows and decides.
 
+pub mod call;
 pub mod entry;
+pub mod field;
+pub mod key;
+pub mod manifest;
+pub mod partition;
 pub mod receipt;
+pub mod rules;
 pub mod segment;
 pub mod timestamp;
+pub mod token;
+
+mod progress;
+mod ranges;
+mod repeats;
+mod scan;

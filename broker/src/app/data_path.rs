@@ -14,10 +14,11 @@ use crate::log::logs::Logs;
 use crate::log::retained::{LoadError, RetainedStorage};
 use crate::metrics::Metrics;
 use crate::owner::OwnerSide;
+use crate::owner::stream::board::Board;
 use crate::registry::Registry;
 use crate::reload::Reloads;
 use crate::router::Router;
-use crate::streams::Streams;
+use crate::streams::{StreamParts, Streams};
 use crate::sys::PeerFigures;
 use futures::future::BoxFuture;
 use std::fmt;
@@ -100,7 +101,7 @@ impl DataPath {
     ///
     /// [`StartError::File`] if users or rules cannot be read.
     pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
-        let Foundation { own, partitioning, validity, log, logs: _, retained: _ } = foundation;
+        let Foundation { own, partitioning, validity, log, logs, retained: _ } = foundation;
         let metrics = Metrics::new()?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
@@ -108,21 +109,19 @@ impl DataPath {
         let troubles = Arc::default();
         let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
         let gate = Gate::open(config, &reloads, &metrics)?;
-        Ok(Self {
-            own,
-            validity,
-            partitioning,
-            router,
-            registry,
-            metrics,
-            gate,
-            reloads,
-            streams: Arc::default(),
-            troubles,
-        })
+        let board = Arc::new(Board::new(metrics.registry(), Arc::clone(&troubles))?);
+        let parts = StreamParts {
+            own: own.clone(),
+            validity: Arc::clone(&validity),
+            router: Arc::clone(&router),
+            logs,
+            board,
+        };
+        let streams = Streams::open(config, parts, &reloads)?;
+        Ok(Self { own, validity, partitioning, router, registry, metrics, gate, reloads, streams, troubles })
     }
 
-    /// Prepares the router, with the stored retained messages. Must complete before anything is published.
+    /// Prepares the router, with the streams and the stored retained messages. Must complete before anything is published.
     pub(super) async fn prepare(
         &self,
         config: &Config,
@@ -131,6 +130,7 @@ impl DataPath {
         if config.coordination == Coordination::Kubernetes {
             self.router.join_cluster(config.shared_subscriptions.clone(), Services::mailbox_limits(config));
         }
+        self.streams.prepare().await;
         self.router.serve_retained(config.limits.retained_bytes, retained).await
     }
 

@@ -221,6 +221,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Clock => (Named::Clock, None),
         Affected::Access => (Named::Access, None),
         Affected::Memory => (Named::Memory, None),
+        Affected::Streams => (Named::Streams, None),
     }
 }
 

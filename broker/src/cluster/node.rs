@@ -13,6 +13,7 @@ use super::peer::mesh::{Mesh, MeshConfig};
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
+use super::stream_calls::StreamCalls;
 use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
 use super::{Coordination, DurableGate, LocalParts};
@@ -46,6 +47,7 @@ pub struct ClusterNode {
     directory: Directory,
     forwards: Arc<Forwards>,
     inquiries: Inquiries,
+    stream_calls: StreamCalls,
     clocks: Clocks,
     reaches_log: AtomicBool,
     local: OnceLock<LocalParts>,
@@ -72,6 +74,7 @@ impl ClusterNode {
             directory,
             forwards: Arc::new(Forwards::default()),
             inquiries: Inquiries::default(),
+            stream_calls: StreamCalls::default(),
             clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
             local: OnceLock::new(),
@@ -100,6 +103,12 @@ impl ClusterNode {
     #[must_use]
     pub fn inquiries(&self) -> &Inquiries {
         &self.inquiries
+    }
+
+    /// Calls about streams.
+    #[must_use]
+    pub fn stream_calls(&self) -> &StreamCalls {
+        &self.stream_calls
     }
 
     /// The clocks of the peers.
@@ -205,13 +214,18 @@ impl LinkHandler for ClusterNode {
             Body::TakenOver(closed) => self.directory.handle_taken_over(link, closed),
             Body::Inquiry(inquiry) => self.inquiries.handle_inquiry(link, inquiry),
             Body::Report(report) => self.inquiries.handle_report(link, report),
+            Body::StreamCall(call) => self.stream_calls.handle_call(link, call),
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),
             // The link itself handles these and never passes them on.
             Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
             // They belong to the data lane, which the link has checked.
-            Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) => {}
+            Body::Deliver(_)
+            | Body::Forward(_)
+            | Body::Release(_)
+            | Body::Resume(_)
+            | Body::StreamAnswer(_) => {}
         }
         Ok(())
     }
@@ -231,6 +245,8 @@ impl LinkHandler for ClusterNode {
             self.directory.handle_deliver(deliver)?;
         } else if let Body::Release(release) = body {
             self.directory.handle_release(release)?;
+        } else if let Body::StreamAnswer(piece) = body {
+            self.stream_calls.handle_answer(link, &piece);
         } else if let Body::Resume(resume) = body {
             self.forwards.handle_resume(link, resume, &*local.broker);
         }

@@ -14,6 +14,7 @@ pub mod inquiry;
 pub mod link;
 pub mod part;
 pub mod routes;
+pub mod stream;
 pub mod subscribe;
 mod values;
 
@@ -87,7 +88,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65, 66, 67"
     )]
     pub body: Option<Body>,
 }
@@ -158,6 +159,12 @@ pub enum Body {
     /// The answer to [`Body::Inquiry`].
     #[prost(message, tag = "65")]
     Report(inquiry::Document),
+    /// A call about a stream.
+    #[prost(message, tag = "66")]
+    StreamCall(stream::Piece),
+    /// Data lane: a piece of its answer.
+    #[prost(message, tag = "67")]
+    StreamAnswer(stream::Piece),
 }
 
 impl Body {
@@ -165,7 +172,11 @@ impl Body {
     #[must_use]
     pub fn lane(&self) -> Lane {
         match self {
-            Self::Deliver(_) | Self::Forward(_) | Self::Release(_) | Self::Resume(_) => Lane::Data,
+            Self::Deliver(_)
+            | Self::Forward(_)
+            | Self::Release(_)
+            | Self::Resume(_)
+            | Self::StreamAnswer(_) => Lane::Data,
             Self::Hello(_)
             | Self::Ping(_)
             | Self::Pong(_)
@@ -182,6 +193,7 @@ impl Body {
             | Self::Tell(_)
             | Self::Inquiry(_)
             | Self::Report(_)
+            | Self::StreamCall(_)
             | Self::Part(_) => Lane::Control,
         }
     }

@@ -126,7 +126,8 @@ impl Connection {
             && (message.retain
                 || self.services.router.is_in_cluster()
                 || !self.exactly_once.is_idle()
-                || self.services.router.needs_log(&message.topic, &mut self.cache))
+                || self.services.router.needs_log(&message.topic, &mut self.cache)
+                || !self.services.router.streams_of(&message.topic, &mut self.cache).is_empty())
     }
 
     /// Publishes `message` once its packet id is stored.

@@ -128,10 +128,16 @@ impl Connection {
     }
 
     /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those
-    /// that need a congested log, store or peer wait for it; a retained message at any QoS.
+    /// that need a congested log, store, stream or peer wait for it; a retained message at any QoS.
     fn must_wait(&mut self, publish: &PublishPacket) -> bool {
         let router = &self.services.router;
         if let Some(relief) = router.retained_relief(publish.retain, &self.cache) {
+            self.relief = Some(relief);
+            return true;
+        }
+        if let Some(relief) =
+            router.stream_relief(publish.qos, || self.inbound.resolve_topic(publish).ok(), &mut self.cache)
+        {
             self.relief = Some(relief);
             return true;
         }

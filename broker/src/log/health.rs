@@ -26,6 +26,8 @@ pub enum Affected {
     Access,
     /// The process is above its watermark.
     Memory,
+    /// Streams, which the reason names.
+    Streams,
 }
 
 /// Something that does not work now.

@@ -30,6 +30,7 @@ pub(super) use inbox::{GroupHandle, ReplySender, Request};
 use super::fence_search::FenceSearch;
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
+use super::stream::home::StreamWrites;
 use crate::log::health::Affected;
 use crate::log::state::KEY_BYTES_MAX;
 use alarm::Alarm;
@@ -49,6 +50,7 @@ use tidemill_core::owner::effect::Ticket;
 use tidemill_core::owner::{Owner, OwnerCounts, OwnerLimits};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::time::Now;
+use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
@@ -88,6 +90,7 @@ pub(super) fn prepare(
         answers: HashMap::new(),
         counted: OwnerCounts::default(),
         ledger: Ledger::default(),
+        stream_writes: mpsc::channel(1).1,
         jobs: Jobs::default(),
         inbox,
         end: None,
@@ -128,6 +131,8 @@ pub(super) struct Group {
     /// Hosts of members of shared subscriptions that have no link, and since when.
     unlinked: BTreeMap<Member, Instant>,
     ledger: Ledger,
+    /// Closed until the group is open. Its streams end when it closes again.
+    stream_writes: mpsc::Receiver<StreamWrites>,
     jobs: Jobs,
     inbox: Inbox,
     end: Option<End>,
@@ -149,6 +154,7 @@ impl Group {
                 Some(request) = self.inbox.requests.recv() => self.handle_request(request),
                 notices = self.inbox.notices.take() => self.handle_notices(notices),
                 Some(job) = self.jobs.running.next() => self.handle_job(job),
+                Some(writes) = self.stream_writes.recv() => self.ledger.write_for_stream(writes),
                 () = alarm.ring() => self.handle_tick(),
                 () = tokio::task::yield_now(), if self.has_more => {}
             }
@@ -304,6 +310,7 @@ impl Group {
     async fn finish(mut self) {
         let end = self.end.take();
         self.answers.clear();
+        self.stream_writes.close();
         self.ledger.drop_waiters();
         if matches!(end, Some(End::Stopped(_))) {
             let notices = self.inbox.notices.take_now();

@@ -1,6 +1,7 @@
 //! What the owner needs from the rest of the broker.
 
 use super::metrics::OwnerMetrics;
+use super::stream::home::Home;
 use super::{DeadLetters, HostSide};
 use crate::cluster::{RouteExchange, Validity};
 use crate::log::Log;
@@ -21,6 +22,7 @@ use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
+use tokio::sync::mpsc;
 
 /// What the owner asks and tells the rest of the broker. Calls must not block.
 pub trait Surroundings: Send + Sync + 'static {
@@ -103,6 +105,8 @@ pub struct OwnerParts {
     pub state: Arc<dyn State>,
     pub hosts: Arc<dyn HostSide>,
     pub dead_letters: Arc<dyn DeadLetters>,
+    /// Gets each group that is open, for the streams that are at home in it.
+    pub homes: mpsc::Sender<Home>,
     /// The routers of all brokers, including this one.
     pub route_exchange: Arc<dyn RouteExchange>,
     pub surroundings: Arc<dyn Surroundings>,

@@ -1,5 +1,6 @@
 //! The receivers of a topic, and the cache that each publisher has of them.
 
+use super::capture::Capture;
 use super::shared::ShareGroup;
 use super::tables::{Entry, MatchVersion, Receiver, Tables};
 use crate::mailbox::Mailbox;
@@ -44,6 +45,7 @@ pub(super) struct Matches {
     pub(super) peers: Vec<PeerTarget>,
     /// Partitions with interested queues, as bits.
     pub(super) durable: u64,
+    pub(super) streams: Box<[Arc<Capture>]>,
 }
 
 /// Who publishes.
@@ -51,6 +53,8 @@ pub(super) struct Matches {
 pub enum Publisher {
     /// The local connection with this mailbox id. Its own subscriptions with No Local do not match.
     Connection(u64),
+    /// A sender over HTTP, which appends to streams itself.
+    Sender,
     /// A peer, a will or the broker itself.
     Other,
 }
@@ -66,6 +70,7 @@ impl Matches {
         let mut peers: BTreeMap<MemberId, LiveClass> = BTreeMap::new();
         let mut groups = Vec::new();
         let mut durable = 0;
+        let mut streams = Vec::new();
         let version = tables.for_each_match(topic, |entry| match entry {
             Entry::Local(receiver) => gather(&mut local, receiver, publisher),
             Entry::Peer(route) => {
@@ -74,10 +79,12 @@ impl Matches {
             }
             Entry::Durable(partition) => durable |= 1_u64 << (partition.0 % 64),
             Entry::Shared(group) => groups.push(Arc::clone(group)),
+            Entry::Stream(capture) if streams.iter().any(|known| Arc::ptr_eq(known, capture)) => {}
+            Entry::Stream(capture) => streams.push(Arc::clone(capture)),
         });
         let targets = local.into_values().map(Gathered::into_target).collect();
         let peers = peers.into_iter().map(|(member, class)| PeerTarget { member, class }).collect();
-        Self { version, targets, groups, peers, durable }
+        Self { version, targets, groups, peers, durable, streams: streams.into() }
     }
 }
 

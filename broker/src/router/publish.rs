@@ -1,7 +1,9 @@
 //! Publishes one message: matches its topic once, delivers it to local mailboxes and to one member of each shared
-//! subscription, forwards it once per peer, appends it once per partition, and reports when all of that is done.
+//! subscription, forwards it once per peer, appends it once per partition and stream, and reports
+//! when all of that is done.
 
 use super::countdown::{Countdown, PublishDone};
+use super::matches::Publisher;
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
 use super::shared::{GroupsOfPeers, past_queues};
@@ -158,7 +160,8 @@ impl Router {
             }
         };
         let peers = matches.peers_of(message.qos).count();
-        let appends = usize::try_from(durable.count_ones()).unwrap_or(0);
+        let streams = if cache.publisher == Publisher::Sender { &[] } else { &*matches.streams };
+        let appends = usize::try_from(durable.count_ones()).unwrap_or(0) + streams.len();
         let (countdown, ticket) = match waiting {
             Waiting::Done(done) if peers + appends > 0 || done.is_internal() => {
                 (Countdown::begin(done, self), None)
@@ -173,7 +176,10 @@ impl Router {
             self.forward(publication, &matches, groups_of_peers, countdown.as_ref());
             self.links.get().inspect(|links| batch.add_links(&links.flush));
         }
-        if appends > 0 {
+        for stream in streams {
+            stream.capture(message, stored.map(|stored| stored.unique_id), countdown.clone());
+        }
+        if durable != 0 {
             let unique_id = stored
                 .map(|stored| stored.attempt_id)
                 .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));

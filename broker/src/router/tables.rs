@@ -1,8 +1,9 @@
-//! The routing table: local receivers, shared subscriptions, peers and partitions by topic filter.
+//! The routing table: local receivers, shared subscriptions, peers, partitions and streams by topic filter.
 //!
 //! Filters without wildcards are spread over shards, and those with wildcards have one of their own. Each shard has a version
 //! number, so that a cached match knows when it is stale.
 
+use super::capture::Capture;
 use super::shared::ShareGroup;
 use crate::mailbox::Mailbox;
 use parking_lot::RwLock;
@@ -59,6 +60,7 @@ pub(super) enum Entry {
     Peer(Arc<PeerRoute>),
     Durable(Partition),
     Shared(Arc<ShareGroup>),
+    Stream(Arc<Capture>),
 }
 
 impl Entry {
@@ -72,6 +74,7 @@ impl Entry {
             Self::Peer(route) => (1, 0, Some(route)),
             Self::Durable(partition) => (2, u64::from(partition.0), None),
             Self::Shared(group) => (3, u64::from(group.id().0), None),
+            Self::Stream(capture) => (4, Arc::as_ptr(capture).addr() as u64, None),
         }
     }
 }

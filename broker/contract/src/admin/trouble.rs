@@ -39,11 +39,13 @@ pub enum Affected {
     Access,
     /// The process is above its watermark: new clients are refused, publishers are slowed.
     Memory,
+    /// A stream: its log, its archive or its definition.
+    Streams,
 }
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 8] = [
+    pub const NAMES: [(Self, &str); 9] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
@@ -52,6 +54,7 @@ impl Affected {
         (Self::Clock, "clock"),
         (Self::Access, "access"),
         (Self::Memory, "memory"),
+        (Self::Streams, "streams"),
     ];
 }
 
@@ -60,7 +63,12 @@ impl fmt::Display for Trouble {
         let numbers: Vec<_> = self.numbers.iter().map(u16::to_string).collect();
         let numbers = numbers.join(", ");
         match self.affected {
-            Affected::Storage | Affected::Topics | Affected::Clock | Affected::Access | Affected::Memory => {}
+            Affected::Storage
+            | Affected::Topics
+            | Affected::Clock
+            | Affected::Access
+            | Affected::Memory
+            | Affected::Streams => {}
             Affected::Appends => formatter.write_str("publishes that must be stored wait: ")?,
             Affected::PartitionGroups => write!(formatter, "sessions of partition groups {numbers} wait: ")?,
             Affected::Partitions => write!(formatter, "sessions of partitions {numbers} wait: ")?,

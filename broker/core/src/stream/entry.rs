@@ -63,3 +63,26 @@ impl fmt::Display for Guarantee {
         }
     }
 }
+
+impl Run {
+    /// The entries at `offset` and behind it.
+    #[must_use]
+    pub fn since(&self, offset: Offset) -> &[Entry] {
+        &self.entries[self.entries.partition_point(|entry| entry.offset < offset)..]
+    }
+
+    /// About as much as it keeps allocated.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        const FIXED: usize = size_of::<Entry>() + size_of::<Message>() + 64;
+        FIXED + self.entries.iter().map(|entry| FIXED + entry.message.queue_bytes()).sum::<usize>()
+    }
+}
+
+/// A record of a stream's log.
+#[derive(Debug, Clone)]
+pub struct Logged {
+    pub offset: Offset,
+    pub append_time_ms: u64,
+    pub bytes: bytes::Bytes,
+}

@@ -4,7 +4,7 @@ use crate::partition::{Offset, Partition};
 use crate::record::Origin;
 use std::fmt;
 
-pub(super) const OFFSET_MASK: u64 = (1 << 40) - 1;
+const OFFSET_MASK: u64 = (1 << 40) - 1;
 const MS_MASK: u64 = (1 << 48) - 1;
 const RANDOM_MASK: u64 = (1 << 26) - 1;
 const HYPHENS: [usize; 4] = [8, 13, 18, 23];
@@ -24,6 +24,14 @@ impl Timestamp {
             | u64::from(partition.0 & 0xff) << 26
             | random & RANDOM_MASK;
         Self(u128::from(upper) << 64 | u128::from(lower))
+    }
+
+    /// The timestamp of the next message: its append time, unless that would make it no higher than this one.
+    #[must_use]
+    pub fn next(self, append_time_ms: u64, offset: Offset, partition: Partition, origin: &Origin) -> Self {
+        let ms = append_time_ms.max(self.ms());
+        let has_wrapped = Self::new(ms, offset, partition, 0) <= self;
+        Self::new(ms + u64::from(has_wrapped), offset, partition, Self::random_of(origin))
     }
 
     /// The random part of a record's timestamp.

@@ -122,6 +122,11 @@ impl SendLane {
         Ok(())
     }
 
+    #[must_use]
+    pub fn waiting_bytes(&self) -> usize {
+        self.state.lock().waiting_bytes
+    }
+
     /// Number of the last frame queued.
     #[must_use]
     pub fn sequence(&self) -> u64 {

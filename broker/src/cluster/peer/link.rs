@@ -149,6 +149,12 @@ impl Link {
         }))
     }
 
+    /// What is queued on the data lane.
+    #[must_use]
+    pub fn data_waiting_bytes(&self) -> usize {
+        self.data.waiting_bytes()
+    }
+
     /// Writes the data lane, on this thread if it can.
     pub fn flush(&self) {
         if let Some(writer) = self.data_writer.get().and_then(Weak::upgrade) {

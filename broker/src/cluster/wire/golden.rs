@@ -10,6 +10,7 @@ use super::inquiry::Document;
 use super::link::{Break, Credit, Hello, Ping, Pong};
 use super::part::Part;
 use super::routes::{PartitionChange, PartitionChangeKind, RouteAck, RouteDelta, RouteSnapshot};
+use super::stream::Piece;
 use super::{Body, Frame, WireError, take_frame};
 use bytes::BytesMut;
 use frames::*;
@@ -51,6 +52,7 @@ fn link_frames() -> Vec<(Body, &'static str)> {
         (Body::Break(Break { reason: "r".into(), gives_up_forwards: true }), BREAK),
         (Body::Inquiry(Document { number: 1, content: "{}".into() }), INQUIRY),
         (Body::Report(Document { number: 1, content: "{}".into() }), REPORT),
+        (Body::StreamCall(Piece { number: 1, content: "{}".into(), more: false }), STREAM_CALL),
     ]
 }
 

@@ -6,6 +6,7 @@ use super::{End, Group};
 use crate::log::health::Affected;
 use crate::log::queue_index::IndexWrite;
 use crate::log::state::{Commit, CommitOutcome, StateWrite, StateWriter};
+use crate::owner::stream::home::StreamWrites;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tidemill_core::owner::effect::AfterCommit;
 use tidemill_core::owner::partition::store::Counts;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::state::key::StateKey;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -37,6 +39,8 @@ pub(super) enum CommitWaiter {
     Trim { partition: Partition, floor: Offset },
     /// With this commit, everything is stored of a partition that was set back: it is served again.
     SetBack(Partition),
+    /// A partition of a stream.
+    Stream(oneshot::Sender<()>),
 }
 
 /// Changes that are not committed yet.
@@ -65,6 +69,12 @@ impl Ledger {
     /// The next commit, with everything written before this call, begins at once and calls `waiter`.
     pub(super) fn wait(&mut self, waiter: CommitWaiter) {
         self.waiters.push(waiter);
+    }
+
+    /// Stores all of it with the next commit, which begins at once.
+    pub(super) fn write_for_stream(&mut self, StreamWrites { writes, committed }: StreamWrites) {
+        self.pending.extend(writes.into_iter().map(|write| ((write.partition, write.key), write.value)));
+        self.wait(CommitWaiter::Stream(committed));
     }
 
     /// Makes a commit due soon, whatever is pending.
@@ -207,6 +217,7 @@ impl Group {
             }
             CommitWaiter::Trim { partition, floor } => self.start_trim(partition, floor),
             CommitWaiter::SetBack(partition) => self.serve_again(partition, 0),
+            CommitWaiter::Stream(committed) => drop(committed.send(())),
         }
     }
 

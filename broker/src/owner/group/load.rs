@@ -11,6 +11,7 @@ use crate::log::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, State
 use crate::log::{Loss, ReadError};
 use crate::owner::intent_search::IntentSearch;
 use crate::owner::parts::OwnerParts;
+use crate::owner::stream::home::{Home, StreamEntries, take_entries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::RandomState;
 use std::ops::Range;
@@ -49,6 +50,7 @@ pub(super) struct Loaded {
     /// As of [`OpenedGroup::stored_ms`].
     stored_ms: BTreeMap<Partition, u64>,
     writer: Box<dyn StateWriter>,
+    streams: StreamEntries,
 }
 
 impl Group {
@@ -99,7 +101,7 @@ impl Group {
     }
 
     fn serve(&mut self, loaded: Loaded) {
-        let Loaded { mut group, stored_ms, writer } = loaded;
+        let Loaded { mut group, stored_ms, writer, streams } = loaded;
         self.ledger.set_writer(writer);
         for (partition, owned) in &group.partitions {
             let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
@@ -109,6 +111,13 @@ impl Group {
         let refused = std::mem::take(&mut group.refused);
         let now = self.now();
         self.owner.handle_loaded(group, now);
+        let (home, stream_writes) = Home::new(self.group, self.owner.epoch(), streams);
+        self.stream_writes = stream_writes;
+        let homes = self.parts.homes.clone();
+        self.jobs.push(async move {
+            drop(homes.send(home).await);
+            super::job::Job::Nothing
+        });
         self.parts.troubles.end(Affected::Group(self.group));
         for (partition, reason) in refused {
             if let Some(run) = self.runs.get_mut(&partition) {
@@ -136,7 +145,7 @@ async fn open(
     let partitions: Vec<Partition> = parts.partitioning.partitions_of(group).collect();
     // The group is fenced first and then loaded, so that nothing is missed that a former owner could still commit.
     let opened = parts.state.open(group, partitions.clone()).await;
-    let OpenedGroup { entries, stored_ms, of_other_log, mut writer } =
+    let OpenedGroup { mut entries, stored_ms, of_other_log, mut writer } =
         opened.map_err(|error| match error {
             OpenError::Fenced { .. } => LoadOutcome::Fenced,
             OpenError::Unavailable { reason, .. } => LoadOutcome::Unavailable(reason),
@@ -147,6 +156,8 @@ async fn open(
         let bounds = parts.log.bounds(partition).await.map_err(unavailable)?;
         logs.insert(partition, bounds.start..bounds.end);
     }
+    let streams = take_entries(&mut entries)
+        .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a key of a stream")))?;
     let mut stored = parse(parts, entries).await?;
     of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
     give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
@@ -185,7 +196,7 @@ async fn open(
             }
         }
     }
-    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer })))
+    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams })))
 }
 
 fn unavailable(error: ReadError) -> LoadOutcome {

@@ -140,7 +140,11 @@ fn told(membership: &Membership, is_meant: impl Fn(Affected) -> bool) -> Vec<Str
 /// Reason and message if brokers say that sessions or publishes of theirs wait.
 fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
     let told = told(membership, |affected| match affected {
-        Affected::Topics | Affected::Appends | Affected::PartitionGroups | Affected::Partitions => true,
+        Affected::Topics
+        | Affected::Appends
+        | Affected::PartitionGroups
+        | Affected::Partitions
+        | Affected::Streams => true,
         Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory => false,
     });
     (!told.is_empty()).then(|| ("UsersNotServed", told.join("; ")))

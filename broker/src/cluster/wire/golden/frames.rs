@@ -2,6 +2,7 @@
 
 pub(super) const PING: &str = "0608044a020801";
 pub(super) const PONG: &str = "080804520408011002";
+pub(super) const STREAM_CALL: &str = "0b0804920406080112027b7d";
 pub(super) const INQUIRY: &str = "0b0804820406080112027b7d";
 pub(super) const REPORT: &str = "0b08048a0406080112027b7d";
 pub(super) const CREDIT: &str = "0908045a05080210ac02";

@@ -1,0 +1,188 @@
+//! What any broker asks the owner of a stream's partition, in memory or between brokers.
+
+use super::entry::Entry;
+use super::field::{fields, variants};
+use super::key::Address;
+use super::receipt::{Receipt, Verdict};
+use super::timestamp::Timestamp;
+use super::token::{Position, Start};
+use crate::partition::Offset;
+use crate::topic::TopicFilter;
+use bytestring::ByteString;
+
+/// What a peer sends. The answer is a `Result<Reply, Refusal>`.
+#[derive(Debug, Clone)]
+pub enum PeerCall {
+    Owner {
+        address: Address,
+        request: Request,
+    },
+    /// The sender's catalog as JSON, and the streams of which it owns a partition that takes nothing more.
+    News {
+        catalog: String,
+        full: Vec<String>,
+    },
+}
+
+#[derive(Debug, Clone)]
+pub enum Request {
+    Read(Query),
+    /// Completes when [`Page::version`] is another, or after some seconds. Takes nothing.
+    Watch {
+        version: u64,
+    },
+    Settle {
+        consumer: ByteString,
+        verdicts: Vec<(Receipt, Verdict)>,
+    },
+    Reclaim {
+        consumer: ByteString,
+    },
+    Forget {
+        consumer: ByteString,
+    },
+    Timestamps(Vec<Appended>),
+    Standing,
+}
+
+#[derive(Debug, Clone)]
+pub struct Query {
+    /// A consumer that exists goes on where it is.
+    pub start: Start,
+    pub most: usize,
+    /// No further message is taken after so many.
+    pub bytes: usize,
+    pub filter: Option<TopicFilter>,
+    pub taker: Option<Taker>,
+    /// The answer should know of everything that was acknowledged before.
+    pub is_fresh: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Taker {
+    pub consumer: ByteString,
+    pub visibility_ms: u64,
+    /// No message waits for another of its key.
+    pub is_alone: bool,
+}
+
+/// A record that its sender wants the timestamp of.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Appended {
+    /// It is here, or soon after.
+    pub offset: Offset,
+    pub random: u64,
+    pub unique_id: Option<u128>,
+}
+
+#[derive(Debug, Clone)]
+pub enum Reply {
+    Done,
+    Page(Page),
+    Ignored(Vec<Receipt>),
+    Timestamps(Vec<Timestamp>),
+    Standing(Standing),
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Page {
+    pub offers: Vec<Offer>,
+    /// Behind the offers. Of a consumer: its oldest message that has not ended.
+    pub position: Position,
+    pub delivered_ms: u64,
+    pub version: u64,
+    /// When a message of the consumer comes back by itself.
+    pub due_in_ms: Option<u64>,
+    pub missed_until_ms: Option<u64>,
+    pub has_more: bool,
+    pub is_repositioned: bool,
+    pub is_blocked: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offer {
+    pub entry: Entry,
+    pub attempt: u16,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Standing {
+    pub hot_messages: u64,
+    pub hot_bytes: u64,
+    pub archived_messages: u64,
+    pub archived_bytes: u64,
+    pub segments: u64,
+    pub consumers: u64,
+    pub last: Option<Timestamp>,
+    pub trouble: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// Ask again, perhaps another broker.
+    NotOwner,
+    Unavailable(String),
+    /// The position is one of another stream.
+    Foreign,
+    TooManyConsumers,
+    Damaged {
+        reason: String,
+        behind: Start,
+    },
+}
+
+variants!(PeerCall { 1 => Owner { address, request }, 2 => News { catalog, full } });
+variants!(Request {
+    1 => Read(query), 2 => Watch { version }, 3 => Settle { consumer, verdicts }, 4 => Reclaim { consumer },
+    5 => Forget { consumer }, 6 => Timestamps(records), 7 => Standing,
+});
+variants!(Reply { 1 => Done, 2 => Page(page), 3 => Ignored(ids), 4 => Timestamps(timestamps), 5 => Standing(standing) });
+variants!(Refusal { 1 => NotOwner, 2 => Unavailable(reason), 3 => Foreign, 4 => TooManyConsumers, 5 => Damaged { reason, behind } });
+variants!(Verdict { 1 => Ack, 2 => Retry { delay_ms }, 3 => Extend { by_ms } });
+fields!(Query { start, most, bytes, filter, taker, is_fresh });
+fields!(Taker { consumer, visibility_ms, is_alone });
+fields!(Appended { offset, random, unique_id });
+fields!(Page {
+    offers,
+    position,
+    delivered_ms,
+    version,
+    due_in_ms,
+    missed_until_ms,
+    has_more,
+    is_repositioned,
+    is_blocked
+});
+fields!(Offer { entry, attempt });
+fields!(Entry { offset, timestamp, message });
+fields!(Receipt { partition, offset, attempt, identity });
+fields!(Standing {
+    hot_messages,
+    hot_bytes,
+    archived_messages,
+    archived_bytes,
+    segments,
+    consumers,
+    last,
+    trouble
+});
+
+/// Keeps the oldest offers of all pages of a reader, and sets each position back to the first offer that is left out.
+pub fn keep_oldest(pages: &mut [Page], most: usize, bytes: usize) {
+    let entries = pages.iter().flat_map(|page| &page.offers).map(|offer| &offer.entry);
+    let mut sizes: Vec<_> = entries.map(|entry| (entry.timestamp, entry.message.queue_bytes())).collect();
+    sizes.sort();
+    let mut sum = 0;
+    let is_beyond = |(index, (_, size)): &(usize, (Timestamp, usize))| {
+        sum += size;
+        *index >= most || sum - size >= bytes
+    };
+    let Some((_, (cut, _))) = sizes.into_iter().enumerate().find(is_beyond) else { return };
+    for page in pages {
+        let kept = page.offers.partition_point(|offer| offer.entry.timestamp < cut);
+        if let Some(Offer { entry, .. }) = page.offers.drain(kept..).next() {
+            page.position = Position { offset: entry.offset, ms: entry.timestamp.ms(), ..page.position };
+            page.has_more = true;
+        }
+    }
+}

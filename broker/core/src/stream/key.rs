@@ -1,0 +1,67 @@
+//! The keys of a stream's partition in the state of its home: version, kind 14, stream, partition, part.
+
+use super::field::{Field, fields, variants};
+use crate::binary::FormatError;
+use crate::partition::{Offset, Partition, Partitioning, QueueKind};
+use crate::state::STATE_VERSION;
+use bytes::Bytes;
+use bytestring::ByteString;
+
+const KIND: u8 = 14;
+
+/// One partition of one stream.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// Its name, and its generation if that is not the first.
+    pub stream: ByteString,
+    pub partition: Partition,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Head,
+    /// By its first offset, as the next two.
+    Block(Offset),
+    Segment(Offset),
+    RecentIds(Offset),
+    Consumer(ByteString),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamKey {
+    pub address: Address,
+    pub part: Part,
+}
+
+fields!(Address { stream, partition });
+fields!(StreamKey { address, part });
+variants!(Part { 1 => Head, 2 => Block(first), 3 => Segment(first), 4 => RecentIds(first), 5 => Consumer(name) });
+
+impl Address {
+    /// The partition of the cluster whose owner it has, and in whose state it is. This must never change.
+    #[must_use]
+    pub fn home(&self, partitioning: Partitioning) -> Partition {
+        let first = partitioning.partition_of(QueueKind::StreamConsumer, &self.stream);
+        Partition(first.0.wrapping_add(self.partition.0) % partitioning.partition_count())
+    }
+}
+
+impl StreamKey {
+    #[must_use]
+    pub fn encode(self) -> Bytes {
+        (u16::from(KIND), self).to_bytes()
+    }
+
+    /// Whether a key of the state is one of these.
+    #[must_use]
+    pub fn is_one(bytes: &[u8]) -> bool {
+        bytes.starts_with(&[STATE_VERSION, KIND])
+    }
+
+    /// # Errors
+    ///
+    /// [`FormatError`]: damaged, or of a newer version.
+    pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
+        <(u16, Self)>::from_bytes(bytes).map(|(_, key)| key)
+    }
+}

@@ -1,0 +1,372 @@
+//! What the owner of one partition of a stream knows. It folds the log into timestamps and blocks, which any later owner
+//! would do alike, so nothing has to be committed before a timestamp is told.
+
+mod read;
+
+pub use super::progress::Duties;
+pub use read::{Draft, Lack};
+
+use super::call::Standing;
+use super::entry::{Entry, Logged, Place, Run};
+use super::field::{Field, fields};
+use super::key::Part;
+use super::manifest::{Block, Edges, Manifest, Source};
+use super::progress::Progress;
+use super::repeats::{Appenders, RecentId, RecentIds};
+use super::rules::Rules;
+use super::segment::{Segment, SegmentName};
+use super::timestamp::Timestamp;
+use crate::binary::FormatError;
+use crate::partition::{Offset, Partition};
+use crate::record::{Record, is_of_newer_release};
+use crate::time::Now;
+use bytes::Bytes;
+use bytestring::ByteString;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const BLOCK_RECORDS_MAX: usize = 4_096;
+const HOUR_MS: u64 = 3_600_000;
+/// When the two clocks part by more, the wall clock has stepped.
+const STEP_MS: u64 = 5_000;
+/// After a longer step forward, retention goes by bytes alone for an hour.
+const LEAP_MS: i64 = 5 * 60_000;
+/// A file that nothing names stays this long: for a state that is restored from yesterday's backup.
+pub const GRACE_MS: u64 = 24 * HOUR_MS;
+
+#[derive(Debug, Default)]
+struct Head {
+    identity: u32,
+    folded: Offset,
+    last: Timestamp,
+    edges: Edges,
+    appenders: Appenders,
+    is_end_lost: bool,
+}
+
+fields!(Head { identity, folded, last, edges, appenders, is_end_lost });
+
+#[derive(Debug)]
+pub struct StreamPartition {
+    pub rules: Rules,
+    number: Partition,
+    identity: u32,
+    is_end_lost: bool,
+    manifest: Manifest,
+    /// The block that grows, its messages, and when it got the first by the monotonic clock.
+    open: Block,
+    tail: Arc<Run>,
+    opened_ms: u64,
+    appenders: Appenders,
+    ids: RecentIds,
+    consumers: BTreeMap<ByteString, Progress>,
+    /// Consumers for which the end of a message may free another.
+    blocked: BTreeSet<ByteString>,
+    now: Now,
+    /// By the monotonic clock.
+    trusts_clock_from_ms: u64,
+    changed: BTreeSet<Part>,
+    closed: Vec<Arc<Run>>,
+}
+
+/// Says which files of the archive may be deleted, once all changes up to its making are committed and synced.
+#[derive(Debug)]
+pub struct Sweep {
+    named: BTreeSet<String>,
+    identity: u32,
+    epoch: u32,
+    now_ms: u64,
+}
+
+impl StreamPartition {
+    /// `identity` is for a partition that has no state yet.
+    ///
+    /// # Errors
+    ///
+    /// [`FormatError`]: the partition must not be served.
+    pub fn load(
+        number: Partition,
+        entries: impl IntoIterator<Item = (Part, Bytes)>,
+        rules: Rules,
+        identity: u32,
+        now: Now,
+    ) -> Result<Self, FormatError> {
+        let mut head = Head {
+            identity,
+            edges: Edges { archived_ms: now.unix_ms, ..Edges::default() },
+            ..Head::default()
+        };
+        let (mut manifest, mut ids, mut consumers) =
+            (Manifest::default(), RecentIds::default(), BTreeMap::new());
+        for (part, value) in entries {
+            match part {
+                Part::Head => head = Head::from_bytes(value)?,
+                Part::Block(first) => manifest.blocks.extend([(first, Block::from_bytes(value)?)]),
+                Part::Segment(first) => manifest.segments.extend([(first, Segment::from_bytes(value)?)]),
+                Part::RecentIds(first) => ids.restore(first, Vec::from_bytes(value)?),
+                Part::Consumer(name) => {
+                    let mut progress = Progress::from_bytes(value)?;
+                    progress.shift(now.unix_ms.checked_signed_diff(progress.used_ms).unwrap_or(0).min(0));
+                    consumers.insert(name, progress);
+                }
+            }
+        }
+        let Head { identity, folded, last, edges, appenders, is_end_lost } = head;
+        let (open, tail) = begin_block(folded, last);
+        Ok(Self {
+            rules,
+            number,
+            identity,
+            is_end_lost,
+            manifest: Manifest { edges, ..manifest },
+            open,
+            tail,
+            opened_ms: 0,
+            appenders,
+            ids,
+            consumers,
+            blocked: BTreeSet::new(),
+            now,
+            trusts_clock_from_ms: 0,
+            changed: BTreeSet::from([Part::Head]),
+            closed: Vec::new(),
+        })
+    }
+
+    #[must_use]
+    pub fn identity(&self) -> u32 {
+        self.identity
+    }
+
+    /// Everything below has its timestamp.
+    #[must_use]
+    pub fn folded(&self) -> Offset {
+        self.open.end
+    }
+
+    /// The log may be trimmed to this once the present changes are committed.
+    #[must_use]
+    pub fn seam(&self) -> Offset {
+        self.manifest.edges.seam
+    }
+
+    #[must_use]
+    pub fn is_end_lost(&self) -> bool {
+        self.is_end_lost
+    }
+
+    /// The log uses offsets again that readers have seen, so nothing more can be read of it.
+    pub fn lose_end(&mut self) {
+        self.is_end_lost = true;
+        self.changed.insert(Part::Head);
+    }
+
+    /// The log ended at `end` when this owner began: a power cut may have taken the rest.
+    pub fn handle_cut(&mut self, end: Offset) {
+        self.ids.forget_from(end.max(self.seam()), &mut self.changed);
+    }
+
+    /// Comes before every other input. What consumers have out keeps its time if the clock steps.
+    pub fn handle_time(&mut self, now: Now) {
+        let expected_ms = self.now.unix_ms + now.monotonic_ms.saturating_sub(self.now.monotonic_ms);
+        let step_ms = now.unix_ms.checked_signed_diff(expected_ms).unwrap_or(0);
+        self.now = now;
+        if step_ms.unsigned_abs() > STEP_MS {
+            self.consumers.values_mut().for_each(|progress| progress.shift(step_ms));
+            self.changed.extend(self.consumers.keys().cloned().map(Part::Consumer));
+        }
+        if step_ms > LEAP_MS {
+            self.trusts_clock_from_ms = now.monotonic_ms + HOUR_MS;
+        }
+    }
+
+    /// Folds the next record. False if another program has written it: it is passed over.
+    ///
+    /// # Errors
+    ///
+    /// [`FormatError`] if it is of a newer release; nothing has changed.
+    pub fn handle_record(
+        &mut self,
+        Logged { offset, append_time_ms, bytes }: Logged,
+    ) -> Result<bool, FormatError> {
+        let size = bytes.len() as u64;
+        let record = match Record::decode(bytes) {
+            Err(error) if is_of_newer_release(&error) => return Err(error),
+            record => record.ok(),
+        };
+        let is_readable = record.is_some();
+        if self.open.bytes == 0 {
+            self.opened_ms = self.now.monotonic_ms;
+        }
+        match record.and_then(|record| self.stamp(record, offset, append_time_ms)) {
+            Some(entry) => {
+                self.open.last = entry.timestamp;
+                self.open.messages += 1;
+                Arc::make_mut(&mut self.tail).entries.push(entry);
+            }
+            None => self.open.skipped.push(offset),
+        }
+        self.open.bytes += size;
+        self.handle_end(offset + 1);
+        if self.open.bytes >= self.rules.block_bytes
+            || self.tail.entries.len() + self.open.skipped.len() >= BLOCK_RECORDS_MAX
+        {
+            self.close_block();
+        }
+        Ok(is_readable)
+    }
+
+    /// `None` for a repeat.
+    fn stamp(&mut self, record: Record, offset: Offset, append_time_ms: u64) -> Option<Entry> {
+        let timestamp = self.open.last.next(append_time_ms, offset, self.number, &record.origin);
+        self.ids.expire(timestamp.ms(), &mut self.changed);
+        let is_new = self.appenders.insert(&record.origin, timestamp.ms())
+            && record
+                .unique_id
+                .is_none_or(|id| self.ids.insert(RecentId { id, offset, timestamp }, &mut self.changed));
+        is_new.then_some(Entry { offset, timestamp, message: record.message })
+    }
+
+    /// The log has no further record below `end`.
+    pub fn handle_end(&mut self, end: Offset) {
+        if end > self.open.end {
+            self.open.end = end;
+            Arc::make_mut(&mut self.tail).offsets.end = end;
+            self.changed.extend([Part::Head, Part::Block(self.open.first)]);
+        }
+    }
+
+    /// Somebody else has deleted the log below `start`. Readers meet that as damage. Only an owner that has
+    /// committed since it found that may say so: for a former one it is the work of its successor.
+    pub fn handle_trimmed(&mut self, start: Offset) {
+        self.close_block();
+        self.handle_end(start);
+        self.close_block();
+        // Not in memory: whoever reads these offsets has to meet the gap.
+        self.closed.clear();
+    }
+
+    fn close_block(&mut self) {
+        if self.open.first < self.open.end {
+            let (open, tail) = begin_block(self.open.end, self.open.last);
+            self.manifest.blocks.insert(self.open.first, std::mem::replace(&mut self.open, open));
+            self.closed.push(std::mem::replace(&mut self.tail, tail));
+        }
+    }
+
+    /// Closes a block that grows slowly, applies the retention, and forgets consumers that stay away.
+    pub fn handle_tick(&mut self) {
+        let every_ms = self.rules.archive.map_or(HOUR_MS, |archive| archive.every_ms.min(HOUR_MS));
+        if self.open.bytes > 0
+            && self.now.monotonic_ms.saturating_sub(self.opened_ms)
+                >= every_ms.min(self.rules.retention_ms / 16)
+        {
+            self.close_block();
+        }
+        self.manifest.retain(&self.rules, self.trusted_ms(), &mut self.changed);
+        let from_ms = self.now.unix_ms.saturating_sub(self.rules.consumer_expiry_ms);
+        for (name, _) in self.consumers.extract_if(.., |_, progress| progress.used_ms < from_ms) {
+            self.blocked.remove(&name);
+            self.changed.insert(Part::Consumer(name));
+        }
+    }
+
+    /// The time by which things are deleted.
+    fn trusted_ms(&self) -> u64 {
+        if self.now.monotonic_ms >= self.trusts_clock_from_ms { self.now.unix_ms } else { 0 }
+    }
+
+    /// The blocks that have been closed, for a cache.
+    pub fn poll_closed(&mut self) -> Vec<Arc<Run>> {
+        std::mem::take(&mut self.closed)
+    }
+
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// What has changed; all of it goes into one commit. `None` deletes.
+    pub fn poll_writes(&mut self) -> Vec<(Part, Option<Bytes>)> {
+        // An empty commit might not show that this owner is fenced.
+        if self.changed.is_empty() {
+            self.changed.insert(Part::Head);
+        }
+        std::mem::take(&mut self.changed).into_iter().map(|part| (part.clone(), self.value(&part))).collect()
+    }
+
+    fn value(&self, part: &Part) -> Option<Bytes> {
+        match part {
+            Part::Head => {
+                let Self { identity, is_end_lost, open: Block { end: folded, last, .. }, .. } = *self;
+                let (edges, appenders) = (self.manifest.edges, self.appenders.clone());
+                Some(Head { identity, folded, last, edges, appenders, is_end_lost }.to_bytes())
+            }
+            Part::Block(first) if *first == self.open.first => Some(self.open.to_bytes()),
+            Part::Block(first) => self.manifest.blocks.get(first).map(Field::to_bytes),
+            Part::Segment(first) => self.manifest.segments.get(first).map(Field::to_bytes),
+            Part::RecentIds(first) => self.ids.chunk(*first).map(Field::to_bytes),
+            Part::Consumer(name) => self.consumers.get(name).map(Field::to_bytes),
+        }
+    }
+
+    /// `None` in the block that grows, and below what is kept.
+    #[must_use]
+    pub fn source(&self, place: Place) -> Option<Source> {
+        self.manifest.source(place)
+    }
+
+    /// The blocks of the next segment, if one is due, and that segment without its seal. `number` is random.
+    #[must_use]
+    pub fn plan_segment(&self, epoch: u32, number: u32) -> Option<(Vec<Block>, Segment)> {
+        let blocks = self.manifest.plan(&self.rules.archive?, self.now.unix_ms)?;
+        let Block { end, last, .. } = *blocks.last()?;
+        let name = SegmentName { first: self.seam(), end, epoch, identity: self.identity, number };
+        let messages = blocks.iter().map(|block| block.messages).sum();
+        Some((blocks, Segment { name, seal: Default::default(), messages, last }))
+    }
+
+    /// The segment is written, and was read back.
+    pub fn handle_archived(&mut self, segment: Segment) {
+        self.manifest.add(segment, self.now.unix_ms, &mut self.changed);
+    }
+
+    /// The caller writes no segment until the sweep is over.
+    #[must_use]
+    pub fn plan_sweep(&self, epoch: u32) -> Sweep {
+        let named = self.manifest.segments.values().map(|segment| segment.name.to_string()).collect();
+        Sweep { named, identity: self.identity, epoch, now_ms: self.trusted_ms() }
+    }
+
+    #[must_use]
+    pub fn standing(&self) -> Standing {
+        let Manifest { segments, blocks, .. } = &self.manifest;
+        Standing {
+            hot_messages: blocks.values().chain([&self.open]).map(|block| block.messages).sum(),
+            hot_bytes: self.manifest.hot_bytes() + self.open.bytes,
+            archived_messages: segments.values().map(|segment| segment.messages).sum(),
+            archived_bytes: self.manifest.archived_bytes(),
+            segments: segments.len() as u64,
+            consumers: self.consumers.len() as u64,
+            last: Some(self.open.last).filter(|last| *last != Timestamp::default()),
+            trouble: None,
+        }
+    }
+}
+
+fn begin_block(first: Offset, before: Timestamp) -> (Block, Arc<Run>) {
+    (
+        Block { first, end: first, before, last: before, ..Block::default() },
+        Arc::new(Run { offsets: first..first, entries: Vec::new() }),
+    )
+}
+
+impl Sweep {
+    /// What a later owner wrote is spared, because this one cannot know whether it is named.
+    #[must_use]
+    pub fn takes(&self, file: &str, modified_ms: u64) -> bool {
+        let is_own = SegmentName::parse(file)
+            .is_some_and(|name| name.identity == self.identity && name.epoch <= self.epoch);
+        is_own && !self.named.contains(file) && self.now_ms.saturating_sub(modified_ms) >= GRACE_MS
+    }
+}

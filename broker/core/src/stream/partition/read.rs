@@ -1,0 +1,212 @@
+//! What readers, consumers and senders ask of a partition. `runs` gives the closed runs that are in memory.
+
+use super::StreamPartition;
+use crate::partition::Offset;
+use crate::stream::call::{Appended, Page, Query, Refusal};
+use crate::stream::entry::{Place, Run};
+use crate::stream::key::Part;
+use crate::stream::progress::{Duties, Progress};
+use crate::stream::receipt::{Receipt, Verdict};
+use crate::stream::scan::Scan;
+use crate::stream::timestamp::Timestamp;
+use crate::stream::token::{Position, Start};
+use bytestring::ByteString;
+use std::sync::Arc;
+
+type Runs<'a> = &'a dyn Fn(Place) -> Option<Arc<Run>>;
+
+/// An answer that has changed nothing yet.
+#[derive(Debug)]
+pub struct Draft {
+    pub page: Page,
+    /// With the run at this offset there might be more in it.
+    pub lacks: Option<Offset>,
+    duties: Duties,
+    consumer: Option<(ByteString, Progress)>,
+}
+
+/// Why there is no answer.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// Fetch it and ask again.
+    Run(Place),
+    Refused(Refusal),
+}
+
+impl StreamPartition {
+    /// Whether the answer is only right if the log is folded up to its present end.
+    #[must_use]
+    pub fn needs_end(&self, query: &Query) -> bool {
+        self.progress_of(query).is_none()
+            && match query.start {
+                Start::Earliest => false,
+                Start::Latest => true,
+                Start::After(timestamp) => timestamp > self.open.last,
+                Start::At(position) | Start::Behind { position, .. } => position.offset > self.folded(),
+            }
+    }
+
+    fn progress_of(&self, query: &Query) -> Option<&Progress> {
+        self.consumers.get(&query.taker.as_ref()?.consumer)
+    }
+
+    /// # Errors
+    ///
+    /// See [`Lack`].
+    pub fn draft(&self, query: &Query, runs: Runs<'_>) -> Result<Draft, Lack> {
+        let runs = &|place| self.run(place, runs);
+        let position = Position { identity: self.identity, offset: 0, ms: 0 };
+        let mut page = Page { position, delivered_ms: self.now.unix_ms, ..Page::default() };
+        if let Start::At(position) | Start::Behind { position, .. } = query.start
+            && position.identity != self.identity
+        {
+            return Err(Lack::Refused(Refusal::Foreign));
+        }
+        let known = self.progress_of(query);
+        match known {
+            Some(progress) => page.position.offset = progress.floor(),
+            None if query.taker.is_some() && self.consumers.len() >= self.rules.consumers_max => {
+                return Err(Lack::Refused(Refusal::TooManyConsumers));
+            }
+            None => self.seek(query.start, &mut page, runs)?,
+        }
+        let edges = self.manifest.edges;
+        if page.position.offset < edges.missed_below {
+            page.missed_until_ms = Some(edges.missed_until_ms);
+        }
+        page.position.offset = page.position.offset.max(edges.start);
+
+        let mut scan = Scan::new(query, page, self.folded(), runs);
+        let Some(taker) = &query.taker else {
+            scan.read();
+            return Ok(Draft {
+                page: scan.page,
+                lacks: scan.lacks,
+                duties: Duties::default(),
+                consumer: None,
+            });
+        };
+        let mut progress = known.cloned().unwrap_or_default();
+        progress.end(0..scan.page.position.offset);
+        if let Start::Behind { from, position } = query.start
+            && progress.entries() < 2 * self.rules.entries_max
+        {
+            progress.end(from..position.offset.min(self.folded()));
+        }
+        let mut duties = progress.take(&mut scan, taker, &self.rules);
+        duties.must_commit |= known.is_none();
+        // Whoever met only closed keys would meet the same ones again.
+        scan.page.has_more &= query.most == 0 || known != Some(&progress);
+        Ok(Draft {
+            page: scan.page,
+            lacks: scan.lacks,
+            duties,
+            consumer: Some((taker.consumer.clone(), progress)),
+        })
+    }
+
+    fn run(&self, place: Place, runs: Runs<'_>) -> Option<Arc<Run>> {
+        let is_open = match place {
+            Place::At(offset) => offset >= self.open.first,
+            Place::After(_) => self.source(place).is_none(),
+        };
+        if is_open { Some(Arc::clone(&self.tail)) } else { runs(place) }
+    }
+
+    fn seek(&self, start: Start, page: &mut Page, runs: Runs<'_>) -> Result<(), Lack> {
+        let after = |timestamp: Timestamp| {
+            let place = Place::After(timestamp);
+            let run = runs(place).ok_or(Lack::Run(place))?;
+            let next = run.entries.get(run.entries.partition_point(|entry| entry.timestamp <= timestamp));
+            let is_deleted = timestamp.ms() < self.manifest.edges.missed_until_ms;
+            let offset = if is_deleted { 0 } else { next.map_or(run.offsets.end, |entry| entry.offset) };
+            Ok((offset, timestamp.ms().min(self.open.last.ms())))
+        };
+        (page.position.offset, page.position.ms) = match start {
+            Start::Earliest => (self.manifest.edges.start, 0),
+            Start::Latest => (self.folded(), self.open.last.ms()),
+            Start::After(timestamp) => after(timestamp)?,
+            Start::At(position) | Start::Behind { position, .. } => {
+                page.is_repositioned = position.offset > self.folded();
+                if page.is_repositioned {
+                    after(Timestamp::before(position.ms))?
+                } else {
+                    (position.offset, position.ms)
+                }
+            }
+        };
+        Ok(())
+    }
+
+    /// Counts the messages of a draft as offered. No other input may come between the two.
+    pub fn accept(&mut self, draft: Draft) -> (Page, Duties) {
+        if let Some((name, mut progress)) = draft.consumer {
+            let now_ms = self.now.unix_ms;
+            // One that only waits is stored about ten times within its expiry.
+            let tenth_ms = (self.rules.consumer_expiry_ms / 10).max(1);
+            if self.consumers.get(&name) != Some(&progress)
+                || progress.used_ms / tenth_ms != now_ms / tenth_ms
+            {
+                self.changed.insert(Part::Consumer(name.clone()));
+            }
+            progress.used_ms = now_ms;
+            self.blocked.extend(draft.page.is_blocked.then(|| name.clone()));
+            self.consumers.insert(name, progress);
+        }
+        (draft.page, draft.duties)
+    }
+
+    /// Returns the ids whose verdict does not count.
+    pub fn settle(&mut self, consumer: &ByteString, verdicts: &[(Receipt, Verdict)]) -> Vec<Receipt> {
+        let (folded, now_ms) = (self.folded(), self.now.unix_ms);
+        let Some(progress) = self.consumers.get_mut(consumer) else {
+            return verdicts.iter().map(|(id, _)| *id).collect();
+        };
+        progress.used_ms = now_ms;
+        self.changed.insert(Part::Consumer(consumer.clone()));
+        let mut counts = |id: Receipt, verdict| {
+            id.identity == self.identity
+                && id.offset < folded
+                && progress.settle(id, verdict, &self.rules, now_ms)
+        };
+        verdicts.iter().filter(|(id, verdict)| !counts(*id, *verdict)).map(|(id, _)| *id).collect()
+    }
+
+    /// Whether a client of the consumer may be waiting for a message to end.
+    pub fn poll_blocked(&mut self, consumer: &ByteString) -> bool {
+        self.blocked.remove(consumer)
+    }
+
+    /// All that the consumer has out is due at once.
+    pub fn reclaim(&mut self, consumer: &ByteString) {
+        self.consumers.get_mut(consumer).into_iter().for_each(Progress::reclaim);
+    }
+
+    /// False if there is no such consumer.
+    pub fn forget(&mut self, consumer: &ByteString) -> bool {
+        self.blocked.remove(consumer);
+        let was_there = self.consumers.remove(consumer).is_some();
+        self.changed.extend(was_there.then(|| Part::Consumer(consumer.clone())));
+        was_there
+    }
+
+    /// The timestamp of a record that is folded; of a repeat that of the first.
+    ///
+    /// # Errors
+    ///
+    /// See [`Lack`].
+    pub fn timestamp_of(&self, record: &Appended, runs: Runs<'_>) -> Result<Timestamp, Lack> {
+        if let Some(first) = record.unique_id.and_then(|id| self.ids.timestamp(id)) {
+            return Ok(first);
+        }
+        let place = Place::At(record.offset);
+        let run = self.run(place, runs).ok_or(Lack::Run(place))?;
+        let found = run
+            .since(record.offset)
+            .iter()
+            .map(|entry| entry.timestamp)
+            .find(|one| one.random() == record.random);
+        found
+            .ok_or_else(|| Lack::Refused(Refusal::Unavailable("the record is not where the log said".into())))
+    }
+}

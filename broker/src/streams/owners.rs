@@ -1,0 +1,50 @@
+//! The way to the owner of a stream's partition.
+
+use crate::cluster::node::ClusterNode;
+use crate::cluster::{ClusterView, Coordination};
+use crate::owner::stream::StreamOwner;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::member::Member;
+use tidemill_core::partition::Partitioning;
+use tidemill_core::stream::call::{PeerCall, Refusal, Reply, Request};
+use tidemill_core::stream::field::Field;
+use tidemill_core::stream::key::Address;
+use tokio::time::timeout;
+
+/// Longer than the owner itself takes.
+const ANSWER_WAIT: Duration = Duration::from_secs(20);
+
+pub struct Owners {
+    pub local: Arc<StreamOwner>,
+    pub node: Arc<ClusterNode>,
+    pub coordination: Arc<dyn Coordination>,
+    pub partitioning: Partitioning,
+}
+
+impl Owners {
+    pub(super) fn view(&self) -> Arc<ClusterView> {
+        self.coordination.view().borrow().clone()
+    }
+
+    pub(super) fn of(&self, address: &Address) -> Option<Member> {
+        let group = self.partitioning.group_of(address.home(self.partitioning));
+        Some(self.view().owners.get(usize::from(group.0))?.as_ref()?.member.clone())
+    }
+
+    /// Asks once.
+    pub(super) async fn ask(&self, address: &Address, request: &Request) -> Result<Reply, Refusal> {
+        let owner = self.of(address).ok_or(Refusal::NotOwner)?;
+        if owner == self.view().own {
+            return self.local.answer(address, request).await;
+        }
+        let link = self.node.links().to(&owner).ok_or(Refusal::NotOwner)?;
+        let call = PeerCall::Owner { address: address.clone(), request: request.clone() }.to_bytes();
+        let failed = |how: &str| Refusal::Unavailable(format!("its owner {} {how}", owner.id));
+        let answer = timeout(ANSWER_WAIT, self.node.stream_calls().call(&link, call))
+            .await
+            .map_err(|_| failed("does not answer"))?;
+        Result::from_bytes(answer.ok_or(Refusal::NotOwner)?)
+            .map_err(|error| failed(&format!("is not understood: {error}")))?
+    }
+}
