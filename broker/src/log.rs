@@ -84,6 +84,9 @@ pub const READ_RECORDS_MAX: usize = 1_024;
 /// Bytes after which [`ReadEvent::Records`] takes no further record (one record may be larger).
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
+/// How far [`Log::leap`] moves the end: more records than a segment has, which is the most that a power cut takes.
+pub const LEAP: Offset = 1 << 26;
+
 /// Reading failed. Nothing is skipped: the reader stands where it stood.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -201,11 +204,12 @@ pub trait Log: Send + Sync + 'static {
 
     /// If a power cut may have taken the tail of `partition`, moves its end far beyond both the present end and `known_end`, so
     /// that no offset is used again that a reader has seen. The state is synced first. Called before [`Log::admit`].
+    /// A further call changes nothing, nor does any to a log that never loses what was acknowledged.
     fn leap(&self, _partition: Partition, _known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Completes when all that is committed in the state would survive a power cut.
+    /// Completes when all that is committed in the state would survive a power cut; at once if every commit does.
     fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
         Box::pin(async { Ok(()) })
     }

@@ -4,6 +4,7 @@ use crate::log::embedded::inspect::{
     Condition, Dumped, DumpedRecord, InspectError, Inspection, PartitionReport, Report, Selection,
     StreamReport,
 };
+use crate::log::logs::LogId;
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
@@ -107,6 +108,7 @@ fn print_report(directory: &Path, report: &Report, output: &mut dyn Write) -> io
 /// [`LogCommandError`] if the directory cannot be looked at, because a broker uses it for example.
 pub fn dump(
     directory: &Path,
+    log: &LogId,
     options: DumpOptions,
     output: &mut dyn Write,
     errors: &mut dyn Write,
@@ -115,13 +117,17 @@ pub fn dump(
     let mut printer = Printer { options, printed: 0, verdict: Verdict::Fine, output, errors };
     let mut failed = None;
     if options.limit != Some(0) {
-        Inspection::open(directory)?.dump(selection, &mut |dumped| match printer.print(&dumped) {
-            Ok(flow) => flow,
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
-            }
-        })?;
+        Inspection::open(directory)?.dump_log(
+            log,
+            selection,
+            &mut |dumped| match printer.print(&dumped) {
+                Ok(flow) => flow,
+                Err(error) => {
+                    failed = Some(error);
+                    ControlFlow::Break(())
+                }
+            },
+        )?;
     }
     let failed = failed.or_else(|| printer.output.flush().err());
     match failed {

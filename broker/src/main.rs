@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
 use tidemill_broker::config_file::{self, Environment, Overrides};
+use tidemill_broker::log::logs::{LogId, StreamName};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_broker::{app, assembly};
 use tidemill_contract::config::Config;
@@ -77,6 +78,9 @@ struct Dump {
     /// Data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
+    /// The log of this stream, as `log check` names it, instead of that of the sessions.
+    #[arg(long, value_parser = StreamName::parse)]
+    stream: Option<StreamName>,
     /// Only records of this partition.
     #[arg(long, value_name = "N")]
     partition: Option<u16>,
@@ -185,10 +189,16 @@ fn look_at_log(command: LogCommand) -> ExitCode {
     let (mut output, mut errors) = (std::io::stdout().lock(), std::io::stderr().lock());
     let looked = match command {
         LogCommand::Check { data } => log_command::check(&data, &mut output),
-        LogCommand::Dump(Dump { data, partition, from, limit, payload }) => {
+        LogCommand::Dump(Dump { data, stream, partition, from, limit, payload }) => {
             let payloads = if payload { Payloads::Shown } else { Payloads::Hidden };
             let options = DumpOptions { partition, from, limit, payloads };
-            log_command::dump(&data, options, &mut output, &mut errors)
+            log_command::dump(
+                &data,
+                &stream.map_or(LogId::Cluster, LogId::Stream),
+                options,
+                &mut output,
+                &mut errors,
+            )
         }
     };
     match looked {

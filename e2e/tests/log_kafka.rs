@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_broker::log::conformance::{Handles, Store};
 use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
-use tidemill_broker::log::logs::Logs;
+use tidemill_broker::log::logs::{Logs, StreamName};
 use tidemill_broker::log::queue_index::IndexWrite;
 use tidemill_broker::log::state::{Commit, CommitOutcome, StateWrite};
-use tidemill_broker::log::{Log, LogReader, ReadEvent};
+use tidemill_broker::log::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_contract::names::Topics;
+use tidemill_contract::topics::Alteration;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::queue::queue_index::Block;
-use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
+use tidemill_kafka::{Admin, ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
 
 fn bootstrap_servers() -> String {
     std::env::var("TIDEMILL_E2E_KAFKA")
@@ -153,6 +154,48 @@ async fn more_readers_than_consumers_take_turns_also_while_some_are_not_asked() 
     for reader in &mut readers {
         assert_eq!(read(&mut **reader, 10).await, (10..20).collect::<Vec<_>>());
     }
+}
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let mut every = tokio::time::interval(Duration::from_millis(50));
+    let waiting = async {
+        while !holds().await {
+            every.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), waiting).await.expect(what);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_waits_for_its_topic_tells_what_is_done_to_it_and_leaves_it_to_whoever_made_it() {
+    let (settings, name) = (settings(&new_prefix()), StreamName::parse("chat.7").unwrap());
+    let topic = [settings.topics.stream("chat.7")];
+    let admin = Admin::connect(&settings.client, "test", Duration::from_secs(60)).unwrap();
+    let maker = KafkaStorage::connect(settings.clone(), TopicCreation::Create).await.unwrap();
+    let storage = KafkaStorage::connect(settings, TopicCreation::Check).await.unwrap();
+    let told = async |what: &str| {
+        let names_it = |reason: &str| reason.starts_with("stream chat.7: ") && reason.contains(what);
+        until(what, async || storage.troubles().iter().any(|trouble| names_it(&trouble.reason))).await;
+    };
+
+    let log = Arc::clone(&storage).open_stream(name.clone(), 2).await.unwrap();
+    let make_topic = async {
+        assert!(matches!(log.bounds(Partition(1)).await, Err(ReadError::Unavailable { .. })));
+        told("does not exist").await;
+        Arc::clone(&maker).open_stream(name.clone(), 2).await.unwrap()
+    };
+    let ((), made) = tokio::join!(append(&*log, Partition(1), 7), make_topic);
+    append(&*made, Partition(1), 8).await;
+    assert_eq!(read(&mut *log.reader(Partition(1), 0), 2).await, [7, 8]);
+
+    let settings = [("message.timestamp.type", "CreateTime".to_owned())].into();
+    admin.alter(&[Alteration { topic: topic[0].clone(), settings, reasons: Vec::new() }]).await.unwrap();
+    told("message.timestamp.type=CreateTime").await;
+
+    Arc::clone(&storage).delete_stream(name.clone()).await.unwrap();
+    assert_eq!(admin.describe(&topic).await.unwrap()[&topic[0]].partitions, 2);
+    maker.delete_stream(name).await.unwrap();
+    until("the topic is gone", async || admin.topic_ids(&topic).await.unwrap().is_empty()).await;
 }
 
 async fn append(log: &dyn Log, partition: Partition, number: u8) {

@@ -19,6 +19,8 @@ pub const ANNOTATION_STATE: &str = "tidemill.dev/state";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and what keeps its users from being served, as JSON
 /// (a list of [`Trouble`](crate::admin::trouble::Trouble)). Empty when all is well.
 pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";
+/// Annotation of a member lease: the incarnation that wrote it, a space, and the revision of the streams that it captures.
+pub const ANNOTATION_STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
 
 /// Environment variable with the member id if the config file has none. In a pod it is the name of the pod.
 pub const ENV_MEMBER: &str = "TIDEMILL_MEMBER";

@@ -93,6 +93,7 @@ pub struct Membership {
     cut_off: CutOff,
     /// What people should know of this broker; the lease shows it.
     troubles: String,
+    streams_revision: u64,
     /// Members that had stopped renewing at the last decision about [`MembershipEvent::MembersChanged`].
     unrenewed: BTreeSet<MemberId>,
     /// Number of boot ids used so far.
@@ -121,6 +122,7 @@ impl Membership {
             route_digest: 0,
             cut_off: CutOff::default(),
             troubles: String::new(),
+            streams_revision: 0,
             unrenewed: BTreeSet::new(),
             boots: 0,
             wake: BootTime::MAX,

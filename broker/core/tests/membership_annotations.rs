@@ -67,6 +67,7 @@ fn member_lease() -> MemberLease {
         timings: Timings::for_members(3),
         log_access: Some(LogAccess::CutOff),
         troubles: "no answer".to_owned(),
+        streams_revision: 5,
         declared_dead: None,
     }
 }
@@ -92,6 +93,7 @@ fn a_member_lease_is_written_like_this() {
             ("timings-ms", "2000/6000/9000/300000"),
             ("log", "0000000000c0ffee cut-off"),
             ("troubles", "0000000000c0ffee no answer"),
+            ("streams-revision", "0000000000c0ffee 5"),
         ],
     );
     let content = LeaseContent::Member(member_lease());

@@ -1,4 +1,4 @@
-//! Looks at topics, creates and alters them, and deletes records from their front.
+//! Looks at topics, creates, alters and deletes them, and deletes records from their front.
 
 use crate::context::Context;
 use crate::native::{self, TopicDescription};
@@ -55,6 +55,14 @@ pub enum CreateError {
     /// Kafka refused to alter one topic.
     #[error("Kafka did not change the settings of topic {topic}: {reason}")]
     Alteration { topic: String, reason: String },
+}
+
+/// A topic was not deleted. Trying again is safe.
+#[derive(Debug, thiserror::Error)]
+#[error("Kafka did not delete topic {topic}: {reason}")]
+pub struct DeleteError {
+    topic: String,
+    reason: String,
 }
 
 impl Admin {
@@ -223,6 +231,22 @@ impl Admin {
                 settings.iter().all(|(key, value)| found.settings.get(*key) == Some(value))
             })
         }))
+    }
+
+    /// Deletes `topic`, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// [`DeleteError`], also if Kafka does not answer.
+    pub async fn delete(&self, topic: &str) -> Result<(), DeleteError> {
+        let answers = self.served().delete_topics(&[topic], &self.options()).await;
+        let reason = match answers.map(|answers| answers.into_iter().find_map(Result::err)) {
+            Ok(None | Some((_, RDKafkaErrorCode::UnknownTopicOrPartition))) => return Ok(()),
+            Ok(Some((_, code))) if is_forbidden(code) => "this user needs Delete on it".to_owned(),
+            Ok(Some((_, code))) => code.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(DeleteError { topic: topic.to_owned(), reason })
     }
 
     /// Deletes the records of `partition` below `offset`.

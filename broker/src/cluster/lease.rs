@@ -102,6 +102,7 @@ struct Requests {
     digest: Option<u128>,
     log_reach: Option<LogReach>,
     troubles: Option<String>,
+    streams_revision: Option<u64>,
 }
 
 /// What the broker and the driver tell each other.
@@ -215,6 +216,10 @@ impl Coordination for LeaseCoordination {
 
     fn set_log_reach(&self, reach: LogReach) {
         self.state.request(|requests| requests.log_reach = Some(reach));
+    }
+
+    fn set_streams_revision(&self, revision: u64) {
+        self.state.request(|requests| requests.streams_revision = Some(revision));
     }
 
     fn set_troubles(&self, troubles: String) {

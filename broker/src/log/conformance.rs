@@ -90,6 +90,9 @@ macro_rules! log_conformance {
             logs: a_log_that_is_open_is_not_opened_again
             logs: a_closed_storage_opens_no_log_and_takes_no_append
             logs: a_storage_that_has_committed_everything_is_in_no_trouble
+            logs: streams_have_their_own_partitions_and_are_read_side_by_side
+            logs: a_leap_loses_no_record_and_is_made_once
+            logs: a_deleted_stream_ends_its_readers_and_appends_and_the_others_go_on
             owner: a_new_group_is_empty
             owner: open_loads_the_last_values_only_and_no_deleted_key
             owner: a_commit_is_all_or_nothing

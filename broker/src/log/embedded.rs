@@ -13,6 +13,7 @@ mod durability;
 mod format;
 mod health;
 pub mod inspect;
+mod leaps;
 mod log;
 mod metrics;
 mod open;
@@ -29,19 +30,23 @@ pub use durability::Durability;
 pub use metrics::EmbeddedMetrics;
 pub use open::OpenStorageError;
 
-use super::Log;
 use super::health::Trouble;
 use super::intake::Intake;
-use super::logs::{LogId, Logs, OpenLogError, OpenLogs};
+use super::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use super::queue_index::Index;
 use super::retained::RetainedLog;
 use super::state::{OpenError, OpenedGroup, State};
+use super::{LEAP, Log};
 use committer::Committer;
 use disk::{Disk, Shares, SystemDisk};
 use futures::future::BoxFuture;
 use health::Health;
+use leaps::Leaps;
 use log::{EmbeddedLog, Inner};
-use open::{Opened, check_completeness, check_partitioning, create_log_directory, open_segments};
+use open::{
+    Opened, check_completeness, check_partitioning, create_log_directory, open_segments,
+    remove_stream_directory,
+};
 use parking_lot::{Mutex, RwLock};
 use state::{StateParts, StateStore};
 use std::sync::Arc;
@@ -56,6 +61,8 @@ const RECORD_BYTES_MAX: usize = (256 << 20) + (64 << 10);
 /// ([`Logs::failed`]).
 pub struct EmbeddedStorage {
     logs: OpenLogs<EmbeddedLog>,
+    /// Held while the directory of a stream is opened or removed.
+    stream_files: Mutex<()>,
     parts: LogParts,
 }
 
@@ -126,8 +133,8 @@ impl EmbeddedStorage {
         let state = Arc::new(StateStore::open(directory.path().join("state"), state)?);
         let occupancy = Arc::new(Occupancy { health: Arc::clone(&health), directory: directory.clone() });
         let parts = LogParts { partitioning, durability, disk, shares, health, metrics, state, occupancy };
-        let logs = OpenLogs::new(parts.open_log(&LogId::Cluster)?);
-        Ok(Arc::new(Self { logs, parts }))
+        let logs = OpenLogs::new(parts.open_log(&LogId::Cluster, partitioning)?);
+        Ok(Arc::new(Self { logs, stream_files: Mutex::default(), parts }))
     }
 
     /// The retained messages in the same directory. They close with the storage.
@@ -152,21 +159,40 @@ impl EmbeddedStorage {
 }
 
 impl LogParts {
-    fn open_log(&self, id: &LogId) -> Result<EmbeddedLog, OpenStorageError> {
+    fn open_log(&self, id: &LogId, partitioning: Partitioning) -> Result<EmbeddedLog, OpenStorageError> {
         let path = create_log_directory(self.occupancy.directory.path(), id)?;
-        let Opened { segments, bounds, resume } =
-            open_segments(&path, self.partitioning, &self.disk, &self.metrics)?;
+        let Opened { segments, mut bounds, resume } =
+            open_segments(&path, partitioning, &self.disk, &self.metrics)?;
         let partitions = bounds.len();
+        let intake = Intake::new(partitioning, RECORD_BYTES_MAX);
+        let (leaps, spared_bytes) = match id {
+            LogId::Cluster => (Leaps::default(), None),
+            LogId::Stream(_) => {
+                intake.hold();
+                // The oldest segment can begin behind a leap. Those offsets were not trimmed: a reader there has missed nothing.
+                for (bounds, floor) in bounds.iter_mut().zip(&resume.floors) {
+                    if bounds.start - floor >= LEAP {
+                        bounds.start = *floor;
+                    }
+                }
+                let leaps = Leaps::open(&path, partitioning, self.durability)
+                    .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
+                (leaps, Some(self.shares.spared_by_streams()))
+            }
+        };
         let inner = Arc::new(Inner {
             directory: path.clone(),
             disk: Arc::clone(&self.disk),
             health: Arc::clone(&self.health),
-            intake: Intake::new(self.partitioning, RECORD_BYTES_MAX),
+            intake,
+            leaps,
+            spared_bytes,
             trims: Mutex::default(),
             losses: Mutex::default(),
             tails: bounds.into_iter().map(|bounds| Tail::new(bounds, partitions)).collect(),
             segments: RwLock::new(segments),
             metrics: self.metrics.clone(),
+            is_deleted: watch::Sender::new(false),
             is_finished: watch::Sender::new(false),
         });
         let committer = Committer::new(Arc::clone(&inner), resume, self.shares, self.durability);
@@ -181,10 +207,28 @@ impl LogParts {
 
 impl Logs for EmbeddedStorage {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
+        let partitions = self.parts.partitioning.partition_count();
+        match log {
+            LogId::Cluster => {
+                Box::pin(async move { Ok(self.logs.get(&log)?.ok_or(OpenLogError::Closed)? as _) })
+            }
+            LogId::Stream(name) => self.open_stream(name, partitions),
+        }
+    }
+
+    fn open_stream(
+        self: Arc<Self>,
+        name: StreamName,
+        partitions: u16,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
         Box::pin(async move {
+            let (partitioning, id) = (name.partitioning(partitions)?, LogId::Stream(name));
             let opening = tokio::task::spawn_blocking(move || {
-                let open = || self.parts.open_log(&log).map_err(|error| error.of(log.clone()));
-                self.logs.get_or_open(&log, open)
+                let _files = self.stream_files.lock();
+                let open = || {
+                    self.parts.open_log(&id, partitioning).map(Arc::new).map_err(|error| error.of(id.clone()))
+                };
+                self.logs.get_or_open(&id, open)
             });
             // The runtime is shutting down if it was not done.
             let log = opening.await.map_err(|_| OpenLogError::Closed)??;
@@ -192,8 +236,26 @@ impl Logs for EmbeddedStorage {
         })
     }
 
+    fn delete_stream(self: Arc<Self>, name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>> {
+        Box::pin(async move {
+            let runtime = tokio::runtime::Handle::current();
+            let deleting = tokio::task::spawn_blocking(move || {
+                let _files = self.stream_files.lock();
+                let id = LogId::Stream(name.clone());
+                if let Some(log) = self.logs.get(&id)? {
+                    runtime.block_on(log.abandon());
+                    self.logs.remove(&id);
+                }
+                remove_stream_directory(self.parts.occupancy.directory.path(), &name)
+                    .map_err(|error| error.of(id))
+            });
+            deleting.await.map_err(|_| OpenLogError::Closed)?
+        })
+    }
+
     fn troubles(&self) -> Vec<Trouble> {
-        self.logs.present().iter().filter_map(|log| log.inner.intake.congestion.trouble()).collect()
+        let logs = self.logs.present();
+        logs.iter().filter_map(|(id, log)| Some(id.trouble(log.inner.intake.congestion.trouble()?))).collect()
     }
 
     fn failed(&self) -> BoxFuture<'static, String> {
@@ -243,5 +305,7 @@ mod fault_tests;
 mod fixture;
 #[cfg(test)]
 mod reader_tests;
+#[cfg(test)]
+mod stream_tests;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ mod retained;
 mod seats;
 mod source;
 mod state;
+mod streams;
 mod topic_check;
 mod topic_ids;
 mod topic_watch;
@@ -33,9 +34,10 @@ use reach::Reach;
 use renewal::Renewal;
 use state::StateTopic;
 use std::sync::Arc;
+use streams::StreamTopics;
 use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
-use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics, stream_topic};
+use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
 use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, ensure_topics};
 use tokio::task::JoinSet;
@@ -125,7 +127,7 @@ impl KafkaSettings {
 /// The logs of one broker in Kafka, and the state beside them.
 pub struct KafkaStorage {
     settings: Arc<KafkaSettings>,
-    creation: TopicCreation,
+    streams: StreamTopics,
     clients: Arc<SharedClients>,
     index: Arc<KafkaIndex>,
     logs: OpenLogs<KafkaLog>,
@@ -182,6 +184,7 @@ impl KafkaStorage {
             Arc::clone(&index),
             Arc::clone(&check),
         ));
+        let streams = StreamTopics::new(Arc::clone(&settings), Arc::clone(&clients), creation);
         let reach = Reach::start(&settings, &clients);
         let mut checking = JoinSet::new();
         checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), Arc::clone(&clients), creation));
@@ -189,7 +192,7 @@ impl KafkaStorage {
             let renewal = Renewal::start(storage.clone());
             Self {
                 settings,
-                creation,
+                streams,
                 clients,
                 index,
                 logs,
@@ -210,7 +213,7 @@ impl KafkaStorage {
     }
 
     fn all_logs(&self) -> Vec<Arc<KafkaLog>> {
-        let mut logs = self.logs.present();
+        let mut logs: Vec<_> = self.logs.present().into_iter().map(|(_, log)| log).collect();
         logs.push(Arc::clone(&self.retained));
         logs
     }
@@ -234,38 +237,38 @@ impl KafkaStorage {
         self.all_logs().iter().for_each(|log| log.renew());
         Ok(())
     }
-
-    /// Makes sure of the topic of a stream, then serves it.
-    async fn open_topic(&self, name: &StreamName) -> Result<Arc<KafkaLog>, OpenLogError> {
-        let id = LogId::Stream(name.clone());
-        let topic = stream_topic(&self.settings.topics, name.as_str(), self.settings.topic_numbers());
-        let wanted = std::slice::from_ref(&topic);
-        let KafkaSettings { client, topics, .. } = &*self.settings;
-        let checked = ensure_topics(client, topics, wanted, self.creation).await;
-        checked.map_err(|error| match error {
-            TopicsError::Unavailable { .. } => {
-                OpenLogError::Unavailable { log: id.clone(), cause: error.into() }
-            }
-            TopicsError::Forbidden { .. } | TopicsError::Create { .. } | TopicsError::Refused { .. } => {
-                OpenLogError::Unusable { log: id.clone(), cause: error.into() }
-            }
-        })?;
-        self.logs.get_or_open(&id, || {
-            KafkaLog::start(&self.settings, topic.name, Arc::clone(&self.clients), Arc::clone(&self.check))
-                .map_err(|error| OpenLogError::Unavailable { log: id.clone(), cause: error.into() })
-        })
-    }
 }
 
 impl Logs for KafkaStorage {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
+        let partitions = self.settings.partitioning.partition_count();
+        match log {
+            LogId::Cluster => {
+                Box::pin(async move { Ok(self.logs.get(&log)?.ok_or(OpenLogError::Closed)? as _) })
+            }
+            LogId::Stream(name) => self.open_stream(name, partitions),
+        }
+    }
+
+    fn open_stream(
+        self: Arc<Self>,
+        name: StreamName,
+        partitions: u16,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
         Box::pin(async move {
-            let opened = match (self.logs.get(&log)?, &log) {
-                (Some(opened), _) => opened,
-                (None, LogId::Stream(name)) => self.open_topic(name).await?,
-                (None, LogId::Cluster) => return Err(OpenLogError::Closed),
-            };
-            Ok(opened as Arc<dyn Log>)
+            let start = || self.streams.start(&name, partitions);
+            Ok(self.logs.get_or_open(&LogId::Stream(name.clone()), start)? as Arc<dyn Log>)
+        })
+    }
+
+    fn delete_stream(self: Arc<Self>, name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>> {
+        Box::pin(async move {
+            let id = LogId::Stream(name.clone());
+            if let Some(log) = self.logs.get(&id)? {
+                log.abandon().await;
+                self.logs.remove(&id);
+            }
+            self.streams.delete(&name).await
         })
     }
 
@@ -274,10 +277,19 @@ impl Logs for KafkaStorage {
         let is_away = !troubles.is_empty();
         troubles.extend(self.check.troubles());
         troubles.extend(self.state.troubles());
-        let of_logs = self.all_logs().into_iter().flat_map(|log| log.troubles());
-        // While Kafka does not answer at all, single partitions say nothing new.
-        let is_news = |trouble: &Trouble| !is_away || !matches!(trouble.affected, Affected::Partition(_));
-        troubles.extend(of_logs.filter(is_news));
+        for (id, log) in self.logs.present().into_iter().chain([(LogId::Cluster, Arc::clone(&self.retained))])
+        {
+            let of_log = log.troubles().into_iter();
+            if is_away {
+                // While Kafka does not answer at all, single partitions and streams say nothing new.
+                troubles.extend(of_log.filter(|trouble| !matches!(trouble.affected, Affected::Partition(_))));
+            } else {
+                troubles.extend(of_log.map(|trouble| id.trouble(trouble)));
+            }
+        }
+        if !is_away {
+            troubles.extend(self.streams.troubles());
+        }
         troubles
     }
 

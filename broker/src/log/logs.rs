@@ -1,13 +1,15 @@
-//! A storage has several logs, each opened by its id. They have the same partitions and share what is beside them (the
-//! state, the disk or the Kafka); offsets, order, floors and congestion are each log's own.
+//! A storage has several logs, each opened by its id. They share what is beside them (the state, the disk or the
+//! Kafka); partitions, offsets, order, floors and congestion are each log's own.
 
 use super::Log;
-use super::health::Trouble;
+use super::health::{Affected, Trouble};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use tidemill_contract::streams::is_stream_name;
+use tidemill_core::partition::Partitioning;
 
 /// Names one log of a storage.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,6 +18,16 @@ pub enum LogId {
     Cluster,
     /// The log of a stream.
     Stream(StreamName),
+}
+
+impl LogId {
+    /// A trouble of this log, as the storage tells it.
+    pub(super) fn trouble(&self, trouble: Trouble) -> Trouble {
+        match self {
+            Self::Cluster => trouble,
+            Self::Stream(name) => name.trouble(trouble),
+        }
+    }
 }
 
 impl fmt::Display for LogId {
@@ -27,8 +39,8 @@ impl fmt::Display for LogId {
     }
 }
 
-/// The name of a stream: 1 to 63 lower-case letters, digits and hyphens, with a letter or digit at both ends. So it can be
-/// a folder and a part of a topic's name as it is.
+/// The name of a stream, with its generation if it has one: `chat`, `chat.7`. It can be a folder and a part of a topic's
+/// name as it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamName(String);
 
@@ -40,17 +52,16 @@ pub struct StreamNameError {
 }
 
 impl StreamName {
-    const LENGTH_MAX: usize = 63;
-
     /// Takes `name` if it is one.
     ///
     /// # Errors
     ///
     /// [`StreamNameError`] if it has a character that is not allowed, or too many.
     pub fn parse(name: &str) -> Result<Self, StreamNameError> {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let has_ends = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
-        if has_ends && name.len() <= Self::LENGTH_MAX && name.bytes().all(is_allowed) {
+        let (stem, generation) = name.split_once('.').unwrap_or((name, "0"));
+        if is_stream_name(stem)
+            && generation.parse::<u64>().is_ok_and(|number| number.to_string() == generation)
+        {
             Ok(Self(name.to_owned()))
         } else {
             Err(StreamNameError { name: name.to_owned() })
@@ -60,6 +71,22 @@ impl StreamName {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// Of a log with `partitions`. Groups mean nothing to it.
+    pub(super) fn partitioning(&self, partitions: u16) -> Result<Partitioning, OpenLogError> {
+        Partitioning::new(partitions, 1)
+            .map_err(|error| OpenLogError::Unusable { log: LogId::Stream(self.clone()), cause: error.into() })
+    }
+
+    /// A trouble of this stream's log, told so that nobody takes it for one of the sessions.
+    pub(super) fn trouble(&self, Trouble { affected, since, reason }: Trouble) -> Trouble {
+        let reason = if let Affected::Partition(partition) = affected {
+            format!("stream {}, partition {}: {reason}", self.0, partition.0)
+        } else {
+            format!("stream {}: {reason}", self.0)
+        };
+        Trouble { affected: Affected::Topics, since, reason }
     }
 }
 
@@ -91,26 +118,24 @@ pub enum OpenLogError {
 /// The logs of one storage.
 pub trait Logs: Send + Sync + 'static {
     /// Opens `log`, which is created at the first time. It stays open until the storage is closed: every call answers the
-    /// same log.
+    /// same log. That of a stream gets as many partitions as the cluster has.
     ///
     /// # Errors
     ///
     /// [`OpenLogError`] as described there; other logs are not affected.
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>>;
 
-    /// Opens the log of a stream, as [`Self::open_log`] does.
+    /// Opens the log of a stream, as [`Self::open_log`] does; `partitions` never change. It does not wait for Kafka: until
+    /// the topic is there and right, appends wait and reads are `Unavailable`. Appends may also wait for [`Log::admit`].
     fn open_stream(
         self: Arc<Self>,
         name: StreamName,
-        _partitions: u16,
-    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
-        self.open_log(LogId::Stream(name))
-    }
+        partitions: u16,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>>;
 
-    /// Closes the log of a stream, if it is open, and deletes it, if it is there. Appends to it end with `Closed`.
-    fn delete_stream(self: Arc<Self>, _name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>> {
-        Box::pin(async { Ok(()) })
-    }
+    /// Closes the log of a stream, if it is open, and deletes it, if it is there. Appends and reads end with `Closed`. A
+    /// broker that does not create topics deletes none.
+    fn delete_stream(self: Arc<Self>, name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>>;
 
     /// What does not work now, of all logs and the state; empty when all is well. Waits for nothing: it is asked every second.
     fn troubles(&self) -> Vec<Trouble>;
@@ -147,21 +172,26 @@ impl<L> OpenLogs<L> {
     pub(super) fn get_or_open(
         &self,
         id: &LogId,
-        open: impl FnOnce() -> Result<L, OpenLogError>,
+        open: impl FnOnce() -> Result<Arc<L>, OpenLogError>,
     ) -> Result<Arc<L>, OpenLogError> {
         let mut logs = self.logs.lock();
         let logs = logs.as_mut().ok_or(OpenLogError::Closed)?;
         if let Some(log) = logs.get(id) {
             return Ok(Arc::clone(log));
         }
-        let log = Arc::new(open()?);
+        let log = open()?;
         logs.insert(id.clone(), Arc::clone(&log));
         Ok(log)
     }
 
     /// All that are open now.
-    pub(super) fn present(&self) -> Vec<Arc<L>> {
-        self.logs.lock().iter().flat_map(BTreeMap::values).map(Arc::clone).collect()
+    pub(super) fn present(&self) -> Vec<(LogId, Arc<L>)> {
+        self.logs.lock().iter().flatten().map(|(id, log)| (id.clone(), Arc::clone(log))).collect()
+    }
+
+    /// Takes the log `id` out, if it is open.
+    pub(super) fn remove(&self, id: &LogId) -> Option<Arc<L>> {
+        self.logs.lock().as_mut()?.remove(id)
     }
 
     /// Gives all logs away. None can be opened from now on.
@@ -177,11 +207,11 @@ mod tests {
     #[test]
     fn a_stream_name_can_be_a_folder_and_a_part_of_a_topic() {
         let longest = "a".repeat(63);
-        for name in ["a", "7", "orders-2026", &longest] {
+        for name in ["a", "7", "orders-2026", "chat.7", &longest] {
             assert_eq!(StreamName::parse(name).unwrap().as_str(), name);
         }
         let too_long = "a".repeat(64);
-        for name in ["", "-a", "a-", "A", "a.b", "a/b", "..", "ä", &too_long] {
+        for name in ["", "-a", "a-", "A", "a.b", "a.", "a.+7", "a.7.7", "a/b", "..", "ä", &too_long] {
             assert_eq!(StreamName::parse(name), Err(StreamNameError { name: name.to_owned() }));
         }
     }

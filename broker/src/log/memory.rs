@@ -64,6 +64,19 @@ impl MemoryLog {
         Self::on(Arc::clone(&self.inner.store))
     }
 
+    /// What [`Logs::open_stream`] opens, with its faults at hand.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub fn stream(&self, name: StreamName, partitions: u16) -> Result<Arc<Self>, OpenLogError> {
+        if *self.inner.closed.borrow() {
+            return Err(OpenLogError::Closed);
+        }
+        let store = self.inner.store.stream(&name, name.partitioning(partitions)?);
+        Ok(Arc::clone(self.streams.lock().entry(name).or_insert_with(|| Arc::new(Self::on(store)))))
+    }
+
     fn on(store: Arc<Store>) -> Self {
         let inner = Arc::new(Inner {
             intake: Intake::new(store.partitioning(), RECORD_BYTES_MAX),
@@ -194,6 +207,15 @@ impl Log for MemoryLog {
         })
     }
 
+    fn leap(&self, partition: Partition, known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+        let inner = Arc::clone(&self.inner);
+        Box::pin(async move {
+            inner.check_readable(partition)?;
+            inner.store.leap(partition, known_end);
+            Ok(())
+        })
+    }
+
     fn admit(&self, partition: Partition) {
         self.inner.intake.admit(partition);
     }
@@ -210,22 +232,41 @@ impl Logs for MemoryLog {
         if *self.inner.closed.borrow() {
             return Box::pin(std::future::ready(Err(OpenLogError::Closed)));
         }
-        let log: Arc<dyn Log> = match log {
-            LogId::Cluster => self,
-            LogId::Stream(name) => {
-                let mut streams = self.streams.lock();
-                let store = self.inner.store.stream(&name);
-                Arc::clone(streams.entry(name).or_insert_with(|| Arc::new(Self::on(store)))) as Arc<dyn Log>
+        let partitions = self.inner.store.partitioning().partition_count();
+        match log {
+            LogId::Cluster => Box::pin(std::future::ready(Ok(self as Arc<dyn Log>))),
+            LogId::Stream(name) => self.open_stream(name, partitions),
+        }
+    }
+
+    fn open_stream(
+        self: Arc<Self>,
+        name: StreamName,
+        partitions: u16,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
+        Box::pin(std::future::ready(self.stream(name, partitions).map(|log| log as Arc<dyn Log>)))
+    }
+
+    fn delete_stream(self: Arc<Self>, name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>> {
+        Box::pin(async move {
+            let open = self.streams.lock().remove(&name);
+            if let Some(log) = open {
+                log.inner.faults.abandon_appends();
+                log.close().await;
             }
-        };
-        Box::pin(std::future::ready(Ok(log)))
+            self.inner.store.delete_stream(&name);
+            Ok(())
+        })
     }
 
     fn troubles(&self) -> Vec<Trouble> {
         let unreadable = self.inner.faults.unreadable_since();
         let reason = "it was made unreadable".to_owned();
         let storage = unreadable.map(|since| Trouble { affected: Affected::Storage, since, reason });
-        let streams = self.streams.lock().values().flat_map(|stream| stream.troubles()).collect::<Vec<_>>();
+        let streams = self.streams.lock();
+        let streams = streams
+            .iter()
+            .flat_map(|(name, log)| log.troubles().into_iter().map(|trouble| name.trouble(trouble)));
         storage.into_iter().chain(self.inner.intake.congestion.trouble()).chain(streams).collect()
     }
 

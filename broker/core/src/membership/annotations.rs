@@ -28,10 +28,11 @@ const ROUTE_DIGEST: &str = "tidemill.dev/route-digest";
 const VIEW_NUMBER: &str = "tidemill.dev/view-number";
 const MODE: &str = "tidemill.dev/mode";
 const TIMINGS: &str = "tidemill.dev/timings-ms";
-/// This and the next begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
+/// This and the next two begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
 /// over.
 const LOG: &str = "tidemill.dev/log";
 const TROUBLES: &str = "tidemill.dev/troubles";
+const STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
 const EPOCH: &str = "tidemill.dev/epoch";
 const MEMBER_EPOCH: &str = "tidemill.dev/member-epoch";
 const VIEW_MEMBERS: &str = "tidemill.dev/view-members";
@@ -113,6 +114,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
         ),
         (LOG, signed(lease, lease.log_access.map_or("", log_access_name))),
         (TROUBLES, signed(lease, &lease.troubles)),
+        (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
     ];
     LeaseFields {
         holder_identity: lease

@@ -143,6 +143,7 @@ impl Membership {
             timings: self.timings(),
             log_access: Some(self.log_access()),
             troubles: self.troubles.clone(),
+            streams_revision: self.streams_revision,
             declared_dead: None,
         }
     }

@@ -90,6 +90,8 @@ pub struct MemberLease {
     pub log_access: Option<LogAccess>,
     /// What keeps the member from serving its users, for people and the operator. Brokers do not read it.
     pub troubles: String,
+    /// Of the streams that the holder captures, for the operator.
+    pub streams_revision: u64,
     /// UID of a pod that an administrator has declared dead. Brokers only read it.
     pub declared_dead: Option<String>,
 }
@@ -112,6 +114,7 @@ impl MemberLease {
             timings: Timings::for_members(1),
             log_access: None,
             troubles: String::new(),
+            streams_revision: 0,
             declared_dead: None,
         }
     }

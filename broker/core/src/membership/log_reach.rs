@@ -121,6 +121,12 @@ impl Membership {
         self.decide(now);
     }
 
+    /// Takes the revision of the streams that this broker captures, for the next renewal.
+    pub fn handle_streams_revision(&mut self, revision: u64, now: BootTime) {
+        self.streams_revision = revision;
+        self.decide(now);
+    }
+
     pub(super) fn decide_log_access(&mut self, now: BootTime) {
         let own = &self.config.member;
         let is_peer_better_off = self.serving(now).any(|(member, lease)| {

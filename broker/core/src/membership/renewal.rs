@@ -131,7 +131,10 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.holder != wanted.holder;
     if is_urgent {
         BootTime::ZERO
-    } else if said.reachable != wanted.reachable || said.troubles != wanted.troubles {
+    } else if said.reachable != wanted.reachable
+        || said.troubles != wanted.troubles
+        || said.streams_revision != wanted.streams_revision
+    {
         newest.started + SETTLES
     } else {
         BootTime::MAX

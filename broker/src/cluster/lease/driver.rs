@@ -291,7 +291,8 @@ impl LeaseDriver {
 
     fn take_requests(&mut self) {
         let requests = std::mem::take(&mut *self.state.requests.lock());
-        let Requests { ready, leave, reachable, raised, lost, digest, log_reach, troubles } = requests;
+        let Requests { ready, leave, reachable, raised, lost, digest, log_reach, troubles, streams_revision } =
+            requests;
         if let Some(digest) = digest {
             self.membership.handle_route_digest(digest);
         }
@@ -303,6 +304,9 @@ impl LeaseDriver {
         }
         if let Some(troubles) = troubles {
             self.membership.handle_troubles(troubles, now());
+        }
+        if let Some(revision) = streams_revision {
+            self.membership.handle_streams_revision(revision, now());
         }
         for (group, epoch) in raised {
             self.membership.handle_epoch_raised(group, epoch, now());

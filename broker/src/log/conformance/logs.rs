@@ -4,7 +4,7 @@ use super::{
     Handles, Store, append, append_numbers, numbers, read_to_end, start_append, start_built, within,
 };
 use crate::log::logs::{LogId, Logs, OpenLogError, StreamName};
-use crate::log::{AppendError, Bounds, Log, Sequence};
+use crate::log::{AppendError, Bounds, Log, ReadError, Sequence};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,27 @@ use tidemill_core::partition::Partition;
 const PARTITION: Partition = Partition(1);
 
 fn stream(name: &str) -> LogId {
-    LogId::Stream(StreamName::parse(name).expect("the test has a valid name"))
+    LogId::Stream(named(name))
+}
+
+fn named(name: &str) -> StreamName {
+    StreamName::parse(name).expect("the test has a valid name")
 }
 
 async fn open(logs: &Arc<dyn Logs>, id: LogId) -> Arc<dyn Log> {
-    within("open", Arc::clone(logs).open_log(id)).await.expect("the log can be opened")
+    let opening = match id {
+        LogId::Cluster => Arc::clone(logs).open_log(id),
+        LogId::Stream(name) => Arc::clone(logs).open_stream(name, 2),
+    };
+    let log = within("open", opening).await.expect("the log can be opened");
+    let served = async {
+        while let Err(ReadError::Unavailable { .. }) = log.bounds(PARTITION).await {
+            tokio::task::yield_now().await;
+        }
+    };
+    within("bounds", served).await;
+    log.admit(PARTITION);
+    log
 }
 
 async fn bounds(log: &dyn Log) -> Bounds {
@@ -120,4 +136,56 @@ pub async fn a_storage_that_has_committed_everything_is_in_no_trouble(store: &dy
         }
     };
     within("no trouble", healthy).await;
+}
+
+/// The cluster has more partitions.
+pub async fn streams_have_their_own_partitions_and_are_read_side_by_side(store: &dyn Store) {
+    let logs = store.open().await.logs;
+    let (one, other) = tokio::join!(open(&logs, stream("chat")), open(&logs, stream("chat.7")));
+    let mut readers = [one.reader(PARTITION, 0), other.reader(PARTITION, 0)];
+
+    tokio::join!(append(&*one, PARTITION, "1"), append(&*other, PARTITION, "2"));
+    let beyond = within("append", start_append(&*one, Partition(2), "3")).await;
+
+    assert!(matches!(beyond, Ok(Err(AppendError::Refused { .. }))), "{beyond:?}");
+    for (reader, number) in readers.iter_mut().zip([1, 2]) {
+        assert_eq!(numbers(&super::read_records(&mut **reader, 1).await), [number]);
+    }
+}
+
+/// Whether the end moves is up to the log.
+pub async fn a_leap_loses_no_record_and_is_made_once(store: &dyn Store) {
+    append(&*open(&store.open().await.logs, stream("orders")).await, PARTITION, "1").await;
+    let logs = store.restart().await.logs;
+    let log = open(&logs, stream("orders")).await;
+
+    within("leap", log.leap(PARTITION, 1)).await.expect("the log can leap");
+    let after = bounds(&*log).await;
+    within("leap", log.leap(PARTITION, 1)).await.expect("the log can leap");
+    within("sync", log.sync_state()).await.expect("the state can be synced");
+
+    assert_eq!(bounds(&*log).await, after);
+    assert!(append(&*log, PARTITION, "2").await >= after.end);
+    assert_eq!(contents(&*log).await, [1, 2]);
+}
+
+/// Deleting can be repeated, also of a stream that never was.
+pub async fn a_deleted_stream_ends_its_readers_and_appends_and_the_others_go_on(store: &dyn Store) {
+    let logs = store.open().await.logs;
+    let (former, next) = tokio::join!(open(&logs, stream("chat")), open(&logs, stream("chat.7")));
+    append(&*former, PARTITION, "1").await;
+    let mut reader = former.reader(PARTITION, 0);
+    read_to_end(&mut *reader).await;
+
+    let delete = async {
+        for name in ["chat", "chat", "unknown"] {
+            within("delete", Arc::clone(&logs).delete_stream(named(name))).await.expect("it can be deleted");
+        }
+    };
+    let (read, ()) = tokio::join!(within("read", reader.next()), delete);
+
+    assert_eq!(read, Err(ReadError::Closed));
+    assert_eq!(within("append", start_append(&*former, PARTITION, "2")).await, Ok(Err(AppendError::Closed)));
+    append(&*next, PARTITION, "3").await;
+    assert_eq!(contents(&*next).await, [3]);
 }

@@ -110,11 +110,14 @@ impl Committer {
         loop {
             let is_busy = self.copying.is_some() || self.is_removing;
             let until = if is_busy { Some(Instant::now()) } else { self.unsynced.due() };
-            let batch = self.log.intake.next_batch_until(BATCH, until);
+            let batch = self.log.intake.next_batch_until(BATCH, until.filter(|_| !self.stopped));
             for (done, error) in batch.answers {
                 done(Err(error));
             }
-            self.stopped |= health.is_closed();
+            self.stopped |= self.log.is_closed();
+            if !self.stopped && !batch.appends.is_empty() {
+                self.stopped = self.spare_space().is_err();
+            }
             let (trims, losses) = (self.take_trims(), self.take_losses());
             if self.stopped {
                 self.refuse(batch.appends);
@@ -129,6 +132,9 @@ impl Committer {
             match batch.phase {
                 Phase::Open => {}
                 Phase::Closing => {
+                    if *self.log.is_deleted.borrow() {
+                        self.log.metrics.count_bytes(&mut self.counted, 0, 0);
+                    }
                     self.log.is_finished.send_replace(true);
                 }
                 Phase::Ended => {

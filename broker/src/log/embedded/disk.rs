@@ -64,6 +64,11 @@ impl Shares {
             reserved_bytes: share.clamp(Self::RESERVED_BYTES_MIN, Self::RESERVED_BYTES_MAX),
         }
     }
+
+    /// Appends to streams wait while less is free, so that sessions go on: 256 MiB, or half of a small disk.
+    pub(super) fn spared_by_streams(self) -> u64 {
+        4 * self.reserved_bytes
+    }
 }
 
 /// The disk of this machine.

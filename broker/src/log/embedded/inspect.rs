@@ -13,6 +13,7 @@ pub use dump::{Damage, Dumped, DumpedRecord, Selection};
 use super::directory::{ReadLock, ReadLockError};
 use super::disk::{Disk, FileAt, SystemDisk};
 use super::format::{FormatFault, SegmentHeader};
+use super::leaps::UNSYNCED_FILE;
 use super::open::log_directory;
 use super::segment::segment_path;
 use crate::log::logs::LogId;
@@ -62,6 +63,7 @@ pub enum InspectError {
 
 /// The files of one log.
 struct LogFiles {
+    id: LogId,
     directory: PathBuf,
 }
 
@@ -103,7 +105,7 @@ impl Inspection {
     }
 
     fn log(&self, id: &LogId) -> LogFiles {
-        LogFiles { directory: log_directory(&self.directory, id) }
+        LogFiles { id: id.clone(), directory: log_directory(&self.directory, id) }
     }
 
     /// Whether no broker can have started meanwhile.
@@ -123,6 +125,7 @@ impl LogFiles {
                 (Some(number), Some("segment")) => listing.segments.push(number),
                 (Some(number), Some("index")) => listing.indexes.push(number),
                 (Some(_), Some("new")) => listing.unfinished.push(path),
+                _ if path.ends_with(UNSYNCED_FILE) => {}
                 _ => listing.foreign.push(path),
             }
         }

@@ -4,13 +4,14 @@ use super::Occupancy;
 use super::disk::Disk;
 use super::durability::Durability;
 use super::health::Health;
+use super::leaps::Leaps;
 use super::metrics::EmbeddedMetrics;
 use super::reader::EmbeddedReader;
 use super::segments::Segments;
 use super::state::StateStore;
 use super::tail::Tail;
 use crate::log::intake::Intake;
-use crate::log::{AppendDone, Bounds, BuildRecord, Log, LogReader, Loss, ReadError};
+use crate::log::{AppendDone, Bounds, BuildRecord, LEAP, Log, LogReader, Loss, ReadError};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use std::path::PathBuf;
@@ -19,8 +20,8 @@ use std::thread::JoinHandle;
 use tidemill_core::partition::{Offset, Partition};
 use tokio::sync::{oneshot, watch};
 
-/// Offsets are contiguous, but for those that were lost with the power ([`Log::give_up`]). An append is done when the
-/// [`Durability`] of the storage says so. While the disk is full appends wait and the log is congested.
+/// Offsets are contiguous, but for those that were lost with the power ([`Log::give_up`], [`Log::leap`]). An append is
+/// done when the [`Durability`] of the storage says so. While the disk is full appends wait and the log is congested.
 pub(super) struct EmbeddedLog {
     pub(super) inner: Arc<Inner>,
     committer: Option<JoinHandle<()>>,
@@ -36,6 +37,9 @@ pub(super) struct Inner {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) health: Arc<Health>,
     pub(super) intake: Intake,
+    pub(super) leaps: Leaps,
+    /// Free bytes that the appends of a stream leave to sessions.
+    pub(super) spared_bytes: Option<u64>,
     /// Floors that wait for the committer; bounded by their callers, who wait too.
     pub(super) trims: Mutex<Vec<TrimRequest>>,
     /// Lost offsets to give up that wait for the committer; bounded in the same way.
@@ -44,6 +48,7 @@ pub(super) struct Inner {
     pub(super) tails: Vec<Tail>,
     pub(super) segments: RwLock<Segments>,
     pub(super) metrics: EmbeddedMetrics,
+    pub(super) is_deleted: watch::Sender<bool>,
     /// Whether the intake is closed and everything that it took is committed.
     pub(super) is_finished: watch::Sender<bool>,
 }
@@ -52,7 +57,8 @@ pub(super) struct Inner {
 pub(super) struct LossRequest {
     pub(super) partition: Partition,
     pub(super) until: Offset,
-    pub(super) loss: Loss,
+    /// `None` for a leap: nothing is known to be lost.
+    pub(super) loss: Option<Loss>,
     pub(super) reply: oneshot::Sender<Result<(), ReadError>>,
 }
 
@@ -75,13 +81,27 @@ impl Inner {
         })
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.health.is_closed() || *self.is_deleted.borrow()
+    }
+
+    /// Moves the end of `partition` up to `until`.
+    async fn skip(&self, partition: Partition, until: Offset, loss: Option<Loss>) -> Result<(), ReadError> {
+        self.tail(partition)?;
+        let (reply, replied) = oneshot::channel();
+        self.losses.lock().push(LossRequest { partition, until, loss, reply });
+        self.intake.poke();
+        self.answered(replied).await
+    }
+
     /// Waits for what the committer replies, or for the end of the storage.
     async fn answered(&self, replied: oneshot::Receiver<Result<(), ReadError>>) -> Result<(), ReadError> {
-        let mut closings = self.health.closings();
+        let (mut closings, mut deletions) = (self.health.closings(), self.is_deleted.subscribe());
         tokio::select! {
             biased;
             answer = replied => answer.unwrap_or(Err(ReadError::Closed)),
             _ = closings.wait_for(|closed| *closed) => Err(ReadError::Closed),
+            _ = deletions.wait_for(|deleted| *deleted) => Err(ReadError::Closed),
         }
     }
 }
@@ -96,6 +116,13 @@ impl EmbeddedLog {
         occupancy: Arc<Occupancy>,
     ) -> Self {
         Self { inner, committer: Some(committer), state, durability, _occupancy: occupancy }
+    }
+
+    /// Answers everything with `Closed` from now on. Completes when the committer writes no file any more.
+    pub(super) async fn abandon(&self) {
+        self.inner.is_deleted.send_replace(true);
+        self.inner.intake.close();
+        self.finished().await;
     }
 
     /// Completes when everything that was taken before the intake was closed is committed, or the storage has failed.
@@ -142,7 +169,7 @@ impl Log for EmbeddedLog {
     }
 
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>> {
-        let bounds = if self.inner.health.is_closed() {
+        let bounds = if self.inner.is_closed() {
             Err(ReadError::Closed)
         } else {
             self.inner.tail(partition).map(Tail::bounds)
@@ -154,12 +181,10 @@ impl Log for EmbeddedLog {
         let inner = Arc::clone(&self.inner);
         // The floor must be durable in the state before the log forgets anything: after a power cut a state without it
         // would ask for the records again.
-        let synced = (self.durability != Durability::Fsync).then(|| self.state.sync());
+        let synced = self.sync_state();
         Box::pin(async move {
             inner.tail(partition)?;
-            if let Some(synced) = synced {
-                synced.await.map_err(|_| ReadError::Closed)?;
-            }
+            synced.await?;
             let (reply, replied) = oneshot::channel();
             inner.trims.lock().push(TrimRequest { partition, floor, reply });
             inner.intake.poke();
@@ -174,12 +199,25 @@ impl Log for EmbeddedLog {
         loss: Loss,
     ) -> BoxFuture<'static, Result<(), ReadError>> {
         let inner = Arc::clone(&self.inner);
+        Box::pin(async move { inner.skip(partition, until, Some(loss)).await })
+    }
+
+    fn leap(&self, partition: Partition, known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+        let inner = Arc::clone(&self.inner);
+        let synced = inner.leaps.is_due(partition).then(|| self.sync_state());
         Box::pin(async move {
-            inner.tail(partition)?;
-            let (reply, replied) = oneshot::channel();
-            inner.losses.lock().push(LossRequest { partition, until, loss, reply });
-            inner.intake.poke();
-            inner.answered(replied).await
+            let Some(synced) = synced else { return Ok(()) };
+            synced.await?;
+            let end = inner.tail(partition)?.bounds().end;
+            inner.skip(partition, end.max(known_end).saturating_add(LEAP), None).await
+        })
+    }
+
+    fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
+        let synced = (self.durability != Durability::Fsync).then(|| self.state.sync());
+        Box::pin(async move {
+            let Some(synced) = synced else { return Ok(()) };
+            synced.await.map_err(|_| ReadError::Closed)
         })
     }
 

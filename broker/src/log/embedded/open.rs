@@ -5,6 +5,7 @@ use super::committer::{Resume, new_salt, now_ms};
 use super::directory::{sync_directory, write_whole};
 use super::disk::Disk;
 use super::format::{Base, Layout, SegmentHeader, decode_partitioning, encode_partitioning};
+use super::leaps::UNSYNCED_FILE;
 use super::metrics::EmbeddedMetrics;
 use super::recovery::{Rest, Scan, scan};
 use super::segment::Segment;
@@ -91,6 +92,24 @@ pub(super) fn create_log_directory(data: &Path, log: &LogId) -> Result<PathBuf, 
     }
 }
 
+/// Removes the log of a stream, if it is there. It loses its name first, so that a crash does not leave half a log.
+pub(super) fn remove_stream_directory(data: &Path, name: &StreamName) -> Result<(), OpenStorageError> {
+    let streams = data.join(STREAMS_DIRECTORY);
+    let (path, deleted) = (streams.join(name.as_str()), streams.join(format!("{}.deleted", name.as_str())));
+    let remove = || {
+        if deleted.try_exists()? {
+            std::fs::remove_dir_all(&deleted)?;
+        }
+        if path.try_exists()? {
+            std::fs::rename(&path, &deleted)?;
+            sync_directory(&streams)?;
+            std::fs::remove_dir_all(&deleted)?;
+        }
+        Ok(())
+    };
+    remove().map_err(|source| OpenStorageError::Io { path, source })
+}
+
 /// The logs that the data directory `data` has, that of the cluster first.
 pub(super) fn list_logs(data: &Path) -> io::Result<Vec<LogId>> {
     let mut logs = Vec::new();
@@ -102,7 +121,7 @@ pub(super) fn list_logs(data: &Path) -> io::Result<Vec<LogId>> {
         streams => streams?,
     };
     for stream in streams {
-        // What has another name was not made by a broker and is left alone.
+        // What has another name is being deleted, or was not made by a broker.
         let name = stream?.file_name();
         logs.extend(name.to_str().and_then(|name| StreamName::parse(name).ok()).map(LogId::Stream));
     }
@@ -212,6 +231,7 @@ fn list_segments(directory: &Path) -> Result<Vec<u64>, OpenStorageError> {
             (Some(number), Some("segment")) => numbers.push(number),
             (Some(number), Some("index")) => indexes.push((number, path)),
             (Some(_), Some("new")) => std::fs::remove_file(&path).map_err(io)?,
+            _ if path.ends_with(UNSYNCED_FILE) => {}
             _ => {
                 let reason = "it does not belong to the log".to_owned();
                 return Err(OpenStorageError::Damaged { path, reason });

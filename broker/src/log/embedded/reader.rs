@@ -27,8 +27,9 @@ impl EmbeddedReader {
     async fn read(&mut self, wanted: Option<&[Offset]>) -> Result<ReadEvent, ReadError> {
         let mut ends = self.log.tail(self.partition)?.ends();
         let mut closings = self.log.health.closings();
+        let mut deletions = self.log.is_deleted.subscribe();
         loop {
-            if *closings.borrow_and_update() {
+            if *closings.borrow_and_update() || *deletions.borrow_and_update() {
                 return Err(ReadError::Closed);
             }
             ends.borrow_and_update();
@@ -51,6 +52,7 @@ impl EmbeddedReader {
                     tokio::select! {
                         _ = ends.changed() => {}
                         _ = closings.changed() => {}
+                        _ = deletions.changed() => {}
                     }
                     continue;
                 }
@@ -76,6 +78,7 @@ impl EmbeddedReader {
             Found::Record(segment, kind) => (segment, kind),
             Found::Skipped(next) => {
                 self.position = next;
+                self.end_yielded = false;
                 return Ok(None);
             }
             Found::Gone => {
@@ -103,7 +106,7 @@ impl EmbeddedReader {
             Ok((positions, records))
         });
         let read: Result<_, SegmentFault> = reading.await.map_err(|_| ReadError::Closed)?;
-        if read.is_err() && !self.log.segments.read().has(number) {
+        if read.is_err() && (self.log.is_closed() || !self.log.segments.read().has(number)) {
             // The segment was removed while it was read. What is still needed of it was copied before.
             return Ok(None);
         }

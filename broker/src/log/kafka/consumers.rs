@@ -6,7 +6,7 @@ use parking_lot::{Condvar, Mutex};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::error::{KafkaError, KafkaResult};
-use rdkafka::{Offset as KafkaOffset, TopicPartitionList};
+use rdkafka::{Message as _, Offset as KafkaOffset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +16,9 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::{Consumer, Context, Fetch, Isolation, ReaderOptions, assigned_consumer, restore_sight};
 use tokio::sync::Notify;
 
-/// Most consumers of one topic, which is the most readers of one partition at the same time.
+/// Most consumers of one pool, which is the most readers of one partition at the same time.
 const CONSUMERS_MAX: usize = 16;
-/// Threads that the consumers of one topic may have together: a client has one for each Kafka broker. With many of them
+/// Threads that the consumers of one pool may have together: a client has one for each Kafka broker. With many of them
 /// there are fewer consumers, and readers take turns.
 const THREADS_MAX: usize = 160;
 /// Threads of a consumer in addition to those, with the one that serves it here.
@@ -41,12 +41,23 @@ pub(super) struct Reading {
     pub(super) fetch_wait: Duration,
 }
 
-/// The consumers of one topic.
+/// The consumers that read one topic.
 pub(super) struct Consumers {
     settings: Arc<KafkaSettings>,
-    reading: Arc<Reading>,
+    reading: Reading,
     pool: Arc<Mutex<Pool>>,
     freed: Arc<Notify>,
+    end: Arc<PoolEnd>,
+}
+
+/// Ends the consumers when no topic uses them any more.
+struct PoolEnd(Arc<Mutex<Pool>>);
+
+/// What a consumer can have once.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    topic: String,
+    partition: Partition,
 }
 
 #[derive(Default)]
@@ -67,23 +78,41 @@ pub(super) enum AttachError {
 
 impl Consumers {
     pub(super) fn new(settings: Arc<KafkaSettings>, reading: Reading) -> Self {
-        Self { settings, reading: Arc::new(reading), pool: Arc::default(), freed: Arc::new(Notify::new()) }
+        let pool = Arc::default();
+        let end = Arc::new(PoolEnd(Arc::clone(&pool)));
+        Self { settings, reading, pool, freed: Arc::new(Notify::new()), end }
+    }
+
+    /// The same consumers, for another topic.
+    pub(super) fn of_topic(&self, topic: String) -> Self {
+        Self {
+            settings: Arc::clone(&self.settings),
+            reading: Reading { topic, ..self.reading },
+            pool: Arc::clone(&self.pool),
+            freed: Arc::clone(&self.freed),
+            end: Arc::clone(&self.end),
+        }
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        &self.reading.topic
     }
 
     /// Starts to fetch `partition` from `position`. Blocks shortly.
     pub(super) fn attach(&self, partition: Partition, position: Offset) -> Result<Attachment, AttachError> {
-        let pooled = self.reserve(partition)?;
+        let place = Place { topic: self.reading.topic.clone(), partition };
+        let pooled = self.reserve(&place)?;
         let wake = Arc::new(Notify::new());
         // The queue is split off first, so that not one record goes to the shared queue.
         let topic = &self.reading.topic;
         let queue = pooled.consumer.split_partition_queue(topic, partition.0.into());
-        let mut attachment = Attachment { pooled, partition, queue, wake };
+        let mut attachment = Attachment { pooled, place, queue, wake };
         let Some(queue) = &mut attachment.queue else {
             return Err(AttachError::Client(KafkaError::Subscription(topic.clone())));
         };
         let woken = Arc::clone(&attachment.wake);
         queue.set_nonempty_callback(move || woken.notify_one());
-        attachment.pooled.consumer.incremental_assign(&one(topic, partition, Some(position))?)?;
+        attachment.pooled.consumer.incremental_assign(&one(&attachment.place, Some(position))?)?;
         Ok(attachment)
     }
 
@@ -98,20 +127,20 @@ impl Consumers {
         pool.consumers.iter().for_each(|pooled| pooled.is_retired.store(true, Ordering::SeqCst));
     }
 
-    fn reserve(&self, partition: Partition) -> Result<Arc<Pooled>, AttachError> {
-        if let Some(pooled) = self.pool.lock().free(partition) {
+    fn reserve(&self, place: &Place) -> Result<Arc<Pooled>, AttachError> {
+        if let Some(pooled) = self.pool.lock().free(place) {
             return Ok(pooled);
         }
         let most = self.most()?;
         let mut pool = self.pool.lock();
         // Another reader may have added one meanwhile.
-        if let Some(pooled) = pool.free(partition) {
+        if let Some(pooled) = pool.free(place) {
             return Ok(pooled);
         }
         if pool.serving().count() >= most {
             return Err(AttachError::Busy);
         }
-        let pooled = self.start_consumer(partition)?;
+        let pooled = self.start_consumer(place)?;
         pool.most = None;
         pool.consumers.push(Arc::clone(&pooled));
         Ok(pooled)
@@ -134,7 +163,7 @@ impl Consumers {
         Ok(most)
     }
 
-    fn start_consumer(&self, partition: Partition) -> KafkaResult<Arc<Pooled>> {
+    fn start_consumer(&self, place: &Place) -> KafkaResult<Arc<Pooled>> {
         let options = ReaderOptions {
             role: self.reading.role,
             group: &super::consumer_group(&self.settings.topics.log()),
@@ -145,8 +174,7 @@ impl Consumers {
         };
         let pooled = Arc::new(Pooled {
             consumer: Arc::new(assigned_consumer(&self.settings.client, options)?),
-            reading: Arc::clone(&self.reading),
-            used: Mutex::new(BTreeSet::from([partition.0])),
+            used: Mutex::new(BTreeSet::from([place.clone()])),
             is_retired: AtomicBool::new(false),
             detached: Mutex::default(),
             wake: Condvar::new(),
@@ -163,9 +191,9 @@ impl Consumers {
     }
 }
 
-impl Drop for Consumers {
+impl Drop for PoolEnd {
     fn drop(&mut self) {
-        let consumers = std::mem::take(&mut self.pool.lock().consumers);
+        let consumers = std::mem::take(&mut self.0.lock().consumers);
         for pooled in &consumers {
             pooled.detached.lock().ended = true;
             pooled.wake.notify_one();
@@ -184,18 +212,17 @@ impl Pool {
         self.consumers.iter().filter(|pooled| !pooled.is_retired())
     }
 
-    /// Takes a place in a consumer that does not have `partition` yet.
-    fn free(&self, partition: Partition) -> Option<Arc<Pooled>> {
-        self.serving().find(|pooled| pooled.used.lock().insert(partition.0)).map(Arc::clone)
+    /// Takes `place` in a consumer where it is free.
+    fn free(&self, place: &Place) -> Option<Arc<Pooled>> {
+        self.serving().find(|pooled| pooled.used.lock().insert(place.clone())).map(Arc::clone)
     }
 }
 
 /// One consumer of the pool.
 struct Pooled {
     consumer: Arc<Consumer>,
-    reading: Arc<Reading>,
     /// The partitions that are assigned. Places are taken under the lock of the pool.
-    used: Mutex<BTreeSet<u16>>,
+    used: Mutex<BTreeSet<Place>>,
     is_retired: AtomicBool,
     detached: Mutex<Detached>,
     wake: Condvar,
@@ -207,7 +234,7 @@ struct Pooled {
 /// was unassigned.
 #[derive(Default)]
 struct Detached {
-    queues: Vec<(Partition, Option<PartitionQueue<Context>>)>,
+    queues: Vec<(Place, Option<PartitionQueue<Context>>)>,
     ended: bool,
 }
 
@@ -228,17 +255,17 @@ impl Pooled {
                 }
                 (std::mem::take(&mut detached.queues), detached.ended)
             };
-            for (partition, queue) in left {
+            for (place, queue) in left {
                 drop(queue);
-                self.unassign(partition);
+                self.unassign(&place);
             }
             restore_sight(&self.consumer);
             while let Some(event) = self.consumer.poll(Duration::ZERO) {
                 match event {
                     // Every partition has a queue of its own.
-                    Ok(_) => {
+                    Ok(message) => {
                         tracing::error!(
-                            topic = self.reading.topic,
+                            topic = message.topic(),
                             "a record came outside its partition's queue"
                         );
                     }
@@ -255,13 +282,13 @@ impl Pooled {
         }
     }
 
-    fn unassign(&self, partition: Partition) {
-        let unassigned = one(&self.reading.topic, partition, None)
-            .and_then(|partitions| self.consumer.incremental_unassign(&partitions));
+    fn unassign(&self, place: &Place) {
+        let unassigned =
+            one(place, None).and_then(|partitions| self.consumer.incremental_unassign(&partitions));
         if let Err(error) = unassigned {
-            tracing::debug!(%error, partition = partition.0, "not unassigned");
+            tracing::debug!(%error, partition = place.partition.0, "not unassigned");
         }
-        self.used.lock().remove(&partition.0);
+        self.used.lock().remove(place);
         self.freed.notify_waiters();
     }
 
@@ -279,7 +306,7 @@ impl Pooled {
 /// A reader's place in a consumer. Dropped, it ends the fetch.
 pub(super) struct Attachment {
     pooled: Arc<Pooled>,
-    partition: Partition,
+    place: Place,
     queue: Option<PartitionQueue<Context>>,
     wake: Arc<Notify>,
 }
@@ -297,14 +324,14 @@ impl Attachment {
 
     /// Fetches from `position` on, without waiting. Records from before may still be in the queue.
     pub(super) fn seek(&self, position: Offset) -> KafkaResult<()> {
-        let topic = &self.pooled.reading.topic;
-        self.pooled.consumer.seek(topic, self.partition.0.into(), kafka_offset(position), Duration::ZERO)
+        let Place { topic, partition } = &self.place;
+        self.pooled.consumer.seek(topic, partition.0.into(), kafka_offset(position), Duration::ZERO)
     }
 
     /// Makes the consumer bring nothing more of the partition, and not say so.
     #[cfg(test)]
     pub(super) fn lose_partition(&self) {
-        let partition = one(&self.pooled.reading.topic, self.partition, None);
+        let partition = one(&self.place, None);
         partition.and_then(|partition| self.pooled.consumer.pause(&partition)).unwrap();
     }
 
@@ -323,13 +350,13 @@ impl Attachment {
 impl Drop for Attachment {
     fn drop(&mut self) {
         // Unassigning can block, so the consumer's thread does it.
-        self.pooled.detached.lock().queues.push((self.partition, self.queue.take()));
+        self.pooled.detached.lock().queues.push((self.place.clone(), self.queue.take()));
         self.pooled.wake.notify_one();
     }
 }
 
 /// A list of one partition, at `position` if given.
-fn one(topic: &str, partition: Partition, position: Option<Offset>) -> KafkaResult<TopicPartitionList> {
+fn one(Place { topic, partition }: &Place, position: Option<Offset>) -> KafkaResult<TopicPartitionList> {
     let mut partitions = TopicPartitionList::with_capacity(1);
     match position {
         Some(position) => {

@@ -2,7 +2,7 @@
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
-use super::consumers::Reading;
+use super::consumers::{Consumers, Reading};
 use super::index::KafkaIndex;
 use super::producer::Appender;
 use super::source::Source;
@@ -44,6 +44,30 @@ impl KafkaLog {
             Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait: FETCH_WAIT };
         let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
         Ok(Self { appender, source, index: None, topics })
+    }
+
+    /// Serves the topic of `consumers` from [`Self::release`] on. Until then appends wait and reads fail.
+    pub(super) fn unchecked(
+        settings: &Arc<KafkaSettings>,
+        consumers: Consumers,
+        clients: Arc<SharedClients>,
+    ) -> KafkaResult<Self> {
+        let appender =
+            Appender::dormant(Arc::clone(settings), consumers.topic().to_owned(), clients.metrics().clone())?;
+        let source = Arc::new(Source::unchecked(settings, clients, consumers, appender.closings()));
+        Ok(Self { appender, source, index: None, topics: Arc::new(TopicCheck::passed()) })
+    }
+
+    /// The topic is as it must be.
+    pub(super) fn release(&self) {
+        self.appender.release();
+        self.source.release();
+    }
+
+    /// Closes without waiting for Kafka: what it has not confirmed is answered `Closed`.
+    pub(super) async fn abandon(&self) {
+        self.appender.abandon();
+        self.close().await;
     }
 
     /// Trims `index` with the log.

@@ -6,6 +6,7 @@
 //! But no record is there without all records before it of the same partition: owners can drop what they have read by its
 //! sequence number.
 
+mod dormancy;
 mod findings;
 mod inquiry;
 mod pipeline;
@@ -28,7 +29,7 @@ use queue::{Append, Queue};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use signals::{Phase, Signals};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 use tidemill_core::partition::Partition;
@@ -61,6 +62,8 @@ struct Shared {
     metrics: KafkaMetrics,
     /// Larger records are refused.
     record_bytes_max: AtomicUsize,
+    /// A dormant appender may start its producer.
+    is_released: AtomicBool,
 }
 
 struct Lane {
@@ -102,9 +105,24 @@ impl Appender {
         metrics: KafkaMetrics,
         patience: Patience,
     ) -> KafkaResult<Self> {
+        let shared = Self::share(settings, topic, metrics);
+        let client = Client::start(&shared, 1)?;
+        Self::pump(shared, Some(client), patience)
+    }
+
+    /// Has no producer, and none of its threads, until it is released and has an append.
+    pub(super) fn dormant(
+        settings: Arc<KafkaSettings>,
+        topic: String,
+        metrics: KafkaMetrics,
+    ) -> KafkaResult<Self> {
+        Self::pump(Self::share(settings, topic, metrics), None, Patience::USUAL)
+    }
+
+    fn share(settings: Arc<KafkaSettings>, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
         let lane =
             |_| Mutex::new(Lane { queue: Queue::default(), producer: 1, producer_from: 0, client: None });
-        let shared = Arc::new(Shared {
+        Arc::new(Shared {
             has_keys: topic == settings.topics.retained(),
             topic,
             lanes: settings.partitioning.partitions().map(lane).collect(),
@@ -114,20 +132,34 @@ impl Appender {
             findings: Mutex::default(),
             metrics,
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max()),
+            is_released: AtomicBool::new(false),
             settings,
-        });
+        })
+    }
+
+    fn pump(shared: Arc<Shared>, client: Option<Arc<Client>>, patience: Patience) -> KafkaResult<Self> {
         let (closing, closed) = tokio::sync::watch::channel(false);
-        let client = Client::start(&shared, 1)?;
-        let pump = Pump::new(Arc::clone(&shared), client, patience, closing);
+        let pumped = Arc::clone(&shared);
+        let run = move || {
+            if let Some(client) = client.or_else(|| dormancy::wait_for_need(&pumped, &closing)) {
+                Pump::new(pumped, client, patience, closing).run();
+            }
+        };
         let pump = std::thread::Builder::new()
             .name("tidemill-pump".to_owned())
-            .spawn(move || pump.run())
+            .spawn(run)
             .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
         Ok(Self { shared, closed, pump: Some(pump) })
     }
 
     pub(super) fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
         self.shared.append(partition, build, done);
+    }
+
+    /// Lets a dormant appender append: its topic is as it must be.
+    pub(super) fn release(&self) {
+        self.shared.is_released.store(true, Ordering::Release);
+        self.shared.signals.poke();
     }
 
     pub(super) fn congestion(&self) -> &Congestion {
@@ -153,6 +185,11 @@ impl Appender {
     /// Takes no more appends; what was taken is answered within a bound.
     pub(super) fn close(&self) {
         self.shared.signals.advance(Phase::Closing);
+    }
+
+    /// Closes without waiting for Kafka.
+    pub(super) fn abandon(&self) {
+        self.shared.signals.advance(Phase::Abandoned);
     }
 
     /// Tells when everything is answered and the log is closed.
@@ -202,6 +239,16 @@ impl Shared {
         self.congestion.add(bytes);
         lane.queue.push(Append { record, done });
         self.hand_over(partition, &mut lane);
+        if sequence == 0 {
+            // The pump may be dormant.
+            self.signals.poke();
+        }
+    }
+
+    /// Takes out all that waits, and answers it with `error`.
+    fn refuse_waiting(&self, error: &AppendError) {
+        let waiting: Vec<_> = self.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
+        waiting.into_iter().for_each(|append| self.answer(append, Err(error.clone())));
     }
 
     fn key_of(&self, record: &Bytes) -> Option<(TopicName, bool)> {

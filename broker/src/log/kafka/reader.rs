@@ -169,6 +169,8 @@ impl KafkaReader {
                 }
                 Polled::Nothing => {}
             }
+            // A reader of another topic may have retired the consumer.
+            seat.leave_if_retired();
             watch.pass(next.max(self.brought_to));
             tokio::select! {
                 () = wake.notified() => {}

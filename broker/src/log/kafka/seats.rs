@@ -142,7 +142,7 @@ impl Seat {
         }
     }
 
-    fn leave_if_retired(&self) -> bool {
+    pub(super) fn leave_if_retired(&self) -> bool {
         let is_retired = self.with(|taken| taken.attachment.is_retired()) == Some(true);
         if is_retired {
             self.leave();

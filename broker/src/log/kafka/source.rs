@@ -22,9 +22,12 @@ const LOOK_PAUSE: Duration = Duration::from_secs(2);
 /// The least time for each partition between two such questions of its reader: they cost next to nothing, but all partitions
 /// may be silent at the same time.
 const LOOK_SHARE: Duration = Duration::from_millis(20);
+/// How long a read waits for a topic that may just be being created.
+const RELEASE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Source {
     topic: String,
+    is_released: watch::Sender<bool>,
     clients: Arc<SharedClients>,
     pub(super) seats: Seats,
     pub(super) looks: Semaphore,
@@ -42,15 +45,39 @@ impl Source {
         reading: Reading,
         closed: watch::Receiver<bool>,
     ) -> Self {
+        Self::of(settings, clients, Consumers::new(Arc::clone(settings), reading), closed)
+    }
+
+    /// For a topic that cannot be read before [`Self::release`].
+    pub(super) fn unchecked(
+        settings: &KafkaSettings,
+        clients: Arc<SharedClients>,
+        consumers: Consumers,
+        closed: watch::Receiver<bool>,
+    ) -> Self {
+        Self { is_released: watch::Sender::new(false), ..Self::of(settings, clients, consumers, closed) }
+    }
+
+    fn of(
+        settings: &KafkaSettings,
+        clients: Arc<SharedClients>,
+        consumers: Consumers,
+        closed: watch::Receiver<bool>,
+    ) -> Self {
         Self {
-            topic: reading.topic.clone(),
+            topic: consumers.topic().to_owned(),
+            is_released: watch::Sender::new(true),
             clients,
-            seats: Seats::new(Consumers::new(Arc::clone(settings), reading)),
+            seats: Seats::new(consumers),
             looks: Semaphore::new(LOOKS_MAX),
             look_pause: LOOK_PAUSE.max(LOOK_SHARE * u32::from(settings.partitioning.partition_count())),
             troubles: Troubles::default(),
             closed,
         }
+    }
+
+    pub(super) fn release(&self) {
+        self.is_released.send_replace(true);
     }
 
     pub(super) fn topic(&self) -> &str {
@@ -84,6 +111,10 @@ impl Source {
         let unavailable = |reason: String| ReadError::Unavailable { partition: partition.0, reason };
         if *self.closed.borrow() {
             return Err(ReadError::Closed);
+        }
+        let mut released = self.is_released.subscribe();
+        if tokio::time::timeout(RELEASE_MAX, released.wait_for(|released| *released)).await.is_err() {
+            return Err(unavailable(format!("topic {} is not ready in Kafka", self.topic)));
         }
         let (probe, topic) = (self.clients.probe(), self.topic.clone());
         let asking = tokio::task::spawn_blocking(move || watermarks(&probe, &topic, partition.0.into()));

@@ -2,7 +2,7 @@
 
 use super::retained::RetainedMessages;
 use crate::log::logs::StreamName;
-use crate::log::{Bounds, Loss, READ_BYTES_MAX, READ_RECORDS_MAX, ReadError, StoredRecord};
+use crate::log::{Bounds, LEAP, Loss, READ_BYTES_MAX, READ_RECORDS_MAX, ReadError, StoredRecord};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +54,8 @@ struct PartitionLog {
     start: Offset,
     end: watch::Sender<Offset>,
     appended: u64,
+    /// Its tail was lost since the last leap.
+    must_leap: bool,
 }
 
 /// Milliseconds since the Unix epoch.
@@ -71,6 +73,7 @@ impl Store {
                 start: 0,
                 end: watch::Sender::new(0),
                 appended: 0,
+                must_leap: false,
             })
         };
         Self {
@@ -87,10 +90,20 @@ impl Store {
     }
 
     /// The log of a stream, empty at first.
-    pub(super) fn stream(&self, name: &StreamName) -> Arc<Self> {
+    pub(super) fn stream(&self, name: &StreamName, partitioning: Partitioning) -> Arc<Self> {
         let mut streams = self.streams.lock();
-        let empty = || Arc::new(Self::new(self.partitioning, self.offsets));
+        let empty = || {
+            Arc::new(Self {
+                has_other_writers: self.has_other_writers().into(),
+                is_of_one_broker: self.is_of_one_broker().into(),
+                ..Self::new(partitioning, self.offsets)
+            })
+        };
         Arc::clone(streams.entry(name.clone()).or_insert_with(empty))
+    }
+
+    pub(super) fn delete_stream(&self, name: &StreamName) {
+        self.streams.lock().remove(name);
     }
 
     pub(super) fn partitioning(&self) -> Partitioning {
@@ -163,6 +176,15 @@ impl Store {
         let mut log = self.partition(partition).lock();
         log.records.split_off(&from);
         log.end.send_replace(from);
+        log.must_leap = !self.has_other_writers();
+    }
+
+    /// See [`crate::log::Log::leap`].
+    pub(super) fn leap(&self, partition: Partition, known_end: Offset) {
+        let mut log = self.partition(partition).lock();
+        if std::mem::take(&mut log.must_leap) {
+            log.end.send_modify(|end| *end = known_end.max(*end) + LEAP);
+        }
     }
 
     /// See [`super::MemoryLog::age`].

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{
     CONTAINER, DECLARED_DEAD, DecodeError, ENDPOINT, EPOCH, FORMAT, LOG, LeaseFields, MEMBER_EPOCH, MODE,
-    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, TIMINGS, TROUBLES, VERDICT, VIEW_HISTORY,
-    VIEW_MEMBERS, VIEW_NUMBER,
+    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STREAMS_REVISION, TIMINGS, TROUBLES, VERDICT,
+    VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
 };
 use crate::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use crate::membership::lease::{
@@ -60,6 +60,7 @@ impl<'a> Reader<'a> {
             _ => None,
         };
         let troubles = self.signed(TROUBLES, holder.as_ref()).to_owned();
+        let streams_revision = self.signed(STREAMS_REVISION, holder.as_ref()).parse().unwrap_or_default();
         Ok(MemberLease {
             holder,
             epoch,
@@ -74,6 +75,7 @@ impl<'a> Reader<'a> {
             timings: self.timings()?,
             log_access,
             troubles,
+            streams_revision,
             declared_dead,
         })
     }

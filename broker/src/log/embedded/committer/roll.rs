@@ -49,9 +49,10 @@ impl Committer {
         std::mem::take(&mut *self.log.losses.lock())
     }
 
-    /// Continues partitions above the offsets that the state knows and the log has lost.
+    /// Continues partitions above the offsets that the state knows and the log has lost, or may have.
     pub(super) fn give_up(&mut self, losses: Vec<LossRequest>) -> Result<(), Stopped> {
         let mut skipped = Vec::new();
+        let mut leapt = Vec::new();
         let mut replies = Vec::new();
         for LossRequest { partition, until, loss, reply } in losses {
             let Some(tail) = self.log.tails.get(usize::from(partition.0)) else { continue };
@@ -59,7 +60,11 @@ impl Committer {
             if until <= end {
                 // The caller may have stopped waiting.
                 let _ = reply.send(Ok(()));
-            } else if loss == Loss::Foreseen && self.unsynced.durability() == Durability::Fsync {
+            } else if loss.is_none() {
+                leapt.push(partition);
+                skipped.push((partition, until));
+                replies.push(reply);
+            } else if loss == Some(Loss::Foreseen) && self.unsynced.durability() == Durability::Fsync {
                 let (partition, offset) = (partition.0, until);
                 let _ = reply.send(Err(ReadError::OutOfRange { partition, offset, start, end }));
             } else {
@@ -80,9 +85,11 @@ impl Committer {
         }
         let rolled = self.roll(&skipped);
         if rolled.is_ok() {
-            for (partition, until) in skipped {
-                self.log.tails[usize::from(partition.0)].skip(until);
+            for (partition, _) in skipped {
+                let index = usize::from(partition.0);
+                self.log.tails[index].skip(self.next[index]);
             }
+            leapt.into_iter().for_each(|partition| self.log.leaps.note_done(partition));
         }
         for reply in replies {
             let _ = reply.send(if rolled.is_ok() { Ok(()) } else { Err(ReadError::Closed) });

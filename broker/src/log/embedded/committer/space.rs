@@ -48,12 +48,33 @@ impl Committer {
         Ok(())
     }
 
+    /// Keeps the appends of a stream waiting while the space that is left belongs to sessions. Trims and leaps go on.
+    pub(super) fn spare_space(&mut self) -> Result<(), Stopped> {
+        let Some(spared) = self.log.spared_bytes else { return Ok(()) };
+        let log = Arc::clone(&self.log);
+        let mut full = Full { log: &log, is_full: false };
+        while log.disk.available(&log.directory).is_ok_and(|free| free < spared) {
+            full.begin();
+            self.turn(Vec::new(), self.take_trims(), self.take_losses(), Phase::Open)?;
+            self.sync()?;
+            if self.copying.is_none() && !self.is_removing {
+                log.intake.pause(FULL_PAUSE);
+            }
+            if log.intake.phase() != Phase::Open || log.is_closed() {
+                return Err(Stopped);
+            }
+        }
+        Ok(())
+    }
+
     /// How much is free. A file system that does not tell is written to until it refuses.
     pub(super) fn space(&self) -> Space {
         let reserved = self.shares.reserved_bytes;
         match self.log.disk.available(&self.log.directory) {
             Ok(free) if free < reserved => Space::Full,
-            Ok(free) if free < reserved.saturating_mul(2) => Space::Short,
+            Ok(free) if free < reserved.saturating_add(self.log.spared_bytes.unwrap_or(reserved)) => {
+                Space::Short
+            }
             Ok(_) | Err(_) => Space::Ample,
         }
     }

@@ -122,7 +122,7 @@ impl LogFiles {
     /// Reads every file of the log; answers where its partitions stand.
     fn check(&self, report: &mut Report) -> Result<Vec<PartitionReport>, InspectError> {
         let listing = self.list()?;
-        let mut survey = Survey::default();
+        let mut survey = Survey::of(&self.id);
         for (index, number) in listing.segments.iter().enumerate() {
             if let Some(before) = survey.number.filter(|before| before + 1 < *number) {
                 let missing = match (before + 1, number - 1) {

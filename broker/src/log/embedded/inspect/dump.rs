@@ -90,7 +90,21 @@ impl Inspection {
         selection: Selection,
         tell: &mut dyn FnMut(Dumped) -> ControlFlow<()>,
     ) -> Result<(), InspectError> {
-        let log = self.log(&LogId::Cluster);
+        self.dump_log(&LogId::Cluster, selection, tell)
+    }
+
+    /// The same for any log.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub fn dump_log(
+        &self,
+        id: &LogId,
+        selection: Selection,
+        tell: &mut dyn FnMut(Dumped) -> ControlFlow<()>,
+    ) -> Result<(), InspectError> {
+        let log = self.log(id);
         let numbers = log.list()?.segments;
         self.check_selection(selection, &log, &numbers)?;
         let mut overview = Overview::default();
@@ -115,7 +129,10 @@ impl Inspection {
     ) -> Result<(), InspectError> {
         let Some(Partition(partition)) = selection.partition else { return Ok(()) };
         let stored = std::fs::read(self.directory.join("partitioning"));
-        let stored = stored.ok().and_then(|bytes| decode_partitioning(&bytes).ok());
+        let stored = stored
+            .ok()
+            .filter(|_| log.id == LogId::Cluster)
+            .and_then(|bytes| decode_partitioning(&bytes).ok());
         let mut partitions = stored.map(|partitioning| usize::from(partitioning.partition_count()));
         for number in numbers {
             if partitions.is_none() {

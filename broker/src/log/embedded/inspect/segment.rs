@@ -8,6 +8,8 @@ use super::check::{Condition, FileReport, PartitionReport, Report};
 use super::contents::Contents;
 use super::segment_index::compare;
 use super::{InspectError, SegmentFile, disk, reader};
+use crate::log::LEAP;
+use crate::log::logs::LogId;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -31,6 +33,7 @@ pub(super) struct Survey {
     copies: BTreeMap<Partition, Copies>,
     /// A power cut can have taken records that were acknowledged.
     has_unsynced: bool,
+    can_leap: bool,
 }
 
 /// Where a segment is in the log.
@@ -41,6 +44,10 @@ pub(super) struct Standing {
 }
 
 impl Survey {
+    pub(super) fn of(log: &LogId) -> Self {
+        Self { can_leap: *log != LogId::Cluster, ..Self::default() }
+    }
+
     /// Checks the next segment.
     pub(super) fn check(
         &mut self,
@@ -176,7 +183,7 @@ impl Survey {
                 continue;
             }
             let offsets = format!("partition {}: offsets {floor} to {}", partition.0, first - 1);
-            if self.has_unsynced {
+            if self.has_unsynced || (self.can_leap && first - floor >= LEAP) {
                 // Which offsets were given up is only known as long as the segment is there that was begun then.
                 let note =
                     format!("{offsets} are not there: given up after a power cut, if no segment was removed");

@@ -89,6 +89,7 @@ async fn the_logs_of_streams_are_checked_too() {
     let opened = scene.open();
     let id = LogId::Stream(StreamName::parse("orders").unwrap());
     let stream = Arc::clone(&opened.storage).open_log(id.clone()).await.unwrap();
+    stream.admit(PARTITION);
     for number in 0..3_u8 {
         append(&*stream, PARTITION, &[number; 90]);
     }

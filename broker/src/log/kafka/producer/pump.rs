@@ -96,7 +96,7 @@ impl Pump {
             }
             if phase != Phase::Open {
                 let ends = *self.close_ends.get_or_insert(now + CLOSE_MAX);
-                if phase == Phase::Ended || self.shared.congestion.is_empty() || now >= ends {
+                if phase >= Phase::Abandoned || self.shared.congestion.is_empty() || now >= ends {
                     self.close();
                 }
             }
@@ -234,12 +234,7 @@ impl Pump {
     fn close(&self) {
         self.shared.signals.retire(self.client.number);
         self.detach(Duration::ZERO);
-        for lane in &self.shared.lanes {
-            let waiting: Vec<_> = lane.lock().queue.drain().collect();
-            for append in waiting {
-                self.shared.answer(append, Err(AppendError::Closed));
-            }
-        }
+        self.shared.refuse_waiting(&AppendError::Closed);
         self.closed.send_replace(true);
     }
 }

@@ -11,6 +11,8 @@ pub(super) enum Phase {
     Open,
     /// No; what was taken may still be committed.
     Closing,
+    /// No, and nobody waits for what was taken.
+    Abandoned,
     /// The handle is gone.
     Ended,
 }
@@ -80,6 +82,11 @@ impl Signals {
             state.cause = Some(Cause::Failed { reason: reason.to_owned() });
             self.wake.notify_one();
         }
+    }
+
+    /// Ends the present wait of the pump, if it waits.
+    pub(super) fn poke(&self) {
+        self.wake.notify_one();
     }
 
     pub(super) fn renew(&self) {
