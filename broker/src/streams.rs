@@ -33,6 +33,7 @@ use tidemill_core::stream::call::Request;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 pub struct StreamParts {
     pub own: Member,
@@ -160,7 +161,17 @@ impl Streams {
 
     /// Dropped while it waits, it has taken nothing; dropped while it takes, that counts as offered.
     pub async fn receive(&self, name: &str, request: Receive) -> Result<Received, StreamError> {
-        Box::pin(receive::receive(&self.asking(name)?, &request)).await
+        self.receive_until(name, request, &CancellationToken::new()).await
+    }
+
+    /// `stop` ends the waiting, but nothing that is being taken.
+    pub async fn receive_until(
+        &self,
+        name: &str,
+        request: Receive,
+        stop: &CancellationToken,
+    ) -> Result<Received, StreamError> {
+        Box::pin(receive::receive(&self.asking(name)?, &request, stop)).await
     }
 
     /// Completes when it is stored. Returns the ids whose verdict did not count.

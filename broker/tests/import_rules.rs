@@ -124,6 +124,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("kube", &["broker/src/cluster/lease", "operator/", "crds/", "e2e/"]),
     ("k8s_openapi", &["broker/src/cluster/lease", "operator/", "crds/", "e2e/"]),
     ("fjall", &["broker/src/log/embedded"]),
+    ("parquet", &["broker/archive/src/segment"]),
+    ("object_store", &["broker/archive/src/store"]),
 ];
 
 /// `(files, words)`: these files must not contain these words, because the files are pure or the work belongs to another

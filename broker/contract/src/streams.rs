@@ -4,7 +4,7 @@ mod archive;
 mod catalog;
 mod words;
 
-pub use archive::StreamArchive;
+pub use archive::{Location, Scheme, StreamArchive};
 pub use catalog::{Catalog, MadeStream};
 pub use words::{Deliveries, StreamKey};
 

@@ -86,7 +86,7 @@ impl StreamName {
         } else {
             format!("stream {}: {reason}", self.0)
         };
-        Trouble { affected: Affected::Topics, since, reason }
+        Trouble { affected: Affected::Streams, since, reason }
     }
 }
 

@@ -12,6 +12,7 @@ use tidemill_core::stream::receipt::Receipt;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Start, Token, TokenError};
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 const CONSUMER_BYTES_MAX: usize = 1_024;
 /// An answer that has messages takes from no further partition after this time, and waits no longer for positions.
@@ -20,7 +21,11 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// What a partition said in one round; `None` if it was not waited for.
 type Said = Option<Result<Page, Refusal>>;
 
-pub(super) async fn receive(asking: &Asking<'_>, request: &Receive) -> Result<Received, StreamError> {
+pub(super) async fn receive(
+    asking: &Asking<'_>,
+    request: &Receive,
+    stop: &CancellationToken,
+) -> Result<Received, StreamError> {
     let partitions = asking.stream.made.definition.partitions;
     let mut token = parse_last(request.last.as_deref().unwrap_or_default().trim(), partitions)
         .map_err(|error| asking.invalid(error))?;
@@ -42,7 +47,7 @@ pub(super) async fn receive(asking: &Asking<'_>, request: &Receive) -> Result<Re
         let received = merge(pages, &mut token);
         let has_news =
             !received.messages.is_empty() || received.missed_until_ms.is_some() || received.is_repositioned;
-        if has_news || query.most == 0 || Instant::now() >= deadline {
+        if has_news || query.most == 0 || stop.is_cancelled() || Instant::now() >= deadline {
             let count = |count| asking.parts.board.counter(asking.stream.capture.name(), count);
             count(Count::Delivered).inc_by(received.messages.len() as u64);
             count(Count::Missed).inc_by(received.missed_until_ms.is_some().into());
@@ -58,7 +63,10 @@ pub(super) async fn receive(asking: &Asking<'_>, request: &Receive) -> Result<Re
             reason: format!("{WAITING_MAX} receives wait for each partition"),
         })?;
         let changes = versions.into_iter().map(|(partition, version)| asking.change(partition, version));
-        drop(timeout_at(deadline.min(due.unwrap_or(deadline)), select_all(changes)).await);
+        let waiting = timeout_at(deadline.min(due.unwrap_or(deadline)), select_all(changes));
+        if stop.run_until_cancelled(waiting).await.is_none() {
+            return Ok(received);
+        }
     }
 }
 

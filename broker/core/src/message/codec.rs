@@ -84,6 +84,25 @@ impl Message {
     }
 }
 
+impl PublishProperties {
+    /// Writes the tagged fields alone, as a column of an archive has them.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut writer = Writer::default();
+        write_fields(&mut writer, self);
+        writer.finish()
+    }
+
+    /// Reads what [`Self::encode`] wrote.
+    ///
+    /// # Errors
+    ///
+    /// [`FormatError`]: they are damaged or from a newer version.
+    pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
+        read_fields(bytes)
+    }
+}
+
 /// Writes a message after its head.
 pub(crate) fn write_message(writer: &mut Writer, message: &Message) {
     writer.text(&message.publisher);

@@ -22,6 +22,9 @@ pub(super) async fn run(served: &Served) {
             every.tick().await;
             continue;
         };
+        if served.with(|partition| partition.standing().segments > 0) {
+            archive.expect_segments();
+        }
         // The first sweep also shows at once whether the archive can be reached.
         if Instant::now() >= sweep_at {
             let failure = sweep(served, &archive).await.err();
@@ -61,9 +64,7 @@ async fn write_segment(served: &Served, archive: &Archive) -> Result<bool, Fetch
         return Ok(false);
     };
     // An archive that is away must not keep those of other streams from their turn.
-    if served.is_archive_away.load(Ordering::Relaxed) {
-        archive.list(number).await?;
-    }
+    archive.list(number).await?;
     let _turn = served.owner.writing.acquire().await;
     let mut runs = Vec::new();
     for block in &blocks {

@@ -138,6 +138,7 @@ async fn read_segment(served: &Served, segment: &Segment, place: Place) -> Resul
     let archive = served
         .archive()
         .ok_or_else(|| FetchError::Unavailable("its definition has lost its archive".into()))?;
+    archive.expect_segments();
     served.count(Count::ArchiveReads);
     Ok(Arc::new(archive.read(served.address.partition, segment, place).await?))
 }

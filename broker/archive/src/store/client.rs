@@ -1,0 +1,142 @@
+//! Makes the client of a store from its definition, the credentials file and the environment, in this order of rank.
+
+use super::credentials::{self, CredentialsError, Form};
+use super::{StoreError, away, reason};
+use hdfs_native_object_store::HdfsObjectStoreBuilder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use std::str::FromStr;
+use std::time::Duration;
+use tidemill_contract::streams::{Scheme, StreamArchive};
+
+type Built = Result<Box<dyn ObjectStore>, StoreError>;
+
+/// Blocks: it reads certificates and config files. `credentials` is the text of the credentials file.
+pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built {
+    // The HTTP client panics without a provider. An error means that there is one.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let location = config.location().ok_or_else(|| away("the URL names no kind of store"))?;
+    let recipe = Recipe { config, credentials, authority: location.authority };
+    match location.scheme {
+        Scheme::S3 => recipe.build_s3(),
+        Scheme::Google => recipe.build_google(),
+        Scheme::Azure => recipe.build_azure(),
+        Scheme::Hdfs => {
+            boxed(HdfsObjectStoreBuilder::new().with_url(format!("hdfs://{}", location.authority)).build())
+        }
+        Scheme::File => Err(away("a folder has no client")),
+    }
+}
+
+struct Recipe<'a> {
+    config: &'a StreamArchive,
+    credentials: Option<&'a str>,
+    authority: &'a str,
+}
+
+impl Recipe<'_> {
+    fn build_s3(&self) -> Built {
+        // Not every server that speaks S3 deletes several objects in one request.
+        let mut builder = AmazonS3Builder::new()
+            .with_client_options(self.options())
+            .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true");
+        for (key, value) in self.settings(&credentials::S3)? {
+            builder = builder.with_config(key, value);
+        }
+        if let Some(endpoint) = self.endpoint()? {
+            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
+        }
+        if let Some(region) = &self.config.region {
+            builder = builder.with_region(region);
+        }
+        let setting =
+            |first, second| builder.get_config_value(first).or_else(|| builder.get_config_value(second));
+        let region = setting(&AmazonS3ConfigKey::Region, &AmazonS3ConfigKey::DefaultRegion);
+        let endpoint = setting(&AmazonS3ConfigKey::S3Endpoint, &AmazonS3ConfigKey::Endpoint);
+        if let Some(url) = endpoint.or(region.map(|region| format!("https://s3.{region}.amazonaws.com"))) {
+            check_url(&url)?;
+        }
+        boxed(builder.with_bucket_name(self.authority).with_retry(retries()).build())
+    }
+
+    fn build_google(&self) -> Built {
+        let mut builder = match self.credentials {
+            Some(json) => GoogleCloudStorageBuilder::new().with_service_account_key(json),
+            None => GoogleCloudStorageBuilder::from_env(),
+        };
+        if let Some(endpoint) = self.endpoint()? {
+            builder = builder.with_config(GoogleConfigKey::BaseUrl, endpoint);
+        }
+        match builder
+            .with_client_options(self.options())
+            .with_bucket_name(self.authority)
+            .with_retry(retries())
+            .build()
+        {
+            // The parser's own words may quote the file.
+            Err(error) if self.credentials.is_some() && error.to_string().contains("credential") => {
+                Err(CredentialsError::ServiceAccount.in_file_of(self.config))
+            }
+            built => boxed(built),
+        }
+    }
+
+    fn build_azure(&self) -> Built {
+        let mut builder = MicrosoftAzureBuilder::new().with_client_options(self.options());
+        for (key, value) in self.settings(&credentials::AZURE)? {
+            builder = builder.with_config(key, value);
+        }
+        if let Some(endpoint) = self.endpoint()? {
+            builder = builder.with_endpoint(endpoint.to_owned());
+        }
+        boxed(builder.with_container_name(self.authority).with_retry(retries()).build())
+    }
+
+    fn settings<Key: FromStr>(&self, form: &Form) -> Result<Vec<(Key, String)>, StoreError> {
+        let environment = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let settings =
+            form.combine(environment, self.credentials).map_err(|error| error.in_file_of(self.config))?;
+        Ok(settings
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value)))
+            .collect())
+    }
+
+    fn endpoint(&self) -> Result<Option<&str>, StoreError> {
+        self.config
+            .endpoint
+            .as_deref()
+            .map(|url| check_url(url).map(|()| url.trim_end_matches('/')))
+            .transpose()
+    }
+
+    /// The callers have the time limits.
+    fn options(&self) -> ClientOptions {
+        let is_plain = self.config.endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
+        ClientOptions::new()
+            .with_allow_http(is_plain)
+            .with_timeout_disabled()
+            .with_connect_timeout(Duration::from_secs(3))
+    }
+}
+
+/// The library panics when it signs a request to what is no URL.
+fn check_url(url: &str) -> Result<(), StoreError> {
+    let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:/[]".contains(&byte));
+    if is_plain && url.contains("://") && reqwest::Url::parse(url).is_ok() {
+        return Ok(());
+    }
+    Err(away("its endpoint or region does not make a valid URL"))
+}
+
+/// Enough for one bad answer or a connection that was closed meanwhile.
+fn retries() -> RetryConfig {
+    RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() }
+}
+
+fn boxed(built: object_store::Result<impl ObjectStore>) -> Built {
+    Ok(Box::new(built.map_err(|error| away(reason::of(&error)))?))
+}
