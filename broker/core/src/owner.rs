@@ -363,7 +363,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
-    /// A clean connection that was let in before the state was there has ended the session that was stored.
+    /// A clean connection has ended the stored session, also if it was let in before the state was there, or by an owner
+    /// that did not live to store that end.
     fn discard_replaced_sessions(&mut self) {
         for client_id in self.clients.select(|_, attached| !attached.is_persistent) {
             let partition = self.partition_of(&client_id);

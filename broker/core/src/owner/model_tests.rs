@@ -74,8 +74,8 @@ enum Step {
     },
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let client = || 0..CLIENTS.len();
+fn step(clients: usize) -> impl Strategy<Value = Step> {
+    let client = || 0..clients;
     let qos = prop_oneof![Just(QoS::AtLeastOnce), Just(QoS::ExactlyOnce)];
     prop_oneof![
         8 => (client(), 0_u8..8, any::<bool>(), 0_u8..4).prop_map(|(client, user, clean_start, kind)| {

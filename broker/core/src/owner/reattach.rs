@@ -108,6 +108,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             unbound.results.push(result);
             unbound.bindings.extend(binding);
         }
+        self.discard_replaced_sessions();
         if unbound.bindings.is_empty() || !matches!(self.queues, Queues::Loading) {
             self.bind(unbound, now);
         } else if self.reattachment.unbound.len() < UNBOUND_MAX {

@@ -327,6 +327,9 @@ impl Model {
             self.apply(Step::Route { nth: 0, is_passed: true });
             self.apply(Step::BeginCommit);
             self.apply(Step::EndCommit);
+            if self.asked.is_empty() {
+                break;
+            }
         }
         assert!(self.asked.is_empty(), "{:?}", self.asked.values().next().map(|asked| &asked.request));
         for client_id in CLIENTS {
@@ -350,17 +353,37 @@ pub(super) fn target(filter: usize) -> SubscriptionTarget {
     SubscriptionTarget::Filter(TopicFilter::parse(FILTERS[filter]).unwrap())
 }
 
+fn check(steps: impl IntoIterator<Item = Step>) {
+    let mut model = Model::new();
+    steps.into_iter().for_each(|step| model.apply(step));
+    model.finish();
+}
+
+#[test]
+fn a_session_whose_end_was_not_stored_does_not_come_back_behind_a_clean_connection() {
+    let attach = |clean_start, is_persistent| Step::Attach { client: 0, user: 0, clean_start, is_persistent };
+    let visit = |attach| [attach, Step::BeginCommit, Step::EndCommit, Step::Detach(0)];
+    let crash = Step::Crash { is_committed: false, is_host_alive: true };
+
+    check(
+        [&visit(attach(true, true))[..], &visit(attach(false, false)), &[attach(true, false), crash]]
+            .concat(),
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn one_connection_a_client_and_nothing_is_told_before_it_is_stored(
-        steps in proptest::collection::vec(step(), 0..150),
+        steps in proptest::collection::vec(step(CLIENTS.len()), 0..150),
     ) {
-        let mut model = Model::new();
-        for step in steps {
-            model.apply(step);
-        }
-        model.finish();
+        check(steps);
+    }
+
+    /// Long histories of one client id are rare among those of three.
+    #[test]
+    fn the_same_holds_if_every_step_is_of_one_client(steps in proptest::collection::vec(step(1), 0..60)) {
+        check(steps);
     }
 }
