@@ -161,6 +161,28 @@ async fn a_new_connection_of_a_session_goes_on_with_the_retained_messages_and_no
     }
 }
 
+#[tokio::test]
+async fn retained_messages_go_on_when_a_whole_window_is_acknowledged_in_one_read_with_a_pingreq() {
+    let data = tempfile::tempdir().unwrap();
+    let (broker, address) = Process::start(data.path()).await;
+    retain_all(address, QoS::AtLeastOnce).await;
+    let (mut client, _) = resume(address, Version::V5).await;
+    client.subscribe(&[("r/#", QoS::AtLeastOnce)]).await;
+    let window = client.ping().await;
+
+    broker.signal(Signal::STOP);
+    for packet in &window {
+        client.puback(Seen::of(packet, client.version).id.unwrap()).await;
+    }
+    let (next, ()) = tokio::join!(client.ping(), async {
+        tokio::task::yield_now().await;
+        broker.signal(Signal::CONT);
+    });
+
+    assert_eq!(next.len(), window.len());
+    broker.end(Signal::KILL).await;
+}
+
 /// The messages of a first SUBSCRIBE are acknowledged while a second SUBSCRIBE, which asks for them again, is being
 /// stored.
 #[tokio::test]
