@@ -17,6 +17,11 @@ export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill
 TOOLS=$TIDEMILL_CACHE/tools
 cluster=deploy/local/cluster.sh
 
+# Random tests take the same cases in every run, so that a commit is judged by what it changes. Only `make soak` looks for new ones.
+seed=1
+[ "${TIDEMILL_SOAK:-}" != 1 ] || seed=$(date +%s)
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} TIDEMILL_CRASH_SEED=${TIDEMILL_CRASH_SEED:-$seed}
+
 # --- check ---
 
 step_setup() { deploy/local/packages.sh build check && bound_target; }
@@ -80,9 +85,12 @@ step_interop() {
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
 }
-# The long form of the fuzz tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
+# The long form of the fuzz and property tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
 step_fuzz() {
   export TIDEMILL_FUZZ_SEED=${TIDEMILL_FUZZ_SEED:-$(date +%s)}
+  echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+  PROPTEST_CASES=20000 cargo test --locked --quiet -p tidemill-core
+  cargo test --workspace --locked --quiet --lib --test owner_promises
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
   TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test standalone_fuzz -- --nocapture
