@@ -20,6 +20,7 @@ pub mod processes;
 pub mod random;
 pub mod raw_client;
 pub mod site;
+pub mod streams;
 pub mod wait;
 pub mod watched;
 pub mod wire;
