@@ -10,6 +10,8 @@ mod exactly_once;
 mod groups;
 #[path = "cluster_mqtt/retained.rs"]
 mod retained;
+#[path = "cluster_mqtt/streams.rs"]
+mod streams;
 #[path = "fixture/worlds.rs"]
 mod worlds;
 

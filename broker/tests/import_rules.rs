@@ -198,7 +198,8 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 ];
 
 /// Dependencies that `core` may have.
-const CORE_DEPENDENCIES: &[&str] = &["arcstr", "bytes", "bytestring", "thiserror", "xxhash-rust"];
+const CORE_DEPENDENCIES: &[&str] =
+    &["arcstr", "base64", "bytes", "bytestring", "crc32c", "thiserror", "xxhash-rust"];
 
 /// The only file that may allow itself unsafe code.
 const UNSAFE: &str = "broker/kafka/src/native.rs";

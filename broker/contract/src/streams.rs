@@ -199,3 +199,42 @@ fn is_capturable(filter: &str) -> bool {
         && !["$share", "$queue", "$stream", "$SYS"].contains(&first)
         && filter.rsplit('/').enumerate().all(is_level)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stream(more: &str) -> Stream {
+        serde_saphyr::from_str(&format!("{{name: chat, {more}}}")).unwrap()
+    }
+
+    #[test]
+    fn a_wrong_definition_is_refused_by_its_key() {
+        for (more, key) in [
+            ("filters: []", "filters"),
+            ("filters: ['a/#/b']", "filters"),
+            ("filters: [a+]", "filters"),
+            ("filters: [$stream/a]", "filters"),
+            ("filters: [a], partitions: 5", "partitions"),
+            ("filters: [a], retention: {time: 0s}", "retention.time"),
+            ("filters: [a], visibilityTimeout: 13h", "visibilityTimeout"),
+        ] {
+            let refused = check_all([&stream(more)], 4).unwrap_err().to_string();
+            assert!(refused.starts_with(&format!("streams[chat].{key}")), "{refused}");
+        }
+        let good = stream("filters: ['+/a/#', '$dead/#'], key: 'level:2', deliveries: 3");
+        assert_eq!((check_all([&good], 1).is_ok(), check_all([&good, &good], 1).is_ok()), (true, false));
+    }
+
+    #[test]
+    fn a_stream_that_is_made_again_has_another_id_and_may_have_another_key() {
+        let (first, second) = ([stream("filters: [a]")], [stream("filters: [a], key: none")]);
+        let made = Catalog::default().changed_to(&first, 0).unwrap();
+        assert_eq!(made.changed_to(&first, 9).as_ref(), Ok(&made));
+        assert!(made.changed_to(&second, 0).is_err());
+
+        let again = made.changed_to(&[], 0).unwrap().changed_to(&second, 7).unwrap();
+
+        assert_eq!([again.deleted[0].id(), again.streams[0].id()], ["chat", "chat.7"]);
+    }
+}

@@ -17,3 +17,12 @@ mod progress;
 mod ranges;
 mod repeats;
 mod scan;
+
+#[cfg(test)]
+mod consumer_model_tests;
+#[cfg(test)]
+mod fixture;
+#[cfg(test)]
+mod model_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,224 @@
+//! Formats, limits and clocks.
+
+use super::call::{Page, PeerCall, Query, Refusal, Reply, Request};
+use super::entry::{Logged, Place};
+use super::field::Field;
+use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
+use super::key::{Address, StreamKey};
+use super::partition::{GRACE_MS, Lack, StreamPartition};
+use super::receipt::{Receipt, Verdict};
+use super::rules::{ArchiveRules, KeyRule, Rules};
+use super::segment::SegmentName;
+use super::timestamp::Timestamp;
+use super::token::{Position, Start, Token, TokenError};
+use crate::partition::{Partition, Partitioning};
+use crate::record::Record;
+use crate::state::hex;
+use crate::state::key::StateKey;
+use crate::time::Now;
+
+const HOUR: u64 = 3_600_000;
+const YEAR: u64 = 8_760 * HOUR;
+const ARCHIVING: Rules = Rules {
+    block_bytes: 1,
+    archive: Some(ArchiveRules { hot_ms: HOUR, hot_bytes: 100, every_ms: HOUR, segment_bytes: 1_000 }),
+    ..RULES
+};
+
+/// With a message appended at each of these times.
+fn partition(rules: Rules, times: &[u64]) -> StreamPartition {
+    let mut partition = State::default().load(0, rules, YEAR);
+    for (offset, ms) in (0..).zip(times) {
+        let record = Record { unique_id: (offset == 0).then_some(9), ..record(offset, "t", "") };
+        partition.handle_record(logged(offset, *ms, &record)).unwrap();
+    }
+    partition
+}
+
+fn ask(partition: &mut StreamPartition, query: &Query) -> Result<Page, Lack> {
+    let runs = partition.poll_closed();
+    let run = |place| runs.iter().find(|run| Place::At(run.offsets.start) == place).cloned();
+    partition.draft(query, &run).map(|draft| partition.accept(draft).0)
+}
+
+fn offsets(page: &Page) -> Vec<u64> {
+    page.offers.iter().map(|offer| offer.entry.offset).collect()
+}
+
+fn position(offset: u64, ms: u64) -> Position {
+    Position { identity: IDENTITY, offset, ms }
+}
+
+#[test]
+fn stored_and_sent_bytes_stay_as_they_are() {
+    let mut partition = partition(ARCHIVING, &[YEAR; 3]);
+    let page = ask(&mut partition, &taking("c", 1)).unwrap();
+    let (_, segment) = partition.plan_segment(2, 3).unwrap();
+    partition.handle_archived(segment);
+    let (mut state, address) = (State::default(), Address { stream: "chat".into(), partition: Partition(0) });
+    state.store(&mut partition);
+
+    let mut lines = Vec::new();
+    for (part, value) in state.0.clone() {
+        let key = StreamKey { address: address.clone(), part }.encode();
+        assert!(StreamKey::is_one(&key) && !StateKey::is_foreign(&key));
+        assert!(StateKey::decode(key.clone()).is_err(), "a broker without streams takes it for damage");
+        lines.push(format!("{} {}", hex(&key), hex(&value)));
+    }
+    let entry = &page.offers[0].entry;
+    lines.extend([
+        format!(
+            "{} {} {}",
+            entry.timestamp,
+            segment.name,
+            Token(vec![Start::At(position(5, YEAR))]).to_text()
+        ),
+        format!(
+            "{:?} {:?}",
+            address.home(Partitioning::new(64, 1).unwrap()),
+            KeyRule::Topic.hash(&entry.message)
+        ),
+        hex(&PeerCall::Owner { address, request: Request::Read(taking("c", 1)) }.to_bytes()),
+        hex(&Ok::<_, Refusal>(Reply::Page(page)).to_bytes()),
+    ]);
+    assert_eq!(lines, include_str!("golden.txt").lines().collect::<Vec<_>>());
+    assert_eq!(state.load(0, RULES, YEAR).standing().to_bytes(), partition.standing().to_bytes());
+}
+
+#[test]
+fn a_timestamp_is_a_uuid_of_version_7() {
+    let timestamp = Timestamp::new(0x0123_4567_89ab, u64::MAX, Partition(0), 1);
+
+    assert_eq!(timestamp.to_string(), "01234567-89ab-7fff-bfff-fffc00000001");
+    assert_eq!(Timestamp::parse("01234567-89AB-7fff-bfff-fffc00000001"), Some(timestamp));
+    assert_eq!(Timestamp::parse("01234567-89ab-4fff-bfff-fffc00000001"), None);
+}
+
+#[test]
+fn a_token_that_is_damaged_or_of_another_stream_is_refused() {
+    let text = Token(vec![Start::Latest; 2]).to_text();
+    for length in 0..text.len() {
+        assert_eq!(Token::parse(&text[..length], 2), Err(TokenError::Damaged));
+    }
+    assert_eq!(Token::parse(&text, 1), Err(TokenError::Foreign));
+
+    let former = Start::At(Position { identity: IDENTITY + 1, offset: 0, ms: 0 });
+    assert_eq!(
+        ask(&mut partition(RULES, &[]), &reading(former, 1)).err(),
+        Some(Lack::Refused(Refusal::Foreign))
+    );
+}
+
+#[test]
+fn a_position_beyond_a_restored_log_goes_on_at_its_time() {
+    let page =
+        ask(&mut partition(RULES, &[10, 20, 20, 30]), &reading(Start::At(position(99, 20)), 9)).unwrap();
+
+    assert_eq!((offsets(&page), page.is_repositioned), (vec![1, 2, 3], true));
+}
+
+#[test]
+fn a_reader_behind_the_retention_is_told_what_it_missed() {
+    for rules in [Rules { retention_ms: HOUR, ..ARCHIVING }, Rules { retention_bytes: 1, ..ARCHIVING }] {
+        for (start, missed) in [
+            (Start::At(position(1, 0)), Some(20)),
+            (Start::At(position(2, 0)), None),
+            (Start::Earliest, None),
+        ] {
+            let mut partition = partition(rules, &[10, 20, YEAR]);
+            partition.handle_tick();
+
+            let page = ask(&mut partition, &reading(start, 9)).unwrap();
+            assert_eq!((offsets(&page), page.missed_until_ms, partition.seam()), (vec![2], missed, 2));
+        }
+    }
+}
+
+#[test]
+fn a_clock_that_steps_deletes_nothing_for_an_hour_and_changes_no_visibility() {
+    for unix_ms in [YEAR - HOUR, 2 * YEAR] {
+        let mut partition =
+            partition(Rules { retention_ms: HOUR, consumer_expiry_ms: HOUR, ..ARCHIVING }, &[YEAR]);
+        ask(&mut partition, &taking("c", 1)).unwrap();
+
+        partition.handle_time(Now { unix_ms, monotonic_ms: YEAR + 5 });
+        partition.handle_tick();
+        assert_eq!(ask(&mut partition, &taking("c", 1)).unwrap().due_in_ms, Some(15));
+
+        partition.handle_time(Now { unix_ms: unix_ms + HOUR, monotonic_ms: YEAR + 5 + HOUR });
+        partition.handle_tick();
+        assert_eq!(partition.seam(), u64::from(unix_ms > YEAR));
+    }
+}
+
+#[test]
+fn wrong_append_times_neither_hold_the_archive_nor_begin_it_early() {
+    let planned = |times: &[u64]| {
+        let mut partition = partition(ARCHIVING, times);
+        partition.handle_time(at(YEAR + HOUR));
+        partition.plan_segment(1, 1).map(|(_, segment)| segment.messages)
+    };
+
+    assert_eq!(planned(&[YEAR, YEAR + 1]), Some(1));
+    assert_eq!(planned(&[YEAR + 1, 0]), None);
+    assert_eq!(planned(&[2 * YEAR; 3]), Some(2), "beyond hotBytes");
+}
+
+#[test]
+fn an_id_is_a_repeat_for_ten_minutes_and_a_foreign_record_is_passed_over() {
+    let mut partition = partition(RULES, &[0]);
+    for (offset, ms) in [(1, 600_000), (2, 600_001)] {
+        partition
+            .handle_record(logged(offset, ms, &Record { unique_id: Some(9), ..record(offset, "t", "") }))
+            .unwrap();
+    }
+    let mut other = |offset, bytes: &'static str| {
+        partition.handle_record(Logged { offset, append_time_ms: 0, bytes: bytes.into() })
+    };
+
+    assert_eq!(other(3, "{}"), Ok(false));
+    assert!(other(4, "\x03").is_err(), "a newer release wrote it");
+    assert_eq!(offsets(&ask(&mut partition, &reading(Start::Earliest, 9)).unwrap()), [0, 2]);
+}
+
+#[test]
+fn consumers_are_limited_and_expire() {
+    let mut partition = partition(Rules { consumer_expiry_ms: HOUR, ..RULES }, &[]);
+    let refused = ["a", "b", "c", "a"].map(|name| ask(&mut partition, &taking(name, 1)).err());
+    assert_eq!(refused, [None, None, Some(Lack::Refused(Refusal::TooManyConsumers)), None]);
+
+    partition.handle_time(at(YEAR + HOUR + 1));
+    partition.handle_tick();
+
+    assert_eq!(partition.standing().consumers, 0);
+}
+
+#[test]
+fn too_late_an_ack_counts_and_an_extension_does_not() {
+    let mut partition = partition(RULES, &[0]);
+    ask(&mut partition, &taking("c", 1)).unwrap();
+    partition.handle_time(at(YEAR + 20));
+    let id = Receipt { partition: Partition(0), offset: 0, attempt: 1, identity: IDENTITY };
+    let (foreign, unborn) = (Receipt { identity: 1, ..id }, Receipt { offset: 1, ..id });
+
+    let verdicts = [
+        (id, Verdict::Extend { by_ms: 9 }),
+        (foreign, Verdict::Ack),
+        (unborn, Verdict::Ack),
+        (id, Verdict::Ack),
+    ];
+
+    assert_eq!(partition.settle(&"c".into(), &verdicts), [id, foreign, unborn]);
+    assert_eq!(ask(&mut partition, &taking("c", 1)).unwrap().position.offset, 1);
+}
+
+#[test]
+fn the_sweep_spares_young_files_and_those_of_others() {
+    let sweep = partition(ARCHIVING, &[]).plan_sweep(2);
+    let own = SegmentName { first: 0, end: 1, epoch: 2, identity: IDENTITY, number: 0 };
+
+    assert!(sweep.takes(&format!(".{own}.tmp.1"), YEAR - GRACE_MS));
+    assert!(!sweep.takes(&own.to_string(), YEAR - GRACE_MS + 1));
+    assert!(!sweep.takes(&SegmentName { identity: 1, ..own }.to_string(), 0));
+    assert!(!sweep.takes("notes.parquet", 0));
+}
