@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tidemill_access::call::Answer;
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::policy::{Act, Policy, Request};
-use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission};
+use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
 use tidemill_core::packet::{ReasonCode, Will};
 use tokens::Tokens;
 
@@ -252,6 +252,20 @@ impl Gate {
             LoginError::Wrong(reasons.join("; "))
         };
         Err(outage.unwrap_or(unknown))
+    }
+
+    /// Whether a token is looked for in the user name, and not in the password.
+    #[must_use]
+    pub fn takes_token_as_user(&self) -> bool {
+        self.sources
+            .iter()
+            .any(|source| matches!(source, Source::Tokens(tokens) if tokens.place == TokenPlace::Username))
+    }
+
+    /// Changes when rules may have changed.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.reloads.generation()
     }
 
     /// Whether a guard can answer [`Decision::Ask`].

@@ -4,7 +4,6 @@ mod callers;
 mod connections;
 pub mod groups;
 mod health;
-pub mod moment;
 mod openapi;
 pub mod paging;
 pub mod partitions;
@@ -13,23 +12,27 @@ pub mod refusal;
 mod retained;
 pub mod sessions;
 mod settings;
+mod streams;
 mod tls;
 
+pub use crate::http::moment;
 pub use callers::Token;
 
 use crate::cluster::{ClusterView, MemberInfo, Validity};
+use crate::http::{StreamApi, harden, problem};
 use crate::metrics::Metrics;
 use crate::router::{Router, RouterProbe};
 use crate::sockets;
 use axum::Json;
 use axum::extract::State;
+use axum::extract::connect_info::Connected;
 use axum::http::{StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::Listener;
+use axum::serve::{IncomingStream, Listener};
 use callers::Proof;
-use connections::AdminListener;
+use connections::{AdminListener, Seat};
 use groups::GroupDirectory;
 use health::Health;
 use partitions::PartitionDirectory;
@@ -40,7 +43,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 use tidemill_contract::admin::trouble::Trouble;
-use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup, Problem};
+use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
@@ -97,6 +100,7 @@ pub struct AdminParts {
     pub sessions: Arc<dyn SessionDirectory>,
     pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
+    pub streams: Arc<StreamApi>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
     pub token: Option<Token>,
@@ -136,6 +140,7 @@ impl Admin {
             .merge(sessions::routes())
             .merge(groups::routes())
             .merge(partitions::routes())
+            .merge(streams::routes())
             .merge(openapi::routes());
         let routes = |proof: Option<Proof>| {
             let api = proof.map(|proof| api.clone().route_layer(from_fn_with_state(proof, callers::admit)));
@@ -144,7 +149,7 @@ impl Admin {
                 .merge(api.unwrap_or_default())
                 .fallback(not_found)
                 .method_not_allowed_fallback(wrong_method);
-            routes.layer(map_response(callers::harden)).with_state(Arc::clone(&state))
+            routes.layer(map_response(async |response| harden(response))).with_state(Arc::clone(&state))
         };
         let tls = match &config.tls {
             Some(tls) => Some((TlsListener::bind(tls).await?, routes(Some(Proof::Certificate)))),
@@ -184,9 +189,12 @@ impl Admin {
     }
 }
 
-async fn serve(port: Option<(impl Listener<Addr = SocketAddr>, axum::Router)>) {
+async fn serve<L: Listener<Addr = SocketAddr>>(port: Option<(L, axum::Router)>)
+where
+    Seat: for<'a> Connected<IncomingStream<'a, L>>,
+{
     let Some((listener, routes)) = port else { return };
-    if let Err(error) = axum::serve(listener, routes).await {
+    if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<Seat>()).await {
         tracing::error!(%error, "admin port failed");
     }
 }
@@ -302,10 +310,4 @@ fn member_status(info: &MemberInfo, view: &ClusterView, is_reachable: &IsReachab
         state: state.to_owned(),
         reachable: info.member == view.own || is_reachable(&info.member),
     }
-}
-
-/// An error response as described by RFC 9457.
-fn problem(status: StatusCode, title: &str, detail: String) -> Response {
-    let problem = Problem { title: title.to_owned(), status: status.as_u16(), detail };
-    (status, [(header::CONTENT_TYPE, "application/problem+json")], Json(problem)).into_response()
 }

@@ -10,6 +10,7 @@ pub use data_path::{DataPath, Foundation, PeerWiring, Wiring};
 use crate::access::Gate;
 use crate::admin::{Admin, AdminError, AdminParts, Token};
 use crate::connection::{ConnectionThreads, Lobby, Services, default_count};
+use crate::http::StreamApi;
 use crate::listener::{BindError, Door, Listener, Reception};
 use crate::log::logs::Logs;
 use crate::log::retained::LoadError;
@@ -104,7 +105,8 @@ pub async fn start(
         async move { threads.time_sweeps(&services).await }
     });
     let accepting = CancellationToken::new();
-    let admin = Admin::bind(config, admin_parts(config, &data_path, &wiring, &threads)?).await?;
+    let api = StreamApi::new(Arc::clone(&services));
+    let admin = Admin::bind(config, admin_parts(config, &data_path, &wiring, &threads, &api)?).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
     tasks.spawn(admin.serve());
     tasks.spawn(Arc::clone(&data_path.reloads).run());
@@ -122,11 +124,11 @@ pub async fn start(
     let connections =
         Lobby::new(Arc::clone(&services), descriptors::make_room_for_clients(config.limits.connections));
     let reception =
-        Reception::new(&listeners, Arc::clone(&services), Arc::clone(&threads), Arc::clone(&connections));
+        Reception::new(&listeners, api, Arc::clone(&threads), Arc::clone(&connections), accepting.clone());
     let reception = reception.map_err(StartError::Threads)?;
     let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
     for listener in listeners {
-        tasks.spawn(listener.accept(Arc::clone(&reception), accepting.clone()));
+        tasks.spawn(listener.accept(Arc::clone(&reception)));
     }
     tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
@@ -169,7 +171,7 @@ async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Lis
         let door = Door::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
         match Listener::bind(listener, door).await {
             Err(error) if listener.is_optional() && !listeners.is_empty() => {
-                tracing::warn!(%error, cause = %error.source, "WebSocket is not served")
+                tracing::warn!(%error, cause = %error.source, "a default listener is left out")
             }
             bound => listeners.push(bound?),
         }
@@ -182,6 +184,7 @@ fn admin_parts(
     data_path: &DataPath,
     wiring: &Wiring,
     threads: &ConnectionThreads,
+    api: &Arc<StreamApi>,
 ) -> Result<AdminParts, FileError> {
     Ok(AdminParts {
         partitioning: data_path.partitioning,
@@ -195,6 +198,7 @@ fn admin_parts(
         sessions: Arc::clone(&wiring.sessions),
         groups: Arc::clone(&wiring.groups),
         partitions: Arc::clone(&wiring.partitions),
+        streams: Arc::clone(api),
         threads: threads.handles().to_vec(),
         token: Token::open(&config.admin, &data_path.reloads)?,
     })

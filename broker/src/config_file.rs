@@ -31,7 +31,7 @@ pub enum ConfigFileError {
     Setting { setting: String, message: String },
     /// `--listen` with anything but the URL of a listener.
     #[error(
-        "--listen {url}: expected mqtt://ADDRESS[:PORT], or mqtts, ws or wss, with an IP address or localhost"
+        "--listen {url}: expected mqtt://ADDRESS[:PORT], or mqtts, ws, wss, http or https, with an IP address or localhost"
     )]
     Listen { url: String },
     /// The Kafka client does not know a setting, or does not take its value.

@@ -19,7 +19,7 @@ mod sweep;
 mod threads;
 
 pub use arrival::{Arrival, Entrance, Origin};
-pub use lobby::Lobby;
+pub use lobby::{Lobby, Place, Wait};
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
 
@@ -35,7 +35,6 @@ use exactly_once::ExactlyOnceWork;
 use futures::future::BoxFuture;
 use handshake::Connected;
 use input::Input;
-use lobby::Place;
 use retained::RetainedFeed;
 use std::future::poll_fn;
 use std::ops::ControlFlow;

@@ -5,11 +5,13 @@ mod door;
 pub mod proxy;
 mod tls;
 pub mod upgrade;
+mod visit;
 
 pub use door::Door;
 
 use crate::background::Background;
-use crate::connection::{Arrival, ConnectionThreads, Lobby, Services, serve};
+use crate::connection::{Arrival, ConnectionThreads, Lobby, serve};
+use crate::http::StreamApi;
 use crate::sockets;
 use futures::future::join_all;
 use std::io;
@@ -47,11 +49,12 @@ pub struct Listener {
 /// Where all listeners bring their clients.
 #[derive(Debug)]
 pub struct Reception {
-    services: Arc<Services>,
+    api: Arc<StreamApi>,
     threads: Arc<ConnectionThreads>,
     lobby: Arc<Lobby>,
     /// `None` if all listeners are plain.
     handshakes: Option<Background>,
+    stop: CancellationToken,
 }
 
 impl Reception {
@@ -60,18 +63,29 @@ impl Reception {
     /// [`io::Error`] if the system provides no threads.
     pub fn new(
         listeners: &[Listener],
-        services: Arc<Services>,
+        api: Arc<StreamApi>,
         threads: Arc<ConnectionThreads>,
         lobby: Arc<Lobby>,
+        stop: CancellationToken,
     ) -> io::Result<Arc<Self>> {
         let has_handshakes = listeners.iter().any(|listener| !listener.door.is_plain());
         let handshakes =
             has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;
-        Ok(Arc::new(Self { services, threads, lobby, handshakes }))
+        Ok(Arc::new(Self { api, threads, lobby, handshakes, stop }))
     }
 
     fn serve(&self, arrival: Box<Arrival>) {
-        self.threads.spawn(serve(Arc::clone(&self.services), arrival));
+        self.threads.spawn(serve(Arc::clone(&self.api.services), arrival));
+    }
+
+    async fn greet(self: Arc<Self>, door: Arc<Door>, arrival: Box<Arrival>) {
+        if !door.config.protocol.is_http() {
+            if let Some(arrival) = door.greet(arrival).await {
+                self.serve(arrival);
+            }
+        } else if let Some(visit) = door.greet_visit(arrival).await {
+            self.threads.spawn(visit.serve(door, Arc::clone(&self.api), self.stop.clone()));
+        }
     }
 }
 
@@ -105,10 +119,10 @@ impl Listener {
         format!("{}://{}{path}", protocol.as_str(), self.address)
     }
 
-    /// Accepts clients until `stop`.
-    pub async fn accept(self, reception: Arc<Reception>, stop: CancellationToken) {
+    /// Accepts clients until the reception stops.
+    pub async fn accept(self, reception: Arc<Reception>) {
         let accepting = join_all(self.sockets.iter().map(|socket| self.accept_from(socket, &reception)));
-        stop.run_until_cancelled(futures::future::join(accepting, self.door.watch_expiry())).await;
+        reception.stop.run_until_cancelled(futures::future::join(accepting, self.door.watch_expiry())).await;
     }
 
     async fn accept_from(&self, socket: &TcpListener, reception: &Arc<Reception>) {
@@ -142,17 +156,12 @@ impl Listener {
         // The socket moves to the reactor of the thread that serves it.
         let socket = socket.into_std()?;
         let arrival = Box::new(Arrival { socket, origin, layers: None, certificate: None, place, wait });
-        let Some(handshakes) = reception.handshakes.as_ref().filter(|_| !self.door.is_plain()) else {
-            reception.serve(arrival);
-            return Ok(());
-        };
-        let (door, reception) = (Arc::clone(&self.door), Arc::clone(reception));
-        let greeting = async move {
-            if let Some(arrival) = door.greet(arrival).await {
-                reception.serve(arrival);
-            }
-        };
-        greetings.spawn_on(greeting, handshakes.handle());
+        let greeting = |arrival| Arc::clone(reception).greet(Arc::clone(&self.door), arrival);
+        match reception.handshakes.as_ref().filter(|_| !self.door.is_plain()) {
+            Some(handshakes) => drop(greetings.spawn_on(greeting(arrival), handshakes.handle())),
+            None if self.door.config.protocol.is_http() => drop(greetings.spawn(greeting(arrival))),
+            None => reception.serve(arrival),
+        }
         Ok(())
     }
 }

@@ -100,7 +100,7 @@ struct Serve {
     /// Config file, YAML. Flags win over it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where clients connect, such as mqtt://127.0.0.1:1883 or ws://[::]:8083; replaces the listeners of the file. Repeatable.
+    /// Where clients connect, such as mqtt://127.0.0.1:1883, ws://[::]:8083 or http://[::]:8085; replaces the listeners of the file. Repeatable.
     #[arg(long, value_name = "URL")]
     listen: Vec<String>,
     /// Address of the admin port.

@@ -7,10 +7,12 @@ mod broker;
 mod client;
 #[path = "fixture/http.rs"]
 mod http;
+#[path = "fixture/standalone.rs"]
+mod standalone;
 
 use broker::Broker;
 use client::{Client, publish};
-use http::request;
+use http::{request, request_with};
 use serde_json::Value;
 use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, Version};
 
@@ -25,6 +27,16 @@ fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
 /// Checks that every member of `value` is described with its type, and that no required member is missing.
 fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
     let schema = resolve(document, schema);
+    if let Some(forms) = schema["oneOf"].as_array() {
+        let kind = if value.is_null() {
+            "null"
+        } else if value.is_string() {
+            "string"
+        } else {
+            "integer"
+        };
+        return assert!(forms.iter().any(|form| form["type"] == kind), "{at}");
+    }
     match value {
         Value::Object(members) => {
             assert_eq!(schema["type"], "object", "{at}");
@@ -73,7 +85,7 @@ async fn every_path_that_is_described_answers_as_described() {
     let paths = document["paths"].as_object().unwrap();
 
     assert_eq!(document["openapi"], "3.1.0");
-    for (path, operations) in paths {
+    for (path, operations) in paths.iter().filter(|(path, _)| !path.starts_with("/v1/streams")) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
         let filled = filled.replace("{name}", "$share/g/t");
         let operations = operations.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters");
@@ -93,4 +105,35 @@ async fn every_path_that_is_described_answers_as_described() {
     let missing = request(address, "GET", "/v1/retained/never").await;
     let schema = &paths["/v1/retained/{topic}"]["get"]["responses"]["404"]["content"][&missing.content_type];
     check(&document, &schema["schema"], &missing.json(), "problem");
+}
+
+#[tokio::test]
+async fn the_examples_for_streams_are_answered_as_described() {
+    let broker = standalone::Standalone::start().await;
+    let address = broker.running.admin_address();
+    let document = request(address, "GET", "/v1/openapi.json").await.json();
+
+    for (method, path) in [
+        ("put", "/{stream}"),
+        ("post", "/{stream}/messages"),
+        ("post", "/{stream}/receive"),
+        ("post", "/{stream}/ack"),
+        ("get", ""),
+        ("get", "/{stream}"),
+        ("delete", "/{stream}/consumers/{consumer}"),
+        ("delete", "/{stream}"),
+    ] {
+        let path = format!("/v1/streams{path}");
+        let operation = &document["paths"][&path][method];
+        let example =
+            operation.pointer("/requestBody/content/application~1json/example").map(Value::to_string);
+        let filled = path.replace("{stream}", "chat").replace("{consumer}", "phone-7");
+        let answer =
+            request_with(address, &method.to_uppercase(), &filled, &example.unwrap_or_default()).await;
+        let described = &operation["responses"][answer.status.to_string()];
+        assert!(described.is_object(), "{method} {path}: {answer:?}");
+        if answer.status != 204 {
+            check(&document, &described["content"][&answer.content_type]["schema"], &answer.json(), &path);
+        }
+    }
 }

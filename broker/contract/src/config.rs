@@ -37,7 +37,7 @@ pub struct Config {
     pub member: Option<String>,
     /// Name of the cluster. The names of its leases begin with it.
     pub cluster: ClusterName,
-    /// Addresses for clients. Default: `mqtt://localhost:1883` and `ws://localhost:8083/mqtt`.
+    /// Addresses for clients. Default: `mqtt://localhost:1883`, `ws://localhost:8083/mqtt` and `http://localhost:8085`.
     pub listeners: Listeners,
     /// Health, readiness, metrics and the admin API.
     pub admin: Admin,

@@ -8,6 +8,10 @@ pub const MQTTS: u16 = 8883;
 pub const WS: u16 = 8083;
 /// MQTT over WebSocket over TLS.
 pub const WSS: u16 = 8084;
+/// Streams over HTTP.
+pub const HTTP: u16 = 8085;
+/// Streams over HTTP over TLS.
+pub const HTTPS: u16 = 8086;
 /// Health, readiness and metrics; on loopback also the admin API.
 pub const ADMIN: u16 = 8080;
 /// The admin API beyond loopback, for clients with a certificate.

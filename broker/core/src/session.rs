@@ -16,4 +16,5 @@ pub mod offsets;
 pub mod outbound;
 pub mod pace;
 pub mod state;
+pub mod streams;
 pub mod timers;

@@ -28,6 +28,16 @@ pub enum Decision {
     Ask,
 }
 
+/// How much of what a subscription brings the client must be allowed to receive.
+#[derive(PartialEq, Eq)]
+enum Reach {
+    Part,
+    Whole,
+}
+
+/// What follows from a denial by a rule, or by none.
+type Refuse = fn(&Guard, Request<'_>, Option<&str>) -> Decision;
+
 pub struct Guard {
     gate: Arc<Gate>,
     client: Client,
@@ -50,8 +60,8 @@ pub struct Guard {
 /// What the service has said.
 #[derive(Default)]
 struct Answers {
-    /// By topic, QoS and retain flag: whether it is allowed, and since when that is known.
-    publishes: BTreeMap<(String, QoS, bool), (bool, Instant)>,
+    /// By act, topic, QoS and retain flag: whether it is allowed, and since when that is known.
+    requests: BTreeMap<(&'static str, String, QoS, bool), (bool, Instant)>,
     bytes: usize,
     /// It is not asked for each message: those of these subscriptions get through.
     subscriptions: BTreeSet<SubscriptionTarget>,
@@ -100,15 +110,16 @@ impl Guard {
             && self.rights.decide(request).rule.is_none()
     }
 
-    pub fn note_publish(&mut self, request: Request<'_>, is_allowed: bool) {
+    pub fn note_answer(&mut self, request: Request<'_>, is_allowed: bool) {
         let Some(answers) = &mut self.answers else { return };
         answers.bytes += ANSWER_BYTES + request.topic.len();
         if answers.bytes > ANSWER_BYTES_MAX {
-            (answers.publishes, answers.bytes) = (BTreeMap::new(), 0);
+            (answers.requests, answers.bytes) = (BTreeMap::new(), 0);
         }
-        answers
-            .publishes
-            .insert((request.topic.to_owned(), request.qos, request.retain), (is_allowed, Instant::now()));
+        answers.requests.insert(
+            (request.act.as_str(), request.topic.to_owned(), request.qos, request.retain),
+            (is_allowed, Instant::now()),
+        );
     }
 
     pub fn may_publish(&mut self, request: Request<'_>) -> bool {
@@ -151,17 +162,35 @@ impl Guard {
         self.rule_on(subscription, |guard, request, rule| guard.gate.refuse(&guard.client, request, rule))
     }
 
-    fn rule_on(
-        &mut self,
-        subscription: &StoredSubscription,
-        refuse: fn(&Self, Request<'_>, Option<&str>) -> Decision,
-    ) -> Decision {
+    /// Whether the client may read the stream that `request` subscribes to. Its messages are not judged one by one. Tell
+    /// [`Self::note_answer`] what the service says, and call again.
+    pub fn decide_stream(&mut self, request: Request<'_>) -> Decision {
+        let refuse: Refuse = |guard, request, rule| guard.gate.refuse(&guard.client, request, rule);
+        let decision = self.rule_on_request(request, Reach::Whole, refuse);
+        let Some(service) = self.gate.rights.as_ref().filter(|_| decision == Decision::Ask) else {
+            return decision;
+        };
+        match self.answer_to(request).filter(|(_, since)| since.elapsed() < service.answers_keep) {
+            Some((true, _)) => Decision::Allow,
+            Some((false, _)) => refuse(self, request, None),
+            None => Decision::Ask,
+        }
+    }
+
+    fn rule_on(&mut self, subscription: &StoredSubscription, refuse: Refuse) -> Decision {
+        let reach = match subscription.target {
+            SubscriptionTarget::Filter(_) => Reach::Part,
+            SubscriptionTarget::Shared(_) => Reach::Whole,
+        };
+        self.rule_on_request(Self::subscribing(subscription), reach, refuse)
+    }
+
+    fn rule_on_request(&mut self, request: Request<'_>, reach: Reach, refuse: Refuse) -> Decision {
         self.follow_rules();
-        let request = Self::subscribing(subscription);
         let verdict = self.rights.decide(request);
         let is_open = verdict.rule.is_none() && self.answers.is_some();
         let mut denial = Some(verdict).filter(|verdict| !verdict.is_allowed && !is_open);
-        if matches!(subscription.target, SubscriptionTarget::Shared(_)) {
+        if reach == Reach::Whole {
             denial = denial.or_else(|| {
                 self.rights.gaps(request.topic, request.qos).find(|gap| gap.rule.is_some() || !is_open)
             });
@@ -251,8 +280,8 @@ impl Guard {
     fn answer_to(&self, request: Request<'_>) -> Option<(bool, Instant)> {
         self.answers
             .as_ref()?
-            .publishes
-            .get(&(request.topic.to_owned(), request.qos, request.retain))
+            .requests
+            .get(&(request.act.as_str(), request.topic.to_owned(), request.qos, request.retain))
             .copied()
     }
 }

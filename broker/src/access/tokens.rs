@@ -28,7 +28,7 @@ const FETCH_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Tokens {
     terms: Terms,
-    place: TokenPlace,
+    pub(super) place: TokenPlace,
     of_files: Current<Vec<Key>>,
     issuer: Option<Issuer>,
 }

@@ -1,9 +1,9 @@
-//! Who may use `/v1`, and the headers that keep browsers from making anything of an answer.
+//! Who may use `/v1`.
 
 use super::problem;
 use crate::reload::{Current, FileError, Reloads, read_secret};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
@@ -11,14 +11,6 @@ use tidemill_contract::config;
 use tidemill_contract::network::names_this_machine;
 
 const TOKEN_BYTES_MIN: usize = 16;
-const HEADERS: [(&str, &str); 6] = [
-    ("cache-control", "no-store"),
-    ("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
-    ("cross-origin-resource-policy", "same-origin"),
-    ("referrer-policy", "no-referrer"),
-    ("x-content-type-options", "nosniff"),
-    ("x-frame-options", "DENY"),
-];
 
 /// The content of `admin.tokenFile`.
 #[derive(Debug, Clone)]
@@ -80,11 +72,4 @@ fn refusal(proof: &Proof, headers: &HeaderMap) -> Option<Response> {
             text(header::ORIGIN).and_then(|_| forbidden("/v1 is not for web pages"))
         }
     }
-}
-
-pub(super) async fn harden(mut response: Response) -> Response {
-    for (name, value) in HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
 }

@@ -1,6 +1,10 @@
 //! Connections to the admin port. Anybody can open one, so their number and their idle time are limited.
 
 use crate::admission::{Admission, AdmissionLimits, Admitted};
+use crate::streams::calls::WAIT_MAX;
+use axum::extract::connect_info::Connected;
+use axum::serve::IncomingStream;
+use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -9,10 +13,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Connections at the same time; further ones are closed at once.
 const CONNECTIONS: AdmissionLimits = AdmissionLimits { total: 64, per_source: 16 };
+/// Connections that have called a stream are counted apart, so that receives which wait leave room for probes.
+pub(super) const STREAM_CONNECTIONS: usize = 128;
 /// A connection that is idle for this long is closed. Shorter than the interval of most scrapes.
 const IDLE: Duration = Duration::from_secs(10);
 /// The same for one that has asked something: above the time that a request waits for Kafka, owners or peers.
@@ -24,12 +31,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct AdminListener {
     socket: TcpListener,
     admission: Arc<Admission>,
+    for_streams: Arc<Semaphore>,
     idle: Duration,
 }
 
 impl AdminListener {
     pub(super) fn new(socket: TcpListener) -> Self {
-        Self { socket, admission: Admission::new(CONNECTIONS), idle: IDLE }
+        Self {
+            socket,
+            admission: Admission::new(CONNECTIONS),
+            for_streams: Arc::new(Semaphore::new(STREAM_CONNECTIONS)),
+            idle: IDLE,
+        }
     }
 }
 
@@ -42,7 +55,11 @@ impl axum::serve::Listener for AdminListener {
             match self.socket.accept().await {
                 Ok((socket, address)) => {
                     if let Some(admitted) = self.admission.admit(address.ip()) {
-                        return (AdminStream::new(socket, self.idle, admitted), address);
+                        let seat = Seat {
+                            count: Arc::new(Mutex::new(Count::General { _place: admitted })),
+                            for_streams: Arc::clone(&self.for_streams),
+                        };
+                        return (AdminStream::new(socket, self.idle, seat), address);
                     }
                     tracing::debug!(%address, "too many connections to the admin port");
                 }
@@ -59,18 +76,66 @@ impl axum::serve::Listener for AdminListener {
     }
 }
 
+/// The place of a connection, as its requests see it.
+#[derive(Debug, Clone)]
+pub(super) struct Seat {
+    count: Arc<Mutex<Count>>,
+    for_streams: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+enum Count {
+    General { _place: Admitted },
+    Streams { _place: OwnedSemaphorePermit },
+}
+
+impl Seat {
+    /// Counts the connection among those of streams from now on; false if they are too many.
+    pub(super) fn move_to_streams(&self) -> bool {
+        if !self.is_for_streams()
+            && let Ok(place) = Arc::clone(&self.for_streams).try_acquire_owned()
+        {
+            *self.count.lock() = Count::Streams { _place: place };
+        }
+        self.is_for_streams()
+    }
+
+    fn is_for_streams(&self) -> bool {
+        matches!(*self.count.lock(), Count::Streams { .. })
+    }
+}
+
+impl Connected<IncomingStream<'_, AdminListener>> for Seat {
+    fn connect_info(stream: IncomingStream<'_, AdminListener>) -> Self {
+        stream.io().seat.clone()
+    }
+}
+
 /// One connection to the admin port.
 #[derive(Debug)]
 pub(super) struct AdminStream {
     socket: TcpStream,
     idle: Duration,
     deadline: Pin<Box<Sleep>>,
-    _admitted: Admitted,
+    /// The deadline is that for an answer, and has not been put off yet.
+    may_wait_longer: bool,
+    pub(super) seat: Seat,
 }
 
 impl AdminStream {
-    fn new(socket: TcpStream, idle: Duration, admitted: Admitted) -> Self {
-        Self { socket, idle, deadline: Box::pin(sleep(idle)), _admitted: admitted }
+    fn new(socket: TcpStream, idle: Duration, seat: Seat) -> Self {
+        // It fails only for a socket that is closed, which the first read finds out.
+        let _ = socket.set_nodelay(true);
+        Self { socket, idle, deadline: Box::pin(sleep(idle)), may_wait_longer: false, seat }
+    }
+
+    fn poll_timeout<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        ready!(self.deadline.as_mut().poll(context));
+        if std::mem::take(&mut self.may_wait_longer) && self.seat.is_for_streams() {
+            self.deadline.as_mut().reset(Instant::now() + WAIT_MAX);
+            ready!(self.deadline.as_mut().poll(context));
+        }
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -82,9 +147,9 @@ impl AsyncRead for AdminStream {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.socket).poll_read(context, buffer);
         if read.is_pending() {
-            ready!(self.deadline.as_mut().poll(context));
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            return self.poll_timeout(context);
         }
+        self.may_wait_longer = true;
         let until = Instant::now() + ANSWER;
         self.deadline.as_mut().reset(until);
         read
@@ -97,9 +162,14 @@ impl AsyncWrite for AdminStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        if written.is_pending() {
+            return self.poll_timeout(context);
+        }
+        self.may_wait_longer = false;
         let until = Instant::now() + self.idle;
         self.deadline.as_mut().reset(until);
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -164,6 +234,21 @@ mod tests {
         timeout(PATIENCE, socket.read_to_string(&mut answer)).await.unwrap().unwrap();
 
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    }
+
+    #[tokio::test]
+    async fn a_call_of_a_stream_has_time_for_the_longest_wait() {
+        let mut listener = AdminListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let mut client = TcpStream::connect(listener.socket.local_addr().unwrap()).await.unwrap();
+        let (mut stream, _) = axum::serve::Listener::accept(&mut listener).await;
+        client.write_u8(1).await.unwrap();
+        stream.read_u8().await.unwrap();
+
+        assert!(stream.seat.move_to_streams());
+        tokio::time::pause();
+
+        assert!(timeout(WAIT_MAX, stream.read_u8()).await.is_err(), "it is still open");
+        assert_eq!(stream.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]

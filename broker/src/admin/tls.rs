@@ -1,9 +1,10 @@
 //! The port that serves `/v1` beyond loopback, to clients with a certificate.
 
 use super::AdminError;
-use super::connections::{AdminListener, AdminStream};
+use super::connections::{AdminListener, AdminStream, Seat};
 use crate::cluster::peer::tls::PeerTls;
-use axum::serve::Listener;
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,6 +60,12 @@ impl Listener for TlsListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.connections.local_addr()
+    }
+}
+
+impl Connected<IncomingStream<'_, TlsListener>> for Seat {
+    fn connect_info(stream: IncomingStream<'_, TlsListener>) -> Self {
+        stream.io().get_ref().0.seat.clone()
     }
 }
 

@@ -149,6 +149,7 @@ impl DataPath {
                 registry: Arc::clone(&self.registry),
 
                 owner: Arc::clone(&wiring.owner),
+                streams: Arc::clone(&self.streams),
                 gate: Arc::clone(&self.gate),
             },
         )

@@ -245,7 +245,7 @@ async fn judge_will(
 ) -> Result<Option<Box<Will>>, HandshakeError> {
     let request = publishing(&will);
     if guard.must_ask(request) {
-        guard.note_publish(request, gate.ask(guard.client(), request).await?);
+        guard.note_answer(request, gate.ask(guard.client(), request).await?);
     }
     if !guard.may_publish(request) {
         // Every bridge has that will, and hardly any rules know of it.

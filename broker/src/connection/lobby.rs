@@ -177,7 +177,7 @@ impl Wait {
     }
 
     /// From now on it keeps its place.
-    pub(super) fn handle_connect(&mut self) {
+    pub fn handle_connect(&mut self) {
         if let Stage::Silent(number, _) = self.stage {
             let mut counts = self.lobby.counts.lock();
             counts.silent.remove(&number);

@@ -46,7 +46,7 @@ impl Connection {
             let request = Request { act: Act::Publish, topic: topic.as_str(), qos, retain };
             match gate.ask(&client, request).await {
                 Ok(is_allowed) => {
-                    mailbox.with_guard(|guard| guard.note_publish(request, is_allowed)).unwrap_or_default()
+                    mailbox.with_guard(|guard| guard.note_answer(request, is_allowed)).unwrap_or_default()
                 }
                 Err(_) => mailbox.close(CloseReason::Broker(ReasonCode::SERVER_BUSY)),
             }

@@ -7,6 +7,7 @@ use crate::metrics::Metrics;
 use crate::owner::OwnerSide;
 use crate::registry::Registry;
 use crate::router::Router;
+use crate::streams::Streams;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,7 @@ pub struct Services {
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
     pub owner: OwnerHandle,
+    pub streams: Arc<Streams>,
 
     pub mailboxes: Arc<MailboxContext>,
     pub metrics: Metrics,
@@ -66,6 +68,7 @@ pub struct ServiceParts {
     pub registry: Arc<Registry>,
 
     pub owner: Arc<dyn OwnerSide>,
+    pub streams: Arc<Streams>,
     pub gate: Arc<Gate>,
 }
 
@@ -73,7 +76,7 @@ impl Services {
     /// Builds the services with the limits of `config`.
     #[must_use]
     pub fn new(config: &Config, parts: ServiceParts) -> Arc<Self> {
-        let ServiceParts { own, validity, router, registry, owner, gate } = parts;
+        let ServiceParts { own, validity, router, registry, owner, streams, gate } = parts;
 
         let limits = Self::mailbox_limits(config);
         let metrics = router.metrics().clone();
@@ -95,6 +98,7 @@ impl Services {
             router,
             registry,
             owner: OwnerHandle(owner),
+            streams,
             mailboxes: Arc::new(MailboxContext { limits, metrics: metrics.clone(), may_acknowledge }),
             metrics,
             stopping: AtomicBool::new(false),

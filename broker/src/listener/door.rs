@@ -1,10 +1,11 @@
-//! What comes before MQTT at one listener: the PROXY header, the TLS handshake, the upgrade to WebSocket.
+//! What comes before MQTT or HTTP at one listener: the PROXY header, the TLS handshake, the upgrade to WebSocket.
 
 use super::proxy::{self, ProxyError};
 use super::tls::Tls;
 use super::upgrade::{Pages, Upgrade, UpgradeError};
+use super::visit::Visit;
 use crate::access::Certificate;
-use crate::connection::{Arrival, Entrance, Origin};
+use crate::connection::{Arrival, Entrance, Origin, Wait};
 use crate::metrics::Metrics;
 use crate::reload::{FileError, Reloads};
 use crate::transport::Layers;
@@ -16,6 +17,8 @@ use std::sync::Arc;
 use tidemill_contract::config::{self, Auth};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 22;
@@ -25,7 +28,8 @@ pub struct Door {
     pub(super) config: config::Listener,
     entrance: Arc<Entrance>,
     tls: Option<Tls>,
-    upgrade: Option<Upgrade>,
+    /// Its pages and proxies hold for the requests of an `http` listener, too.
+    pub(super) upgrade: Upgrade,
     metrics: Metrics,
 }
 
@@ -41,6 +45,8 @@ enum GreetingError {
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),
 }
+
+pub(super) type Channel = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 struct Greeted {
     socket: net::TcpStream,
@@ -73,14 +79,14 @@ impl Door {
             config: config.clone(),
             entrance: Arc::new(Entrance { name: config.name.as_str().into(), admits_anonymous }),
             tls: config.tls.as_ref().map(|tls| Tls::open(&config.name, tls, reloads, metrics)).transpose()?,
-            upgrade: config.protocol.is_websocket().then_some(upgrade),
+            upgrade,
             metrics: metrics.clone(),
         })
     }
 
-    /// Whether the first byte is MQTT.
+    /// Whether the first byte is MQTT, or a call of a stream.
     pub(super) fn is_plain(&self) -> bool {
-        self.tls.is_none() && self.upgrade.is_none() && !self.config.proxy_protocol
+        self.tls.is_none() && !self.config.protocol.is_websocket() && !self.config.proxy_protocol
     }
 
     pub(super) fn origin(&self, peer: SocketAddr) -> Origin {
@@ -96,22 +102,30 @@ impl Door {
     /// Brings a client as far as its first byte of MQTT, or refuses it.
     pub(super) async fn greet(&self, arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
-        let error = match wait.bound(self.shake_hands(socket, &mut origin.address)).await? {
-            Ok(Greeted { socket, layers, certificate }) => {
-                return Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }));
-            }
-            Err(error) => error,
-        };
+        let outcome = wait.bound(self.shake_hands(socket, &mut origin.address)).await?;
+        let Greeted { socket, layers, certificate } =
+            outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
+        Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }))
+    }
+
+    /// Brings a client as far as its first byte of HTTP, or refuses it.
+    pub(super) async fn greet_visit(&self, arrival: Box<Arrival>) -> Option<Visit> {
+        let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
+        let outcome = wait.bound(self.open_channel(socket, &mut origin.address)).await?;
+        let (channel, certificate) = outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
+        Some(Visit { channel, origin, certificate, place, wait })
+    }
+
+    fn report(&self, error: &GreetingError, origin: &Origin, wait: &Wait) {
         let reason = match error {
-            GreetingError::Silent | GreetingError::Upgrade(UpgradeError::Silent) => return None,
+            GreetingError::Silent | GreetingError::Upgrade(UpgradeError::Silent) => return,
             GreetingError::Proxy(_) => "proxy header",
             GreetingError::Tls(_) => "tls handshake",
             GreetingError::Upgrade(_) => "websocket upgrade",
         };
         if wait.refusal().is_none() {
-            self.metrics.doors().refused(origin.visitor(), reason, &error);
+            self.metrics.doors().refused(origin.visitor(), reason, error);
         }
-        None
     }
 
     async fn shake_hands(
@@ -119,6 +133,24 @@ impl Door {
         socket: net::TcpStream,
         address: &mut IpAddr,
     ) -> Result<Greeted, GreetingError> {
+        let (mut channel, certificate) = self.open_channel(socket, address).await?;
+        let frames = Box::pin(self.upgrade(&mut channel, address)).await?;
+        let (socket, session) = match channel {
+            Either::Left(socket) => (socket, None),
+            Either::Right(stream) => {
+                let (socket, session) = stream.into_inner();
+                (socket, Some(Box::new(session)))
+            }
+        };
+        let socket = socket.into_std().map_err(|_| GreetingError::Silent)?;
+        Ok(Greeted { socket, layers: Layers::new(session, frames), certificate })
+    }
+
+    async fn open_channel(
+        &self,
+        socket: net::TcpStream,
+        address: &mut IpAddr,
+    ) -> Result<(Channel, Option<Certificate>), GreetingError> {
         let socket = socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket));
         let mut socket = socket.map_err(|_| GreetingError::Silent)?;
         if self.config.proxy_protocol {
@@ -129,23 +161,14 @@ impl Door {
             }
             *address = proxy::read(&mut socket).await?.unwrap_or(*address).to_canonical();
         }
-        let (socket, layers, certificate) = match (&self.tls, first_byte(&socket).await?) {
-            (None, _) => {
-                let frames = Box::pin(self.upgrade(&mut socket, address)).await?;
-                (socket, Layers::new(None, frames), None)
-            }
+        match (&self.tls, first_byte(&socket).await?) {
+            (None, _) => Ok((Either::Left(socket), None)),
             (Some(tls), TLS_HANDSHAKE) => {
-                let (mut stream, certificate) =
-                    Box::pin(tls.accept(socket)).await.map_err(GreetingError::Tls)?;
-                let frames = Box::pin(self.upgrade(&mut stream, address)).await?;
-                let (socket, session) = stream.into_inner();
-                (socket, Layers::new(Some(Box::new(session)), frames), certificate)
+                let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(GreetingError::Tls)?;
+                Ok((Either::Right(stream), certificate))
             }
-            (Some(_), _) => {
-                return Err(GreetingError::Tls(io::Error::other("the client does not speak TLS")));
-            }
-        };
-        Ok(Greeted { socket: socket.into_std().map_err(|_| GreetingError::Silent)?, layers, certificate })
+            (Some(_), _) => Err(GreetingError::Tls(io::Error::other("the client does not speak TLS"))),
+        }
     }
 
     async fn upgrade(
@@ -153,8 +176,10 @@ impl Door {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         address: &mut IpAddr,
     ) -> Result<Option<FrameReader>, UpgradeError> {
-        let Some(upgrade) = &self.upgrade else { return Ok(None) };
-        upgrade.accept(stream, address).await.map(Some)
+        if !self.config.protocol.is_websocket() {
+            return Ok(None);
+        }
+        self.upgrade.accept(stream, address).await.map(Some)
     }
 }
 

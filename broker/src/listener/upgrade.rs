@@ -89,7 +89,7 @@ impl Upgrade {
                 Err(UpgradeError::BadRequest("the client does not wait for the answer"))
             }
             Ok(Status::Complete(_)) => {
-                *address = self.client_behind(*address, &request);
+                *address = self.client_behind(*address, values(&request, "x-forwarded-for"));
                 self.judge(&request)
             }
             Err(_) => Err(UpgradeError::BadRequest(
@@ -131,11 +131,15 @@ impl Upgrade {
         ))
     }
 
-    /// Each proxy appends its own client, so the list can be believed from its end up to the first stranger.
-    fn client_behind(&self, mut address: IpAddr, request: &Request<'_, '_>) -> IpAddr {
+    /// Each proxy appends its own client to `X-Forwarded-For`, so the list can be believed from its end up to the first stranger.
+    pub(super) fn client_behind<'a>(
+        &self,
+        mut address: IpAddr,
+        forwarded: impl DoubleEndedIterator<Item = &'a str>,
+    ) -> IpAddr {
         let parse =
             |text: &str| text.parse().or_else(|_| text.parse::<SocketAddr>().map(|client| client.ip())).ok();
-        let mut named = values(request, "x-forwarded-for").rev();
+        let mut named = forwarded.rev();
         while self.proxies.iter().any(|proxy| proxy.contains(address))
             && let Some(client) = named.next().and_then(parse)
         {
@@ -146,7 +150,7 @@ impl Upgrade {
 }
 
 impl Pages {
-    fn include(&self, page: &str, host: &str) -> bool {
+    pub(super) fn include(&self, page: &str, host: &str) -> bool {
         match self {
             Self::OfThisMachine => names_this_machine(page),
             Self::OfSameHost => host_of(page).eq_ignore_ascii_case(host_of(host)),

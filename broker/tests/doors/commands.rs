@@ -77,7 +77,7 @@ async fn check_config_names_the_key_the_file_and_the_line() {
         ("acl: {files: f}", "topic a", "belongs in auth.mosquitto.aclFile"),
         ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "PEM belongs in keysFile"),
         ("admin: {tokenFile: f}", "short", "fewer than 16 bytes"),
-        (&listener("protocol: mqtts"), "", "listeners[0].tls: mqtts and wss need"),
+        (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss need"),
         (&listener("protocol: mqtt, proxyProtocol: true"), "", "open to anybody"),
     ] {
         let answer = Folder::with(&[("config", config), ("f", file)]).run("check-config config", "").await;

@@ -6,14 +6,14 @@ use crate::ports;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The listeners; by default `mqtt` and `ws` on loopback.
+/// The listeners; by default `mqtt`, `ws` and `http` on loopback.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Listeners(pub Vec<Listener>);
 
 impl Default for Listeners {
     fn default() -> Self {
-        Self(vec![Listener::local(Protocol::Mqtt), Listener::local(Protocol::Ws)])
+        Self([Protocol::Mqtt, Protocol::Ws, Protocol::Http].map(Listener::local).into())
     }
 }
 
@@ -27,7 +27,7 @@ pub struct Listener {
     pub protocol: Protocol,
     /// `IP:PORT` to listen on. `localhost` is 127.0.0.1 and `::1`; `[::]` is every address of both families.
     pub address: String,
-    /// Needed for `mqtts` and `wss`.
+    /// Needed for `mqtts`, `wss` and `https`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tls: Option<ListenerTls>,
     /// The only path of `ws` and `wss`. Default: any.
@@ -54,10 +54,10 @@ impl Listener {
         Self { name: protocol.as_str().into(), protocol, address, ..Self::default() }
     }
 
-    /// The default listener for WebSocket is left out if its port is taken: configs that are older than it go on working.
+    /// A default listener for WebSocket or HTTP is left out if its port is taken: configs that are older than it go on working.
     #[must_use]
     pub fn is_optional(&self) -> bool {
-        *self == Self::local(Protocol::Ws)
+        matches!(self.protocol, Protocol::Ws | Protocol::Http) && *self == Self::local(self.protocol)
     }
 
     /// Whether only programs of this machine reach it.
@@ -87,11 +87,15 @@ pub enum Protocol {
     Ws,
     /// MQTT over WebSocket over TLS.
     Wss,
+    /// Streams over HTTP.
+    Http,
+    /// Streams over HTTP over TLS.
+    Https,
 }
 
 impl Protocol {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Mqtt, Self::Mqtts, Self::Ws, Self::Wss];
+    pub const ALL: [Self; 6] = [Self::Mqtt, Self::Mqtts, Self::Ws, Self::Wss, Self::Http, Self::Https];
 
     /// The scheme of its URLs.
     #[must_use]
@@ -101,6 +105,8 @@ impl Protocol {
             Self::Mqtts => "mqtts",
             Self::Ws => "ws",
             Self::Wss => "wss",
+            Self::Http => "http",
+            Self::Https => "https",
         }
     }
 
@@ -112,13 +118,21 @@ impl Protocol {
             Self::Mqtts => ports::MQTTS,
             Self::Ws => ports::WS,
             Self::Wss => ports::WSS,
+            Self::Http => ports::HTTP,
+            Self::Https => ports::HTTPS,
         }
     }
 
     /// Whether it is encrypted.
     #[must_use]
     pub fn has_tls(self) -> bool {
-        matches!(self, Self::Mqtts | Self::Wss)
+        matches!(self, Self::Mqtts | Self::Wss | Self::Https)
+    }
+
+    /// Whether it serves the HTTP calls of streams, and no MQTT.
+    #[must_use]
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Https)
     }
 
     /// Whether packets travel in WebSocket frames.

@@ -51,22 +51,23 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
             || origin == "null"
             || origin.split_once("://").is_some_and(|(_, host)| !host.contains(['/', '*']))
     };
-    let ignores_proxies = !is_websocket && !listener.proxy_protocol;
+    let has_headers = is_websocket || listener.protocol.is_http();
+    let ignores_proxies = !has_headers && !listener.proxy_protocol;
     refuse_first(
         key,
         &[
             (
                 has_tls && listener.tls.is_none(),
                 "tls",
-                "mqtts and wss need tls.certificateFile and tls.keyFile",
+                "https, mqtts and wss need tls.certificateFile and tls.keyFile",
             ),
-            (!has_tls && listener.tls.is_some(), "tls", "it needs the protocol mqtts or wss"),
+            (!has_tls && listener.tls.is_some(), "tls", "it needs the protocol https, mqtts or wss"),
             (!is_websocket && listener.path.is_some(), "path", "it needs the protocol ws or wss"),
             (listener.path.as_ref().is_some_and(|path| !path.starts_with('/')), "path", "it begins with /"),
             (
-                !is_websocket && !listener.allowed_origins.is_empty(),
+                !has_headers && !listener.allowed_origins.is_empty(),
                 "allowedOrigins",
-                "it needs the protocol ws or wss",
+                "it needs the protocol ws, wss, http or https",
             ),
             (
                 !listener.allowed_origins.iter().all(is_origin),
@@ -76,7 +77,7 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
             (
                 ignores_proxies && !listener.trusted_proxies.is_empty(),
                 "trustedProxies",
-                "it needs proxyProtocol, ws or wss",
+                "it needs proxyProtocol, ws, wss, http or https",
             ),
         ],
     )?;

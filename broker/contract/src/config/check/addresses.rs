@@ -23,7 +23,7 @@ impl Config {
             .chain(admin)
             .map(|address| address.port())
             .chain(local);
-        listener.is_optional() && ports.any(|port| port == crate::ports::WS)
+        listener.is_optional() && ports.any(|port| port == listener.protocol.default_port())
     }
 
     pub(super) fn check_addresses(&self) -> Result<(), ConfigError> {

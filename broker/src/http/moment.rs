@@ -1,4 +1,4 @@
-//! Timestamps in the documents of the admin API.
+//! Timestamps in JSON documents.
 
 /// Formats a time as RFC 3339; one that is too late for the format becomes the last possible one.
 #[must_use]

@@ -1,0 +1,89 @@
+//! `/v1/streams`: definitions, consumers, and the calls that `http` listeners serve, too.
+
+use super::AdminState;
+use super::connections::{STREAM_CONNECTIONS, Seat};
+use crate::http::{Call, Caller, Failure};
+use crate::streams::Streams;
+use crate::streams::calls::StreamStatus;
+use axum::Json;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{ConnectInfo, Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get, post};
+use serde::Serialize;
+use std::sync::Arc;
+use tidemill_contract::streams::Stream;
+
+type Admin = State<Arc<AdminState>>;
+type Names<T> = Result<Path<T>, PathRejection>;
+
+#[derive(Serialize)]
+struct List {
+    streams: Vec<Stream>,
+}
+
+pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
+    axum::Router::new()
+        .route("/v1/streams", get(list))
+        .route("/v1/streams/{stream}", get(show).put(define).delete(remove))
+        .route("/v1/streams/{stream}/consumers/{*consumer}", delete(forget))
+        .route("/v1/streams/{stream}/messages", post(call))
+        .route("/v1/streams/{stream}/receive", post(call))
+        .route("/v1/streams/{stream}/ack", post(call))
+}
+
+fn streams(state: &AdminState) -> &Streams {
+    &state.parts.streams.services.streams
+}
+
+fn named<T>(names: Names<T>) -> Result<T, Failure> {
+    names.map(|Path(names)| names).map_err(|error| Failure::invalid(error.body_text()))
+}
+
+async fn list(state: Admin) -> Json<List> {
+    Json(List { streams: streams(&state).definitions() })
+}
+
+async fn show(state: Admin, name: Names<String>) -> Result<Json<StreamStatus>, Failure> {
+    Ok(Json(streams(&state).status(&named(name)?).await?))
+}
+
+async fn define(
+    state: Admin,
+    name: Names<String>,
+    request: Request,
+) -> Result<(StatusCode, Json<Stream>), Failure> {
+    let name = named(name)?;
+    let read = state.parts.streams.read(request).await;
+    let stream: Stream = read.map_err(|failure| failure.of_stream(&name))?;
+    if !stream.name.is_empty() && stream.name != name {
+        return Err(Failure::invalid("the body has another name than the path").of_stream(&name));
+    }
+    let stream = Stream { name, ..stream };
+    let is_new = streams(&state).define(stream.clone()).await?;
+    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(stream)))
+}
+
+async fn remove(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
+    streams(&state).delete(&named(name)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn forget(state: Admin, names: Names<(String, String)>) -> Result<StatusCode, Failure> {
+    let (name, consumer) = named(names)?;
+    streams(&state).forget(&name, &consumer).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn call(state: Admin, seat: ConnectInfo<Seat>, request: Request) -> Result<Response, Failure> {
+    if !seat.move_to_streams() {
+        let detail = format!(
+            "the admin port serves streams on {STREAM_CONNECTIONS} connections; an http listener takes more"
+        );
+        let failure = Failure::new(StatusCode::TOO_MANY_REQUESTS, detail);
+        return Ok(([(header::CONNECTION, "close")], failure).into_response());
+    }
+    let call = Call::parse(request.uri().path())?;
+    state.parts.streams.answer(&call, &mut Caller::default(), request).await
+}

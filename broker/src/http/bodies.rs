@@ -1,0 +1,187 @@
+//! Bodies of requests and answers, and the memory that all of them may take together.
+
+use super::Failure;
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// For each direction. Beyond it requests are refused, and answers wait.
+pub(super) const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// So much of each body is not counted, so that slow clients with large ones do not stop the others.
+const FREE_BYTES: usize = 16 << 10;
+const BODY_WAIT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Bodies {
+    requests: Arc<Semaphore>,
+    answers: Arc<Semaphore>,
+}
+
+/// Bytes that are counted until they are dropped.
+#[derive(Default)]
+struct Counted {
+    bytes: Vec<u8>,
+    room: Option<OwnedSemaphorePermit>,
+}
+
+impl Bodies {
+    pub(super) fn new() -> Self {
+        let room = || Arc::new(Semaphore::new(TOTAL_BYTES_MAX));
+        Self { requests: room(), answers: room() }
+    }
+
+    pub(super) async fn read(&self, request: Request, bytes_max: usize) -> Result<Bytes, Failure> {
+        let (head, body) = request.into_parts();
+        let late = |_| Failure::new(StatusCode::REQUEST_TIMEOUT, "the body has not arrived within 30s");
+        let bytes = tokio::time::timeout(BODY_WAIT, self.collect(body, bytes_max)).await.map_err(late)??;
+        // A web page can send the other types without asking first.
+        let kind =
+            head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());
+        if !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json")) {
+            return Err(Failure::new(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                "send Content-Type: application/json, as curl --json does",
+            ));
+        }
+        Ok(bytes)
+    }
+
+    /// Counts what has arrived, not what is announced: announcing costs a client nothing.
+    async fn collect(&self, mut body: Body, bytes_max: usize) -> Result<Bytes, Failure> {
+        let mut counted = Counted::default();
+        while body.size_hint().lower().saturating_add(counted.bytes.len() as u64) <= bytes_max as u64 {
+            let Some(frame) = body.frame().await else { return Ok(Bytes::from_owner(counted)) };
+            let Ok(data) = frame.map_err(Failure::invalid)?.into_data() else { continue };
+            let more = cost(counted.bytes.len() + data.len()) - cost(counted.bytes.len());
+            let mut room = Arc::clone(&self.requests)
+                .try_acquire_many_owned(more)
+                .map_err(|_| Failure::unavailable("too many large requests are under way"))?;
+            if let Some(before) = counted.room.take() {
+                room.merge(before);
+            }
+            counted.room = Some(room);
+            counted.bytes.extend_from_slice(&data);
+        }
+        Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the body has more than {bytes_max} bytes")))
+    }
+
+    /// Bytes of messages that the next answer should keep to: fewer while others are not fetched.
+    pub(super) fn answer_bytes(&self) -> usize {
+        (self.answers.available_permits() / 4).max(FREE_BYTES / 4)
+    }
+
+    /// Waits for room, and has the JSON written. Connections are closed if they do not take their answers, so room comes.
+    pub(super) async fn write(&self, expected_bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Response {
+        let room = match cost(expected_bytes) {
+            0 => None,
+            cost => Arc::clone(&self.answers).acquire_many_owned(cost).await.ok(),
+        };
+        let mut bytes = Vec::with_capacity(expected_bytes);
+        write(&mut bytes);
+        ([(header::CONTENT_TYPE, "application/json")], Bytes::from_owner(Counted { bytes, room }))
+            .into_response()
+    }
+}
+
+fn cost(bytes: usize) -> u32 {
+    u32::try_from(bytes.saturating_sub(FREE_BYTES).min(TOTAL_BYTES_MAX)).expect("the total is below 4 GiB")
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Without white space, and the byte order mark that some editors save.
+pub(super) fn trimmed(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii()
+}
+
+/// An empty body is an empty object.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    let body = Some(trimmed(body)).filter(|body| !body.is_empty()).unwrap_or(b"{}");
+    serde_json::from_slice(body).map_err(|error| {
+        let status = if error.to_string().starts_with(TOO_LONG) {
+            StatusCode::PAYLOAD_TOO_LARGE
+        } else {
+            StatusCode::BAD_REQUEST
+        };
+        // Following the path is slower, so it is done only to name the field.
+        match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(body)) {
+            Err(located) if error.is_data() => Failure::new(status, located),
+            Err(_) | Ok(_) => Failure::invalid(format!("the body is not JSON: {error}")),
+        }
+    })
+}
+
+const TOO_LONG: &str = "too many entries";
+
+/// A list that is refused at its first entry beyond `MAX`: a short entry takes far more memory than JSON.
+pub(super) struct AtMost<T, const MAX: usize>(pub(super) Vec<T>);
+
+impl<T, const MAX: usize> AtMost<T, MAX> {
+    pub(super) fn push<E: Error>(&mut self, entry: T) -> Result<(), E> {
+        if self.0.len() == MAX {
+            return Err(E::custom(format!("{TOO_LONG}, expected at most {MAX}")));
+        }
+        self.0.push(entry);
+        Ok(())
+    }
+}
+
+impl<T, const MAX: usize> Default for AtMost<T, MAX> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for AtMost<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self::default())
+    }
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMost<T, MAX> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some(entry) = entries.next_element()? {
+            self.push(entry)?;
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn large_bodies_share_their_room_and_small_ones_need_none() {
+        let bodies = Bodies::new();
+        let read = |bytes| bodies.collect(vec![0; bytes].into(), TOTAL_BYTES_MAX);
+        let write = |bytes| bodies.write(bytes, |_| {}).now_or_never();
+        let held = (read(TOTAL_BYTES_MAX).await.unwrap(), write(TOTAL_BYTES_MAX).unwrap());
+
+        assert!(read(1 << 20).await.is_err() && write(1 << 20).is_none());
+        assert!(read(FREE_BYTES).await.is_ok() && write(FREE_BYTES).is_some());
+
+        drop(held);
+        assert!(read(1 << 20).await.is_ok() && write(1 << 20).is_some());
+    }
+}
