@@ -14,6 +14,7 @@ use tidemill_access::policy::{Act, Request};
 use tidemill_access::{hash, password_file};
 use tidemill_contract::config::{AclMode, Config};
 use tidemill_core::packet::QoS;
+use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
 
 /// A command cannot be carried out; no file is changed.
@@ -150,15 +151,16 @@ impl CheckAcl {
         };
         let rights = policy.rights_of(&client, &Grant::default());
         let target = SubscriptionTarget::parse(&self.topic.as_str().into())?;
+        let stream = stream_of(target.filter().as_str()).map(|name| format!("{STREAM_PREFIX}{name}"));
+        let needs_all = stream.is_some() || matches!(target, SubscriptionTarget::Shared(_));
         let (qos, mut is_allowed) = (QoS::from_number(self.qos).unwrap_or(QoS::AtMostOnce), true);
         for &act in acts_of(&self.action).unwrap_or_default() {
             let topic = match act {
                 Act::Publish => TopicName::parse(self.topic.as_str()).map(|_| self.topic.as_str())?,
-                Act::Subscribe | Act::Receive => target.filter().as_str(),
+                Act::Subscribe | Act::Receive => stream.as_deref().unwrap_or(target.filter().as_str()),
             };
             let mut verdict = rights.decide(Request { act, topic, qos, retain: self.retain });
-            if verdict.is_allowed && act == Act::Subscribe && matches!(target, SubscriptionTarget::Shared(_))
-            {
+            if verdict.is_allowed && act == Act::Subscribe && needs_all {
                 verdict = rights.gaps(topic, qos).next().unwrap_or(verdict);
             }
             let unless = if verdict.rule.is_none() && policy.has_service {

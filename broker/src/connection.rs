@@ -4,6 +4,7 @@
 mod arrival;
 mod closing;
 mod exactly_once;
+mod feeds;
 mod handshake;
 mod input;
 mod lobby;
@@ -32,6 +33,7 @@ use bytes::BytesMut;
 use bytestring::ByteString;
 use closing::{close, farewell};
 use exactly_once::ExactlyOnceWork;
+use feeds::Feeds;
 use futures::future::BoxFuture;
 use handshake::Connected;
 use input::Input;
@@ -89,6 +91,8 @@ struct Connection {
     work: SubscriptionWork,
     /// Retained messages that follow a SUBACK.
     retained: RetainedFeed,
+    /// Subscriptions to streams, which are not among `subscriptions`.
+    feeds: Feeds,
     /// QoS 2 publishes that wait for the owner.
     exactly_once: ExactlyOnceWork,
     /// Finished deliveries, reported to the owner of the session's queue at the end of the turn.
@@ -118,7 +122,7 @@ impl Connection {
         origin: Origin,
         place: Place,
     ) -> Self {
-        let Connected { codec, connect, registered, grant, resumed } = connected;
+        let Connected { codec, connect, registered, mut grant, resumed } = connected;
         let has_more = input.has_rest();
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
@@ -136,6 +140,7 @@ impl Connection {
             relief: None,
             work: SubscriptionWork::default(),
             retained: RetainedFeed::default(),
+            feeds: Feeds::default(),
             has_more,
             exactly_once: ExactlyOnceWork::resume(&resumed.incoming),
             done: DeliveriesDone::default(),
@@ -147,6 +152,8 @@ impl Connection {
             pace: Pace::default(),
             heard_us: monotonic_us(),
         };
+        connection.forget_feeds(&grant.discarded);
+        connection.resume_feeds(&mut grant.subscriptions);
         connection.rejoin(&grant.subscriptions);
         let gate = connection.restore(grant.subscriptions);
         connection.restore_retained(resumed.retained, gate);
@@ -168,6 +175,9 @@ impl Connection {
     async fn finish(mut self: Box<Self>, reason: CloseReason) {
         self.mailbox.close(reason);
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
+        // The next connection must not get again what this one has acknowledged.
+        self.end_feeds(reason);
+        let _ = tokio::time::timeout_at(deadline, poll_fn(|context| self.feeds.poll_ended(context))).await;
         if self.registered.is_persistent() {
             let settled = poll_fn(|context| {
                 self.poll_exactly_once(context);
@@ -265,6 +275,7 @@ impl Connection {
             self.poll_exactly_once(context);
             self.poll_retained(context);
             self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);
+            self.poll_feeds(context);
             // A client that does not read its answers gets no further ones, but its keep alive continues.
             if state.is_crowded {
                 return Poll::Pending;

@@ -13,6 +13,7 @@ mod flush;
 mod overtaken;
 mod rights;
 mod shared;
+mod streams;
 mod write_batch;
 
 pub(crate) use crate::clock::unix_ms;
@@ -20,6 +21,7 @@ pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
 pub use shared::Offer;
+pub use streams::Pushed;
 pub(crate) use write_batch::monotonic_us;
 pub use write_batch::{LinkFlush, WriteBatch, begin_rounds, finish_round};
 
@@ -268,10 +270,13 @@ impl Mailbox {
     /// Closes the connection if its keep alive has expired or its login has ended.
     pub fn sweep(&self, monotonic_ms: u64, unix_ms: u64) {
         let mut inner = self.inner.lock();
+        let has_news = inner.guard.as_ref().is_some_and(|guard| guard.has_news_for_streams());
         let reason = if inner.keep_alive.is_expired(monotonic_ms) {
             ReasonCode::KEEP_ALIVE_TIMEOUT
         } else if let Some(end) = inner.guard.as_mut().and_then(|guard| guard.check_end(unix_ms)) {
             end.reason()
+        } else if has_news {
+            return wake(inner);
         } else {
             return;
         };

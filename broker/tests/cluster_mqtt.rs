@@ -8,6 +8,8 @@ mod client;
 mod exactly_once;
 #[path = "cluster_mqtt/groups.rs"]
 mod groups;
+#[path = "cluster_mqtt/push.rs"]
+mod push;
 #[path = "cluster_mqtt/retained.rs"]
 mod retained;
 #[path = "cluster_mqtt/streams.rs"]

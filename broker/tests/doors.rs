@@ -25,6 +25,10 @@ mod rights;
 mod services;
 #[path = "doors/site.rs"]
 mod site;
+#[path = "doors/streams_http.rs"]
+mod streams_http;
+#[path = "doors/streams_mqtt.rs"]
+mod streams_mqtt;
 #[path = "doors/tls.rs"]
 mod tls;
 #[path = "doors/users.rs"]

@@ -84,6 +84,7 @@ step_interop() {
   cd e2e/interop
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
+  (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
 }
 # The long form of the fuzz and property tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
 step_fuzz() {

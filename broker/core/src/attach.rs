@@ -98,6 +98,8 @@ pub struct AttachGrant {
     pub session_present: bool,
     /// Subscriptions of a resumed session: plain ones in filter order, then shared ones.
     pub subscriptions: Vec<StoredSubscription>,
+    /// The subscriptions to streams of a session that this one replaces. The host deletes their consumers.
+    pub discarded: Vec<StoredSubscription>,
     /// What a resumed session has in flight, as far as the owner knows. Other open deliveries are sent as new ones,
     /// with packet ids from 1.
     pub in_flight: Option<Box<InFlight>>,

@@ -49,6 +49,7 @@ pub struct Guard {
     withdrawals: Box<[Withdrawal]>,
     /// The generation at which they were last called. Files may have changed during the login.
     withdrawals_of: Option<u64>,
+    reads_streams: bool,
     /// Why the connection must end.
     end: Option<LoginEnd>,
     /// Present if there is a service for rights.
@@ -83,6 +84,7 @@ impl Guard {
             withdrawals,
             withdrawals_of: None,
             end: None,
+            reads_streams: false,
             left_out: Box::default(),
             answers,
         }
@@ -165,6 +167,7 @@ impl Guard {
     /// Whether the client may read the stream that `request` subscribes to. Its messages are not judged one by one. Tell
     /// [`Self::note_answer`] what the service says, and call again.
     pub fn decide_stream(&mut self, request: Request<'_>) -> Decision {
+        self.reads_streams = true;
         let refuse: Refuse = |guard, request, rule| guard.gate.refuse(&guard.client, request, rule);
         let decision = self.rule_on_request(request, Reach::Whole, refuse);
         let Some(service) = self.gate.rights.as_ref().filter(|_| decision == Decision::Ask) else {
@@ -226,6 +229,12 @@ impl Guard {
         let Client { user, address, listener, .. } = self.client.clone();
         let address = address.map(|address| address.to_string().into()).unwrap_or_default();
         (!is_settled).then(|| Box::new(WillAuthor { user, address, listener }))
+    }
+
+    /// Whether it has judged a stream, and files have changed since the last [`Self::check_end`].
+    #[must_use]
+    pub fn has_news_for_streams(&self) -> bool {
+        self.reads_streams && self.withdrawals_of != Some(self.gate.generation())
     }
 
     /// Whether the login has ended by now, and why.

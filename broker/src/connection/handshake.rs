@@ -284,7 +284,7 @@ async fn attach(
     let request = AttachRequest { lifetime: granted_lifetime(&grant, request.lifetime), ..request };
 
     let unbegun = OwnerNotice::Detach(Detach::unbegun(client_id.clone(), grant.connection));
-    if let Err(error) = judge_resumed(&services.gate, mailbox, &mut grant.subscriptions).await {
+    if let Err(error) = judge_resumed(services, mailbox, &mut grant.subscriptions).await {
         services.owner.tell(group, unbegun);
         return Err(error.into());
     }

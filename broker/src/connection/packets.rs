@@ -113,7 +113,7 @@ impl Connection {
         let publisher = &self.registered.request.client_id;
         let message =
             self.inbound.handle_publish(publish, publisher, batch.now_ms().saturating_sub(age_ms))?;
-        if self.services.refuses_depth(message.topic.as_str()) {
+        if self.services.refuses_topic(message.topic.as_str()) {
             return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
         }
         Ok(message)
@@ -170,6 +170,9 @@ impl Connection {
             return ControlFlow::Continue(());
         }
         let Err(error) = self.mailbox.handle_ack(ack, batch, &mut self.done) else {
+            if ack.kind == AckKind::PubAck {
+                self.feeds.handle_puback(ack.packet_id);
+            }
             return ControlFlow::Continue(());
         };
         self.services.metrics.count_unknown_ack();

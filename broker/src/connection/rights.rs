@@ -1,6 +1,6 @@
 //! Asks the client's guard about its publishes and subscriptions, and the service where the guard cannot tell.
 
-use super::Connection;
+use super::{Connection, Services};
 use crate::access::{Decision, Gate, Guard, LoginEnd, LoginError};
 use crate::mailbox::{CloseReason, Mailbox};
 use futures::FutureExt;
@@ -68,13 +68,16 @@ impl Connection {
 }
 
 /// Takes the groups out of a resumed session that its client has lost the right to. Messages of its other subscriptions are
-/// judged one by one.
+/// judged one by one, and streams by their feeds.
 pub(super) async fn judge_resumed(
-    gate: &Gate,
+    services: &Services,
     mailbox: &Mailbox,
     stored: &mut Vec<StoredSubscription>,
 ) -> Result<(), LoginError> {
-    let lost = refusals(gate, mailbox, stored).await?;
+    let streams: Vec<_> =
+        stored.extract_if(.., |one| services.names_stream(one.target.filter().as_str())).collect();
+    let lost = refusals(&services.gate, mailbox, stored).await?;
+    stored.extend(streams);
     let is_left_out = |one: &mut StoredSubscription| {
         matches!(one.target, SubscriptionTarget::Shared(_)) && lost.contains_key(&one.target)
     };

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::member::Member;
+use tidemill_core::session::streams::stream_of;
 use tidemill_core::topic::levels;
 
 use tidemill_core::session::inbound::PayloadFormat;
@@ -130,6 +131,18 @@ impl Services {
             self.metrics.doors().count_too_deep();
         }
         is_too_deep
+    }
+
+    /// Whether a topic or filter is `$stream/NAME` or below it, and there is such a stream.
+    #[must_use]
+    pub fn names_stream(&self, topic: &str) -> bool {
+        stream_of(topic).is_some_and(|name| self.streams.definition(name).is_some())
+    }
+
+    /// Whether nobody may publish to a topic. The queue of a session would pass it off as a message of the stream that it names.
+    #[must_use]
+    pub fn refuses_topic(&self, topic: &str) -> bool {
+        self.refuses_depth(topic) || self.names_stream(topic)
     }
 
     /// Whether the broker is stopping: no more clients are accepted.

@@ -1,15 +1,17 @@
 //! SUBSCRIBE and UNSUBSCRIBE: one after the other, in the background of the connection, so that the client's other
 //! packets do not wait until all brokers know the new routes.
 
+mod live;
 mod planned;
 
 use super::Connection;
+use super::feeds::Opening;
 use super::retained::CatchingUp;
 use super::rights::Refusals;
 use super::shared::Joining;
 use crate::mailbox::{CloseReason, WriteBatch};
 use crate::owner::OwnerSideExt;
-use crate::router::{LiveSubscription, RetainedRequest};
+use crate::router::RetainedRequest;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
 use planned::Planned;
@@ -20,11 +22,9 @@ use tidemill_core::attach::{
     OwnerError, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
 };
 use tidemill_core::packet::{
-    Answer, Packet, QoS, ReasonCode, SubAck, Subscribe, SubscriptionOptions, UnsubAck, Unsubscribe,
+    Answer, Packet, PacketId, QoS, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe,
 };
-use tidemill_core::routes::LiveClass;
-use tidemill_core::session::state::Subscribed;
-use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
+use tidemill_core::topic::SubscriptionTarget;
 use tokio::time::timeout;
 
 /// SUBSCRIBE and UNSUBSCRIBE packets that wait for the one before them; at the bound the socket is not read.
@@ -40,6 +40,8 @@ struct Work {
 }
 
 enum Stage {
+    /// The owners of streams fix where their subscriptions begin.
+    Opening(Opening, Planned<StoredSubscription>),
     /// The service for rights is asked.
     Judging(BoxFuture<'static, Refusals>, Planned<StoredSubscription>),
     /// The owners of shared subscriptions take the client in.
@@ -112,6 +114,12 @@ impl Connection {
         batch: &mut WriteBatch,
     ) -> Poll<Option<Stage>> {
         Poll::Ready(match stage {
+            Stage::Opening(opening, planned) => {
+                // A consumer that is being deleted may be the one to be made.
+                ready!(self.feeds.poll_ended(context));
+                let refusals = self.feeds.handle_opened(ready!(opening.as_mut().poll(context)));
+                self.check_rights(planned.without(&refusals), batch)
+            }
             Stage::Judging(refusals, planned) => {
                 self.join(planned.without(&ready!(refusals.as_mut().poll(context))), batch)
             }
@@ -126,8 +134,12 @@ impl Connection {
                 self.unsubscribed(ready!(owner.as_mut().poll(context)), planned)
             }
             Stage::Gate(gate, answer, retained) => {
+                if matches!(answer, Packet::UnsubAck(_)) {
+                    ready!(self.feeds.poll_ended(context));
+                }
                 let behind = ready!(gate.as_mut().poll(context));
                 self.mailbox.send(answer, batch);
+                self.feeds.start_opened();
                 retained.drain(..).for_each(|request| self.retained.begin(request));
                 if let Some(behind) = behind {
                     self.retained.wait_for(behind);
@@ -171,11 +183,31 @@ impl Connection {
     }
 
     fn begin_subscribe(&mut self, subscribe: &Subscribe, batch: &mut WriteBatch) -> Option<Stage> {
-        let planned = self.plan(subscribe);
+        let mut planned = self.plan(subscribe);
+        match self.open_feeds(planned.entries.iter_mut().flatten(), subscribe) {
+            Some(opening) => Some(Stage::Opening(opening, planned)),
+            None => self.check_rights(planned, batch),
+        }
+    }
+
+    /// The entries that continue, but for streams.
+    fn topics_of(&self, planned: &Planned<StoredSubscription>) -> Vec<StoredSubscription> {
+        planned.newest().into_iter().filter(|entry| !self.feeds.is_opened(&entry.target)).collect()
+    }
+
+    fn build_suback(&mut self, packet_id: PacketId, reasons: Vec<ReasonCode>) -> SubAck {
+        SubAck { packet_id, reasons, reason_string: self.feeds.take_words() }
+    }
+
+    fn check_rights(
+        &mut self,
+        planned: Planned<StoredSubscription>,
+        batch: &mut WriteBatch,
+    ) -> Option<Stage> {
         if !self.is_guarded {
             return self.join(planned, batch);
         }
-        let mut judging = self.judge(planned.newest());
+        let mut judging = self.judge(self.topics_of(&planned));
         match (&mut judging).now_or_never() {
             Some(refusals) => self.join(planned.without(&refusals), batch),
             None => Some(Stage::Judging(judging, planned)),
@@ -183,7 +215,7 @@ impl Connection {
     }
 
     fn join(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
-        match self.ask_groups(&planned.newest()) {
+        match self.ask_groups(&self.topics_of(&planned)) {
             Some(joining) => Some(Stage::Joining(joining, planned)),
             None => self.subscribe(planned, batch),
         }
@@ -192,8 +224,8 @@ impl Connection {
     fn subscribe(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
         let accepted = planned.newest();
         if accepted.is_empty() {
-            let reasons = planned.reasons([]);
-            self.mailbox.send(&Packet::SubAck(SubAck { packet_id: planned.packet_id, reasons }), batch);
+            let answer = self.build_suback(planned.packet_id, planned.reasons([]));
+            self.mailbox.send(&Packet::SubAck(answer), batch);
             self.confirm_joins();
             return None;
         }
@@ -212,11 +244,18 @@ impl Connection {
             return Some(Stage::Subscribing(asked.boxed(), planned, lowered));
         }
         let reasons = planned.granted_reasons(|_| None);
-        Some(self.serve_live(accepted, SubAck { packet_id: planned.packet_id, reasons }))
+        let answer = self.build_suback(planned.packet_id, reasons);
+        Some(self.serve_live(accepted, answer))
     }
 
     /// Adds live receivers. The SUBACK leaves when all peers know of them; at once if there are none.
-    fn serve_live(&mut self, accepted: Vec<StoredSubscription>, answer: SubAck) -> Stage {
+    fn serve_live(&mut self, mut accepted: Vec<StoredSubscription>, answer: SubAck) -> Stage {
+        for stream in self.feeds.take_accepted(&mut accepted) {
+            // It was an ordinary subscription while there was no such stream.
+            if self.subscriptions.contains(&stream.target) {
+                self.drop_subscription(&stream.target);
+            }
+        }
         let live = self.take_subscriptions(accepted);
         let retained: Vec<_> =
             live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
@@ -282,7 +321,8 @@ impl Connection {
         let reasons = planned.granted_reasons(failure);
         let accepted: Vec<_> = asked.into_iter().filter(|entry| failure(&entry.target).is_none()).collect();
         self.raise_again(lowered, &accepted);
-        Some(self.serve_live(accepted, SubAck { packet_id: planned.packet_id, reasons }))
+        let answer = self.build_suback(planned.packet_id, reasons);
+        Some(self.serve_live(accepted, answer))
     }
 
     fn begin_unsubscribe(&mut self, unsubscribe: &Unsubscribe, batch: &mut WriteBatch) -> Option<Stage> {
@@ -302,7 +342,11 @@ impl Connection {
         }
         let reasons = targets.iter().map(|target| self.drop_subscription(target)).collect::<Vec<_>>();
         let reasons = planned.reasons(reasons);
-        self.mailbox.send(&Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons }), batch);
+        let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
+        if self.feeds.is_ending() {
+            return Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()));
+        }
+        self.mailbox.send(&answer, batch);
         None
     }
 
@@ -328,66 +372,5 @@ impl Connection {
             }
             vec![error.reason(Answer::SubAck); count]
         })
-    }
-
-    /// Adds subscriptions to the session; returns those that the router must learn.
-    fn take_subscriptions(&mut self, subscriptions: Vec<StoredSubscription>) -> Vec<LiveSubscription> {
-        let mut live = Vec::with_capacity(subscriptions.len());
-        for StoredSubscription { target, options, identifier } in subscriptions {
-            match target {
-                SubscriptionTarget::Filter(filter) => {
-                    live.extend(self.take_subscription(filter, options, identifier));
-                }
-                SubscriptionTarget::Shared(target) => self.join_shared(target, options, identifier),
-            }
-        }
-        live
-    }
-
-    fn take_subscription(
-        &mut self,
-        filter: TopicFilter,
-        options: SubscriptionOptions,
-        identifier: Option<u32>,
-    ) -> Option<LiveSubscription> {
-        let replaces = match self.subscriptions.insert(filter.clone(), options, identifier) {
-            Subscribed::New => None,
-            Subscribed::Replaced(former) => Some(self.class_of(former)),
-            Subscribed::QuotaExceeded => return None,
-        };
-        Some(LiveSubscription { filter, options, identifier, class: self.class_of(options), replaces })
-    }
-
-    fn drop_subscription(&mut self, target: &SubscriptionTarget) -> ReasonCode {
-        let filter = match target {
-            SubscriptionTarget::Filter(filter) => filter,
-            SubscriptionTarget::Shared(shared) => return self.drop_shared(shared),
-        };
-        let Some(options) = self.subscriptions.remove(filter) else {
-            return ReasonCode::NO_SUBSCRIPTION_EXISTED;
-        };
-        self.retained.forget(filter);
-        let gone = (filter.clone(), options, self.class_of(options));
-        self.services.router.unsubscribe_live(&self.mailbox, &[gone]);
-        ReasonCode::SUCCESS
-    }
-
-    /// Removes all but the shared subscriptions from the router, at the end of the connection.
-    pub(super) fn forget_subscriptions(&mut self) {
-        let all: Vec<_> = self.subscriptions.iter().collect();
-        let all: Vec<_> = all
-            .into_iter()
-            .map(|(filter, options)| (filter.clone(), options, self.class_of(options)))
-            .collect();
-        self.services.router.unsubscribe_live(&self.mailbox, &all);
-    }
-
-    /// What is served from memory: everything for a clean session, QoS 0 for one that has a queue.
-    fn class_of(&self, options: SubscriptionOptions) -> LiveClass {
-        if self.registered.is_persistent() && options.qos != QoS::AtMostOnce {
-            LiveClass::QosZeroOnly
-        } else {
-            LiveClass::AnyQos
-        }
     }
 }

@@ -32,7 +32,7 @@ pub struct LiveDelivery<'a> {
 
 impl LiveDelivery<'_> {
     /// The form in which it is kept while it waits or is in flight.
-    fn to_outgoing(self, source: Source) -> OutgoingDelivery {
+    pub(super) fn to_outgoing(self, source: Source) -> OutgoingDelivery {
         OutgoingDelivery {
             message: Arc::clone(self.message),
             qos: self.qos,
@@ -190,17 +190,7 @@ impl Mailbox {
         source: Source,
         batch: &mut WriteBatch,
     ) -> bool {
-        if !inner.takes_messages() {
-            return false;
-        }
-        let limits = self.context.limits;
-        let half = MailboxLimits { messages: limits.messages.div_ceil(2), bytes: limits.bytes / 2 };
-        if half.are_reached(inner, delivery.message.held_bytes()) {
-            inner.is_room_awaited = true;
-            return false;
-        }
-        // An acknowledgement wakes the task anyway.
-        if !inner.outbound.takes_at_once(delivery.qos) {
+        if !self.can_send_now(inner, delivery.qos, delivery.message.held_bytes()) {
             return false;
         }
         self.take(inner, delivery, source, batch);
@@ -267,7 +257,7 @@ pub(super) fn encode_pending(
     is_any
 }
 
-struct Outgoing<'a> {
+pub(super) struct Outgoing<'a> {
     message: &'a Message,
     retain: bool,
     sending: Sending,
@@ -275,7 +265,7 @@ struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    fn live(delivery: &LiveDelivery<'a>, sending: Sending) -> Self {
+    pub(super) fn live(delivery: &LiveDelivery<'a>, sending: Sending) -> Self {
         Self {
             message: delivery.message,
             retain: delivery.retain,
@@ -288,7 +278,7 @@ impl<'a> Outgoing<'a> {
 /// Encodes one PUBLISH. A message that has expired, or that is larger than the client accepts, is skipped. If it came from a
 /// queue, `done` gets what to report to the owner. A message that is sent again does not expire, so that its delivery is
 /// completed (MQTT 5.0 section 3.3.2.3.3).
-fn encode(
+pub(super) fn encode(
     inner: &mut Inner,
     context: &MailboxContext,
     outgoing: Outgoing<'_>,

@@ -133,6 +133,7 @@ impl Surroundings {
             connection: self.connection(),
             session_present: false,
             subscriptions: self.stored.lock().clone(),
+            discarded: Vec::new(),
             in_flight: None,
         };
         let answer = self.refuses.lock().map_or(Ok(OwnerReply::Attached(Box::new(grant))), Err);

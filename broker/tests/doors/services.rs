@@ -45,11 +45,11 @@ impl Service {
         service
     }
 
-    fn says(&self, status: u16, body: Value) {
+    pub(crate) fn says(&self, status: u16, body: Value) {
         *self.answer.lock() = (status, body);
     }
 
-    fn publishes_key(&self, seed: u8) {
+    pub(crate) fn publishes_key(&self, seed: u8) {
         let x = URL_SAFE_NO_PAD.encode(key(seed).public_key());
         self.says(200, json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": x}]}));
     }

@@ -114,6 +114,11 @@ impl Site {
         self.folder
     }
 
+    pub(crate) async fn kill(mut self) -> Folder {
+        self.child.kill().await.unwrap();
+        self.folder
+    }
+
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap(), signal).unwrap();
     }

@@ -76,7 +76,7 @@ impl Wire {
             .into_owned()
     }
 
-    fn take(&mut self, count: usize) -> Option<Vec<u8>> {
+    pub(crate) fn take(&mut self, count: usize) -> Option<Vec<u8>> {
         let mut bytes = vec![0; count];
         let read = self.0.read_exact(&mut bytes);
         read.inspect_err(|error| assert_ne!(error.kind(), io::ErrorKind::WouldBlock, "nothing came"))

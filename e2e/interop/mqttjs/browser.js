@@ -1,13 +1,10 @@
 'use strict'
 // MQTT.js in a page of headless Chromium: `browser.js CERTIFICATE URL...`. The browser trusts the key of that certificate.
-// Prints one line for each URL and version of MQTT. CHROMIUM names the browser, if it is not `chromium` on the PATH.
+// Prints one line for each URL and version of MQTT.
 
-const { createHash, X509Certificate } = require('node:crypto')
 const { once } = require('node:events')
-const fs = require('node:fs')
 const http = require('node:http')
-const path = require('node:path')
-const { chromium } = require('playwright-core')
+const { launch } = require('../chromium')
 
 /** Runs in the page: logs in and sends itself messages of every QoS, in frames of each of the three sizes of length. */
 async function converse ({ url, protocolVersion }) {
@@ -28,21 +25,6 @@ async function converse ({ url, protocolVersion }) {
   const outcome = await Promise.race([talk(), next('close').then(() => 'closed'), next('error').then(() => 'closed')])
   if (client.connected) await client.endAsync()
   return outcome
-}
-
-function launch (certificate) {
-  const key = new X509Certificate(fs.readFileSync(certificate)).publicKey.export({ type: 'spki', format: 'der' })
-  const onPath = process.env.PATH.split(path.delimiter).map((folder) => path.join(folder, 'chromium')).find(fs.existsSync)
-  return chromium.launch({
-    executablePath: process.env.CHROMIUM ?? onPath,
-    args: [
-      '--disable-gpu',
-      '--disable-quic',
-      '--no-proxy-server',
-      '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
-      `--ignore-certificate-errors-spki-list=${createHash('sha256').update(key).digest('base64')}`
-    ]
-  })
 }
 
 async function main (certificate, ...urls) {

@@ -9,8 +9,8 @@ use rmqtt_codec::error::DecodeError as UnknownCode;
 use rmqtt_codec::v5;
 use std::num::{NonZeroU16, NonZeroU32};
 use tidemill_core::packet::{
-    Answer, ConnAck, Connect, Disconnect, Packet, QoS, ReasonCode, RetainHandling, Subscribe, SubscribeEntry,
-    Will, reason_string,
+    Answer, ConnAck, Connect, Disconnect, Packet, QoS, ReasonCode, RetainHandling, SubAck, Subscribe,
+    SubscribeEntry, Will, reason_string,
 };
 use tokio_util::codec::Encoder as _;
 
@@ -48,7 +48,7 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
         Packet::SubAck(ack) => v5::Packet::SubscribeAck(v5::SubscribeAck {
             packet_id: ack.packet_id.0,
             properties: Vec::new(),
-            reason_string: first_words(encoder, &ack.reasons),
+            reason_string: first_words(encoder, ack),
             status: codes(&ack.reasons, v5::SubscribeAckReason::UnspecifiedError),
         }),
         Packet::Unsubscribe(unsubscribe) => v5::Packet::Unsubscribe(v5::Unsubscribe {
@@ -79,10 +79,10 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
 }
 
 /// The reason string for the first entry that failed, if the client wants reason strings.
-fn first_words(encoder: Encoder, reasons: &[ReasonCode]) -> Option<ByteString> {
+fn first_words(encoder: Encoder, ack: &SubAck) -> Option<ByteString> {
     let failed =
-        reasons.iter().find(|reason| reason.is_failure()).filter(|_| encoder.sends_reason_strings)?;
-    reason_string(Answer::SubAck, *failed)
+        ack.reasons.iter().find(|reason| reason.is_failure()).filter(|_| encoder.sends_reason_strings)?;
+    ack.reason_string.clone().or_else(|| reason_string(Answer::SubAck, *failed))
 }
 
 /// Converts `reason` to a code of one kind of packet; `unspecified` if 5.0 does not allow it there.

@@ -88,7 +88,7 @@ fn suback_failures_are_0x80_in_3_x() {
         ReasonCode::GRANTED_QOS_2,
         ReasonCode::TOPIC_FILTER_INVALID,
     ];
-    let ack = Packet::SubAck(SubAck { packet_id: id(10), reasons });
+    let ack = Packet::SubAck(SubAck { packet_id: id(10), reason_string: None, reasons });
 
     assert_eq!(written(Version::V3_1_1, &ack), b"\x90\x06\0\x0a\0\x01\x02\x80");
     let words = "the filter has too many levels";

@@ -172,7 +172,7 @@ proptest! {
         };
         for version in [Version::V3_1_1, Version::V5] {
             check(version, &connack)?;
-            check(version, &Packet::SubAck(SubAck { packet_id: id, reasons: reasons.clone() }))?;
+            check(version, &Packet::SubAck(SubAck { packet_id: id, reason_string: None, reasons: reasons.clone() }))?;
             check(version, &Packet::UnsubAck(UnsubAck { packet_id: id, reasons: gone.to_vec() }))?;
             check(version, &Packet::PingResp)?;
         }

@@ -20,6 +20,7 @@ use crate::queue::limits::QueueLimits;
 use crate::queue::partition::{PartitionQueues, QueueSlot};
 use crate::queue::progress::ReceiverStart;
 use crate::session::in_flight::InFlight;
+use crate::session::streams::stream_of;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
 use crate::state::value::PartitionOwner;
@@ -63,6 +64,7 @@ impl Granted {
             connection: numbering.next_connection(),
             session_present: false,
             subscriptions: Vec::new(),
+            discarded: Vec::new(),
             in_flight: None,
         };
         Self { grant: Box::new(grant), is_persistent }
@@ -124,17 +126,19 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         outbox: &mut Outbox,
     ) -> Granted {
         let client_id = &request.client_id;
+        let mut discarded = Vec::new();
         if let Some(session) = self.sessions.get(client_id) {
             if !request.clean_start && !session.meta().is_expired(now_ms) {
                 let connection = numbering.next_connection();
                 return self.resume_session(request, connection, outbox);
             }
+            discarded = self.queues.subscriptions(session.slot).map(|all| all.in_force()).unwrap_or_default();
+            discarded.retain(|one| stream_of(one.target.filter().as_str()).is_some());
             self.delete_session(client_id, outbox);
         }
-        let SessionLifetime::Persistent { expiry_secs } = request.lifetime else {
-            return Granted::new_session(numbering, false);
-        };
-        let granted = Granted::new_session(numbering, true);
+        let mut granted = Granted::new_session(numbering, request.lifetime != SessionLifetime::Clean);
+        granted.grant.discarded = discarded;
+        let SessionLifetime::Persistent { expiry_secs } = request.lifetime else { return granted };
         let id = QueueId { kind: QueueKind::Session, name: client_id.clone(), number: granted.grant.session };
         let meta = SessionMeta {
             expiry_secs,
@@ -169,6 +173,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             connection,
             session_present: true,
             subscriptions: Vec::new(),
+            discarded: Vec::new(),
             in_flight: None,
         });
         if let Some(session) = self.sessions.get(client_id) {

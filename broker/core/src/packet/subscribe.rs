@@ -62,6 +62,8 @@ pub struct SubAck {
     pub packet_id: PacketId,
     /// The granted QoS or a failure; 3.x clients get 0x80 for every failure.
     pub reasons: Vec<ReasonCode>,
+    /// 5.0: replaces the usual words for the first failure.
+    pub reason_string: Option<ByteString>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -32,7 +32,9 @@ fn of_connack(reason: ReasonCode) -> Option<&'static str> {
         ReasonCode::SERVER_UNAVAILABLE => "the broker cannot serve this client id now, try again",
         ReasonCode::SERVER_BUSY => "another connection of this client id came first",
         ReasonCode::BAD_AUTHENTICATION_METHOD => "extended authentication is not served",
-        ReasonCode::TOPIC_NAME_INVALID => "the will topic is $SYS or below it, or has too many levels",
+        ReasonCode::TOPIC_NAME_INVALID => {
+            "the will topic is $SYS or below it, names a stream, or has too many levels"
+        }
         ReasonCode::QUOTA_EXCEEDED => {
             "the client id is too long for a persistent session, or the will too large"
         }
@@ -45,7 +47,9 @@ fn of_connack(reason: ReasonCode) -> Option<&'static str> {
 
 fn of_publish(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has too many levels",
+        ReasonCode::TOPIC_NAME_INVALID => {
+            "the topic is $SYS or below it, names a stream, or has too many levels"
+        }
         ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload says that it is UTF-8, and is not",
         ReasonCode::QUOTA_EXCEEDED => "a limit of the broker is reached",
         ReasonCode::NOT_AUTHORIZED => "the client has no right to publish this",
@@ -80,7 +84,9 @@ fn of_disconnect(reason: ReasonCode) -> Option<&'static str> {
         ReasonCode::SERVER_SHUTTING_DOWN => "the broker stops",
         ReasonCode::KEEP_ALIVE_TIMEOUT => "nothing came for one and a half times the keep alive",
         ReasonCode::SESSION_TAKEN_OVER => "a newer connection has this client id",
-        ReasonCode::TOPIC_NAME_INVALID => "the topic is $SYS or below it, or has too many levels",
+        ReasonCode::TOPIC_NAME_INVALID => {
+            "the topic is $SYS or below it, names a stream, or has too many levels"
+        }
         ReasonCode::RECEIVE_MAXIMUM_EXCEEDED => "more publishes than the receive maximum are unacknowledged",
         ReasonCode::TOPIC_ALIAS_INVALID => "the topic alias is above the maximum of CONNACK",
         ReasonCode::PACKET_TOO_LARGE => "an answer is larger than the client accepts",

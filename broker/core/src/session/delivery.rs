@@ -18,6 +18,8 @@ pub enum Source {
     Shared(ShareId),
     /// From the queue of a shared subscription, at QoS 1: the acknowledgement goes to the owner of that group.
     Group(ShareId, Offset),
+    /// From a stream, which offers it again itself. The connection remembers its packet id.
+    Stream,
 }
 
 /// A delivery at QoS 1 or 2 with everything that its PUBLISH needs.

@@ -157,7 +157,7 @@ impl Outbound {
     fn keeps(&self, source: Source) -> bool {
         match source {
             Source::Live => self.is_persistent,
-            Source::Queue(_) | Source::Group(..) => false,
+            Source::Queue(_) | Source::Group(..) | Source::Stream => false,
             Source::Shared(_) => true,
         }
     }
@@ -173,7 +173,7 @@ impl Outbound {
         let held = match (source, kept) {
             (Source::Queue(offset), _) => Held::Queue(offset),
             (Source::Group(share, offset), _) => Held::Group(share, offset),
-            (Source::Live | Source::Shared(_), None) => Held::Live,
+            (Source::Live | Source::Shared(_), None) | (Source::Stream, _) => Held::Live,
             // Once a persistent session was sent a message at QoS 2, no other member may get it.
             (Source::Shared(share), Some(delivery)) if qos != QoS::ExactlyOnce || !self.is_persistent => {
                 Held::Shared { order: self.next_order(), share, message: delivery.message }
@@ -345,6 +345,12 @@ impl Outbound {
     #[must_use]
     pub fn takes_at_once(&self, qos: QoS) -> bool {
         qos == QoS::AtMostOnce || (self.pending.is_empty() && self.has_room(None))
+    }
+
+    /// How many more deliveries the receive maximum allows.
+    #[must_use]
+    pub fn room(&self) -> usize {
+        usize::from(self.window.get()).saturating_sub(self.in_use_count() + self.pending.len())
     }
 
     fn has_room(&self, sent_as: Option<PacketId>) -> bool {

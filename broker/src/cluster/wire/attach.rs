@@ -74,6 +74,9 @@ pub struct Grant {
     /// What a resumed session has in flight.
     #[prost(message, optional, tag = "5")]
     pub in_flight: Option<InFlight>,
+    /// Subscriptions to streams of the session that it replaces.
+    #[prost(message, repeated, tag = "6")]
+    pub discarded: Vec<Subscription>,
 }
 
 /// A connection has ended.

@@ -30,7 +30,7 @@ fn check_will(will: &Will, services: &Services) -> Result<(), ReasonCode> {
     if will.held_bytes() as u64 > u64::from(CONNECT_BYTES_MAX) {
         return Err(ReasonCode::QUOTA_EXCEEDED);
     }
-    if will.topic.is_of_broker() || services.refuses_depth(will.topic.as_str()) {
+    if will.topic.is_of_broker() || services.refuses_topic(will.topic.as_str()) {
         return Err(ReasonCode::TOPIC_NAME_INVALID);
     }
     if !services.payload_format.allows(&will.payload, will.properties.as_deref()) {

@@ -64,10 +64,13 @@ impl Connection {
             if self.services.refuses_depth(target.filter().as_str()) {
                 return Err(ReasonCode::TOPIC_FILTER_INVALID);
             }
-            if !new.contains(&target) && !self.subscriptions.has_room_for(&target, new.len(), new_bytes) {
+            let is_counted = new.contains(&target) || self.feeds.has(&target);
+            if !is_counted
+                && !self.subscriptions.has_room_for(&target, new.len() + self.feeds.count(), new_bytes)
+            {
                 return Err(ReasonCode::QUOTA_EXCEEDED);
             }
-            if !self.subscriptions.contains(&target) && new.insert(target.clone()) {
+            if !is_counted && !self.subscriptions.contains(&target) && new.insert(target.clone()) {
                 new_bytes += target.filter().as_str().len();
             }
             // Exactly once would need the owners of both the group and the session for each message.

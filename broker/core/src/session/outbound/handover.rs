@@ -71,7 +71,7 @@ impl Outbound {
                 }
                 (Source::Queue(_), Some(_) | None) => {}
                 (Source::Live, _) => live.push(delivery),
-                (Source::Shared(_) | Source::Group(..), _) => {}
+                (Source::Shared(_) | Source::Group(..) | Source::Stream, _) => {}
             }
         }
         queue.extend(self.offsets.take().into_iter().flat_map(|offsets| offsets.into_expected()));

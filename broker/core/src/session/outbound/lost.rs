@@ -42,7 +42,7 @@ impl Outbound {
                 deliveries.push(LostDelivery { share, message: delivery.message.clone() });
                 false
             }
-            Source::Live | Source::Queue(_) | Source::Group(..) => true,
+            Source::Live | Source::Queue(_) | Source::Group(..) | Source::Stream => true,
         });
         Lost { deliveries, dropped }
     }

@@ -141,6 +141,7 @@ impl From<&core::AttachGrant> for Grant {
             connection: Some(grant.connection.into()),
             session_present: grant.session_present,
             subscriptions: grant.subscriptions.iter().map(Subscription::from).collect(),
+            discarded: grant.discarded.iter().map(Subscription::from).collect(),
             in_flight: grant.in_flight.as_deref().map(InFlight::from),
         }
     }
@@ -156,6 +157,7 @@ impl TryFrom<Grant> for core::AttachGrant {
             connection: required(grant.connection, "connection")?.into(),
             session_present: grant.session_present,
             subscriptions: subscriptions.collect::<Result<_, WireError>>()?,
+            discarded: grant.discarded.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             in_flight: in_flight(grant.in_flight)?,
         })
     }

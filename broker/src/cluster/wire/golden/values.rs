@@ -96,6 +96,7 @@ pub(super) fn grant() -> core::AttachGrant {
         connection: CONNECTION,
         session_present: true,
         subscriptions: vec![subscription()],
+        discarded: Vec::new(),
         in_flight: None,
     }
 }

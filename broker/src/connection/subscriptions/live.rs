@@ -1,0 +1,78 @@
+//! Keeps the subscriptions of a connection and its receivers in the router alike.
+
+use crate::connection::Connection;
+use crate::router::LiveSubscription;
+use tidemill_core::attach::StoredSubscription;
+use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
+use tidemill_core::routes::LiveClass;
+use tidemill_core::session::state::Subscribed;
+use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
+
+impl Connection {
+    /// Adds subscriptions to the session; returns those that the router must learn.
+    pub(super) fn take_subscriptions(
+        &mut self,
+        subscriptions: Vec<StoredSubscription>,
+    ) -> Vec<LiveSubscription> {
+        let mut live = Vec::with_capacity(subscriptions.len());
+        for StoredSubscription { target, options, identifier } in subscriptions {
+            match target {
+                SubscriptionTarget::Filter(filter) => {
+                    live.extend(self.take_subscription(filter, options, identifier));
+                }
+                SubscriptionTarget::Shared(target) => self.join_shared(target, options, identifier),
+            }
+        }
+        live
+    }
+
+    fn take_subscription(
+        &mut self,
+        filter: TopicFilter,
+        options: SubscriptionOptions,
+        identifier: Option<u32>,
+    ) -> Option<LiveSubscription> {
+        let replaces = match self.subscriptions.insert(filter.clone(), options, identifier) {
+            Subscribed::New => None,
+            Subscribed::Replaced(former) => Some(self.class_of(former)),
+            Subscribed::QuotaExceeded => return None,
+        };
+        Some(LiveSubscription { filter, options, identifier, class: self.class_of(options), replaces })
+    }
+
+    pub(super) fn drop_subscription(&mut self, target: &SubscriptionTarget) -> ReasonCode {
+        if self.feeds.remove(target) {
+            return ReasonCode::SUCCESS;
+        }
+        let filter = match target {
+            SubscriptionTarget::Filter(filter) => filter,
+            SubscriptionTarget::Shared(shared) => return self.drop_shared(shared),
+        };
+        let Some(options) = self.subscriptions.remove(filter) else {
+            return ReasonCode::NO_SUBSCRIPTION_EXISTED;
+        };
+        self.retained.forget(filter);
+        let gone = (filter.clone(), options, self.class_of(options));
+        self.services.router.unsubscribe_live(&self.mailbox, &[gone]);
+        ReasonCode::SUCCESS
+    }
+
+    /// Removes all but the shared subscriptions from the router, at the end of the connection.
+    pub(in crate::connection) fn forget_subscriptions(&mut self) {
+        let all: Vec<_> = self.subscriptions.iter().collect();
+        let all: Vec<_> = all
+            .into_iter()
+            .map(|(filter, options)| (filter.clone(), options, self.class_of(options)))
+            .collect();
+        self.services.router.unsubscribe_live(&self.mailbox, &all);
+    }
+
+    /// What is served from memory: everything for a clean session, QoS 0 for one that has a queue.
+    fn class_of(&self, options: SubscriptionOptions) -> LiveClass {
+        if self.registered.is_persistent() && options.qos != QoS::AtMostOnce {
+            LiveClass::QosZeroOnly
+        } else {
+            LiveClass::AnyQos
+        }
+    }
+}

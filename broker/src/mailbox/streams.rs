@@ -1,0 +1,73 @@
+//! Deliveries of streams. They wait in the stream, never here.
+
+use super::deliver::{Outgoing, encode};
+use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
+use std::sync::Arc;
+use tidemill_core::attach::DeliveriesDone;
+use tidemill_core::packet::{PacketId, QoS};
+use tidemill_core::session::delivery::{Admission, Source};
+
+/// What has become of a message of a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pushed {
+    /// The connection's task is woken when there is room.
+    NotYet,
+    /// It waits for this PUBACK.
+    InFlight(PacketId),
+    /// It was sent at QoS 0, has expired, or is larger than the client accepts.
+    Done,
+}
+
+impl Mailbox {
+    /// How many small messages could be sent now. If none, the connection's task is woken when that changes.
+    #[must_use]
+    pub fn room_for_stream(&self, qos: QoS) -> usize {
+        let mut inner = self.inner.lock();
+        match (self.can_send_now(&mut inner, qos, 0), qos) {
+            (false, _) => 0,
+            (true, QoS::AtMostOnce) => self.context.limits.messages.div_ceil(2),
+            (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => inner.outbound.room(),
+        }
+    }
+
+    /// Sends a message if that is possible now. The caller has checked the right to its stream.
+    pub fn push(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) -> Pushed {
+        let mut inner = self.inner.lock();
+        if !self.can_send_now(&mut inner, delivery.qos, delivery.message.held_bytes()) {
+            return Pushed::NotYet;
+        }
+        let kept = || delivery.to_outgoing(Source::Stream);
+        let Admission::Send(sending) = inner.outbound.admit(delivery.qos, None, Source::Stream, kept) else {
+            debug_assert!(false, "there is room");
+            return Pushed::NotYet;
+        };
+        // The right to a stream covers the dead letters in it, whose origin `encode` would have the guard judge.
+        let guard = inner.guard.take();
+        encode(
+            &mut inner,
+            &self.context,
+            Outgoing::live(&delivery, sending),
+            batch,
+            &mut DeliveriesDone::default(),
+        );
+        inner.guard = guard;
+        self.mark_dirty(&mut inner, batch);
+        self.note_load(&inner);
+        sending.packet_id.filter(|id| inner.outbound.is_in_use(*id)).map_or(Pushed::Done, Pushed::InFlight)
+    }
+
+    /// Whether a message that can wait elsewhere fits the receive maximum and half of the mailbox.
+    pub(super) fn can_send_now(&self, inner: &mut Inner, qos: QoS, bytes: usize) -> bool {
+        if !inner.takes_messages() {
+            return false;
+        }
+        let limits = self.context.limits;
+        let half = MailboxLimits { messages: limits.messages.div_ceil(2), bytes: limits.bytes / 2 };
+        if half.are_reached(inner, bytes) {
+            inner.is_room_awaited = true;
+            return false;
+        }
+        // An acknowledgement wakes the task anyway.
+        inner.outbound.takes_at_once(qos)
+    }
+}

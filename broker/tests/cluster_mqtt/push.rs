@@ -1,0 +1,47 @@
+//! A subscription to a stream whose host and owner change.
+
+use super::{Client, Cluster, QoS, at, clean, message, payload, publish, session, subscriber};
+use tidemill_core::packet::Connect;
+
+/// Holds the next message, and returns its packet id.
+async fn hold(client: &mut Client, expected: &str) -> u16 {
+    let received = client.receive().await;
+    assert_eq!(payload(&received), expected);
+    received.message().1.unwrap()
+}
+
+#[tokio::test]
+async fn a_session_reads_a_stream_at_any_broker_while_its_owner_moves() {
+    let catalog = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &catalog,
+        "{revision: 1, streams: [{definition: {name: s, filters: [t], partitions: 2}}]}",
+    )
+    .unwrap();
+    let cluster = Cluster::start(&format!("streamsFile: {}", catalog.path().display())).await;
+    let mut publisher = at(&cluster, 0, clean(0, "p")).await;
+    let mut say = async |word| publish(&mut publisher, message(word, QoS::AtLeastOnce, false)).await;
+    let mut first = subscriber(&cluster, 1, session(0, "c"), "$stream/s").await;
+    say("done").await;
+    say("open").await;
+    let done = hold(&mut first, "done").await;
+    hold(&mut first, "open").await;
+
+    for group in 0..3 {
+        cluster.give(group, (usize::from(group) + 1) % 3).await;
+    }
+    say("moved").await;
+    hold(&mut first, "moved").await;
+    first.puback(done).await;
+    assert_eq!(first.ping().await, []);
+
+    let mut second = at(&cluster, 2, session(0, "c")).await;
+    hold(&mut second, "open").await;
+    hold(&mut second, "moved").await;
+
+    let _third = at(&cluster, 0, Connect { clean_start: true, ..session(0, "c") }).await;
+    let streams = &cluster.nodes[0].running.data_path().streams;
+    let forgotten =
+        async { while streams.status("s").await.unwrap().partitions.iter().any(|one| one.consumers > 0) {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), forgotten).await.unwrap();
+}
