@@ -12,9 +12,9 @@ use serde::{Deserialize, Deserializer};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// For each direction. Beyond it requests are refused, and answers wait.
+/// Each for requests, reads and answers. Beyond it requests are refused, reads are small, and answers wait.
 pub(super) const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// So much of each body is not counted, so that slow clients with large ones do not stop the others.
 const FREE_BYTES: usize = 16 << 10;
@@ -23,6 +23,7 @@ const BODY_WAIT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Bodies {
     requests: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
     answers: Arc<Semaphore>,
 }
 
@@ -36,7 +37,7 @@ struct Counted {
 impl Bodies {
     pub(super) fn new() -> Self {
         let room = || Arc::new(Semaphore::new(TOTAL_BYTES_MAX));
-        Self { requests: room(), answers: room() }
+        Self { requests: room(), reads: room(), answers: room() }
     }
 
     pub(super) async fn read(&self, request: Request, bytes_max: usize) -> Result<Bytes, Failure> {
@@ -74,9 +75,11 @@ impl Bodies {
         Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the body has more than {bytes_max} bytes")))
     }
 
-    /// Bytes of messages that the next answer should keep to: fewer while others are not fetched.
-    pub(super) fn answer_bytes(&self) -> usize {
-        (self.answers.available_permits() / 4).max(FREE_BYTES / 4)
+    /// Bytes of messages that one receive may read, and its share until they are JSON. The more read at once, the less each
+    /// gets; none waits, because the others may be waiting for an archive.
+    pub(super) fn share_of_reads(&self) -> (usize, Option<SemaphorePermit<'_>>) {
+        let share = self.reads.try_acquire_many(cost(self.reads.available_permits() / 8)).ok();
+        (FREE_BYTES + share.as_ref().map_or(0, SemaphorePermit::num_permits), share)
     }
 
     /// Waits for room, and has the JSON written. Connections are closed if they do not take their answers, so room comes.
@@ -170,6 +173,16 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMost<T, MAX>
 mod tests {
     use super::*;
     use futures::FutureExt;
+
+    #[test]
+    fn receives_that_come_at_once_share_what_they_read() {
+        let bodies = Bodies::new();
+
+        let shares: Vec<_> = (0..1_000).map(|_| bodies.share_of_reads()).collect();
+
+        assert_eq!([shares[0].0, shares[999].0], [crate::streams::calls::ANSWER_BYTES_MAX, FREE_BYTES]);
+        assert!(shares.iter().map(|(bytes, _)| bytes - FREE_BYTES).sum::<usize>() <= TOTAL_BYTES_MAX);
+    }
 
     #[tokio::test]
     async fn large_bodies_share_their_room_and_small_ones_need_none() {

@@ -2,9 +2,7 @@
 
 use super::moment::rfc_3339;
 use super::{Caller, Failure, StreamApi, check_consumer, check_lease};
-use crate::streams::calls::{
-    ANSWER_BYTES_MAX, Consumer, Delivered, RECEIVE_MAX, Receive, Received, WAIT_MAX,
-};
+use crate::streams::calls::{Consumer, Delivered, RECEIVE_MAX, Receive, Received, WAIT_MAX};
 use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
@@ -13,8 +11,12 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use tidemill_contract::span::Span;
 use tidemill_core::topic::TopicFilter;
+use tokio::sync::SemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 const MAX_DEFAULT: usize = 1_000;
+/// Of an answer that was waited for. New messages are in memory anyway, and all who wait share them.
+const NEWS_BYTES_MAX: usize = 512 << 10;
 /// About what a message takes in JSON beside its own bytes.
 const FRAME_BYTES: usize = 224;
 
@@ -39,18 +41,36 @@ pub(super) async fn answer(
     let gate = &api.services.gate;
     let generation = gate.generation();
     caller.check_read(gate, stream).await?;
-    let receive = question.check(api.bodies.answer_bytes().min(ANSWER_BYTES_MAX))?;
-    let received = tokio::select! {
+    let receive = question.check()?;
+    let (received, _share) = tokio::select! {
         biased;
-        received = api.services.streams.receive(stream, receive) => received?,
+        received = fetch(api, stream, receive) => received?,
         Err(failure) = caller.watch_read(gate, stream, generation) => return Err(failure),
     };
     let bytes = received.messages.iter().map(|one| FRAME_BYTES + one.message.queue_bytes() * 4 / 3).sum();
     Ok(api.bodies.write(bytes, |json| write_answer(&received, json).expect("memory takes every write")).await)
 }
 
+/// Reads what is there with a share of the memory, and waits without one.
+async fn fetch<'a>(
+    api: &'a StreamApi,
+    stream: &str,
+    receive: Receive,
+) -> Result<(Received, Option<SemaphorePermit<'a>>), Failure> {
+    let (streams, at_once) = (&api.services.streams, CancellationToken::new());
+    at_once.cancel();
+    let (bytes_max, share) = api.bodies.share_of_reads();
+    let there = streams.receive_until(stream, Receive { bytes_max, ..receive.clone() }, &at_once).await?;
+    let has_news = !there.messages.is_empty() || there.missed_until_ms.is_some() || there.is_repositioned;
+    if has_news || receive.wait.is_zero() || receive.max == 0 {
+        return Ok((there, share));
+    }
+    drop(share);
+    Ok((streams.receive(stream, Receive { last: Some(there.last), ..receive }).await?, None))
+}
+
 impl Question {
-    fn check(self, bytes_max: usize) -> Result<Receive, Failure> {
+    fn check(self) -> Result<Receive, Failure> {
         let (max, wait) = (self.max.unwrap_or(MAX_DEFAULT), self.wait.unwrap_or_default().duration());
         if max > RECEIVE_MAX {
             return Err(Failure::invalid(format!("max: expected at most {RECEIVE_MAX}")));
@@ -70,7 +90,7 @@ impl Question {
         });
         let filter = self.filter.map(TopicFilter::parse).transpose();
         let filter = filter.map_err(|error| Failure::invalid(error).within("filter"))?;
-        Ok(Receive { consumer, last: self.last, max, bytes_max, wait, filter })
+        Ok(Receive { consumer, last: self.last, max, bytes_max: NEWS_BYTES_MAX, wait, filter })
     }
 }
 
