@@ -134,6 +134,10 @@ impl Broker {
         crate::bench::process::resident_bytes(self.child.id().context("the broker has ended")?)
     }
 
+    pub(crate) fn peak_bytes(&self) -> Result<f64> {
+        crate::bench::process::peak_bytes(self.child.id().context("the broker has ended")?)
+    }
+
     /// The value of a counter or gauge without labels.
     ///
     /// # Errors

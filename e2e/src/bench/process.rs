@@ -43,9 +43,31 @@ pub fn written_bytes(pid: u32) -> Result<f64> {
 ///
 /// When there is no such process.
 pub fn resident_bytes(pid: u32) -> Result<f64> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The most resident memory so far, in bytes.
+pub(crate) fn peak_bytes(pid: u32) -> Result<f64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, name: &'static str) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("VmRSS")?;
+    let line = status.lines().find(|line| line.starts_with(name)).context(name)?;
     let kib: u32 =
         line.split_whitespace().nth(1).and_then(|kib| kib.parse().ok()).context("a number of KiB")?;
     Ok(f64::from(kib) * 1024.0)
+}
+
+/// Brokers inherit the limit. 5,000 clients and the broker's 5,000 connections need more than many shells allow.
+///
+/// # Errors
+///
+/// When the system refuses.
+pub fn raise_descriptor_limit() -> Result<()> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(65_536).min(65_536).max(limit.current.unwrap_or(0));
+    setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit })?;
+    Ok(())
 }

@@ -10,7 +10,8 @@ use tidemill_e2e::bench::pair::{Pace, Plan};
 use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, head, lines, order};
 use tidemill_e2e::bench::{
-    boot, cluster, doors, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, route, trie,
+    boot, cluster, doors, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, process, route,
+    streams, trie,
 };
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
@@ -44,6 +45,8 @@ struct Arguments {
     /// The Kafka of the rows "on Kafka" and "cluster", instead of one that is started for each of them.
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
+    #[command(flatten)]
+    streams: streams::Sizes,
 }
 
 impl Arguments {
@@ -174,7 +177,7 @@ const ROWS: [Row; 22] = [
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure!((0.5..=600.0).contains(&arguments.seconds), "--seconds is between 0.5 and 600");
-    raise_descriptor_limit()?;
+    process::raise_descriptor_limit()?;
     let mut last_head = String::new();
     let mut begin_table = |head: String| {
         if head != last_head {
@@ -191,21 +194,18 @@ async fn main() -> Result<()> {
         let (runs, duration) = (arguments.runs.unwrap_or(3), Duration::from_secs_f64(arguments.seconds));
         println!("{}", row.measure(runs, duration).await.with_context(|| row.name)?);
     }
+    for row in streams::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(row.other));
+        let kafka = if row.is_on_kafka() { Some(arguments.kafka().await?) } else { None };
+        let servers = kafka.as_ref().map(|kafka| kafka.servers.as_str());
+        println!("{}", row.measure(arguments.streams, arguments.runs, servers).await.context(row.name)?);
+    }
     for row in cluster::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
         begin_table(head(None));
         let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));
         let runs = row.measure(&kafka.servers, arguments.runs, duration).await.with_context(|| row.name)?;
         println!("{}", lines(row.name, &runs, &[]));
     }
-    Ok(())
-}
-
-/// Brokers inherit the limit. 5,000 clients and the broker's 5,000 connections need more than many shells allow.
-fn raise_descriptor_limit() -> Result<()> {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.unwrap_or(65_536).min(65_536).max(limit.current.unwrap_or(0));
-    setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit })?;
     Ok(())
 }
 
