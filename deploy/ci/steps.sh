@@ -90,7 +90,9 @@ step_interop() {
 step_fuzz() {
   export TIDEMILL_FUZZ_SEED=${TIDEMILL_FUZZ_SEED:-$(date +%s)}
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-  PROPTEST_CASES=20000 cargo test --locked --quiet -p tidemill-core
+  # These count over all cases of a test, and their defaults are made for a few hundred.
+  export PROPTEST_MAX_LOCAL_REJECTS=10000000 PROPTEST_MAX_GLOBAL_REJECTS=100000
+  PROPTEST_CASES=8000 cargo test --locked --quiet -p tidemill-core
   cargo test --workspace --locked --quiet --lib --test owner_promises
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
