@@ -195,6 +195,7 @@ fn serve_streams(
         node: Arc::clone(node),
         coordination: Arc::clone(coordination),
         partitioning: parts.partitioning,
+        runtime: tokio::runtime::Handle::current(),
     });
     async {
         tokio::join!(owning, following);

@@ -112,6 +112,12 @@ impl Streams {
         self.shelf.get(name).map(|stream| stream.made.definition.clone())
     }
 
+    /// Completes when there is such a stream.
+    pub fn made(&self, name: String) -> impl Future<Output = ()> + use<> {
+        let mut applied = self.shelf.applied.subscribe();
+        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }
+    }
+
     pub async fn status(&self, name: &str) -> Result<StreamStatus, StreamError> {
         let asking = self.asking(name)?;
         let (made, partitions) = (&asking.stream.made, asking.partition_statuses().await);

@@ -166,7 +166,7 @@ async fn retained_messages_go_on_when_a_whole_window_is_acknowledged_in_one_read
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
     retain_all(address, QoS::AtLeastOnce).await;
-    let (mut client, _) = resume(address, Version::V5).await;
+    let (mut client, _) = resume(address, Version::V3_1_1).await;
     client.subscribe(&[("r/#", QoS::AtLeastOnce)]).await;
     let window = client.ping().await;
 

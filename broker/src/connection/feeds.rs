@@ -36,6 +36,8 @@ struct Lists {
     words: Option<ByteString>,
     /// Feeds that have ended tell their streams.
     ending: Vec<BoxFuture<'static, ()>>,
+    /// Subscriptions below `$stream/` that are ordinary ones, each until its stream is made.
+    early: BTreeMap<SubscriptionTarget, BoxFuture<'static, ()>>,
 }
 
 /// What the streams say to the entries of one SUBSCRIBE.
@@ -107,6 +109,7 @@ impl Feeds {
     /// Ends a subscription; false if it is not to a stream. UNSUBACK waits for [`Self::poll_ended`].
     pub(super) fn remove(&mut self, target: &SubscriptionTarget) -> bool {
         let Some(lists) = &mut self.0 else { return false };
+        lists.early.remove(target);
         let Some(index) = lists.running.iter().position(|feed| feed.target() == target) else { return false };
         lists.ending.push(lists.running.remove(index).end(Leaves::ForGood).boxed());
         true
@@ -128,7 +131,7 @@ impl Connection {
     /// Lowers the entries for streams to QoS 1 and opens them; `None` if there are none. On a broker without any stream,
     /// `$stream/…` is a topic like others.
     pub(super) fn open_feeds<'a>(
-        &self,
+        &mut self,
         entries: impl Iterator<Item = &'a mut StoredSubscription>,
         subscribe: &Subscribe,
     ) -> Option<Opening> {
@@ -137,6 +140,7 @@ impl Connection {
         if entries.peek().is_none()
             || self.feeds.count() == 0 && self.services.streams.definitions().is_empty()
         {
+            entries.for_each(|entry| self.await_stream(&entry.target));
             return None;
         }
         let mut newest = BTreeMap::new();
@@ -165,6 +169,14 @@ impl Connection {
             opening.map_err(|refusal| (target, refusal))
         };
         Some(join_all(newest.into_iter().map(open)).map(Opened).boxed())
+    }
+
+    fn await_stream(&mut self, target: &SubscriptionTarget) {
+        let Some(name) = stream_of(target.filter().as_str()) else { return };
+        let early = &mut self.feeds.0.get_or_insert_default().early;
+        if early.len() < FEEDS_MAX {
+            early.insert(target.clone(), self.services.streams.made(name.to_owned()).boxed());
+        }
     }
 
     /// A new subscription must fit to the `others`, and is added to them.
@@ -200,6 +212,7 @@ impl Connection {
         let mut others = Vec::new();
         stored.retain(|entry| {
             if !self.services.names_stream(entry.target.filter().as_str()) {
+                self.await_stream(&entry.target);
                 return true;
             }
             let Ok(source) = self.build_source(&entry.target, &mut others) else { return true };
@@ -231,6 +244,16 @@ impl Connection {
             context.waker().wake_by_ref();
         }
         let Some(lists) = &mut self.feeds.0 else { return };
+        if let Some((target, _)) =
+            lists.early.extract_if(.., |_, made| made.poll_unpin(context).is_ready()).next()
+        {
+            let Refusal { reason, words } = Refusal::new(
+                ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
+                format!("{target} names a stream now; connect again"),
+            );
+            self.words = Some(Box::new(words));
+            self.mailbox.close(CloseReason::Broker(reason));
+        }
         let (mut batch, mut first_served) = (WriteBatch::begin(&self.services.metrics), None);
         for (index, feed) in lists.running.iter_mut().enumerate() {
             match feed.poll(context, &mut batch) {

@@ -143,13 +143,12 @@ impl StreamOwner {
         let identity = loaded.as_ref().map(StreamPartition::identity).ok();
         let serving = async {
             match (loaded, &defined.stage) {
-                (Ok(partition), Stage::Served(log)) => {
+                (Ok(partition), Stage::Served(_)) if !partition.fits_rules() => self.refuse(&address, "it was made with another key, number of partitions or archive; put these back and restart".into()),
+(Ok(partition), Stage::Served(log)) => {
                     Served::new(self, &address, epoch, partition, log, &defined).run(&mut store).await
                 }
                 (Err(error), Stage::Served(_)) => {
-                    self.board.tell(&address, Work::Load, Some(format!("its state is damaged: {error}")));
-                    self.board.set_full(&address, true);
-                }
+                    self.refuse(&address, format!("its state is damaged: {error}"))}
                 (_, Stage::Deleted) => {}
             }
             std::future::pending().await
@@ -168,6 +167,9 @@ impl StreamOwner {
         self.board.clear(&address);
         if let Some((archive, identity)) = deleted.archive.zip(identity) {
             let has_segments = store.parts.iter().any(|part| matches!(part, Part::Segment(_)));
+            if has_segments {
+                archive.expect_segments();
+            }
             // An archive that never worked must not hold the deletion up.
             while let Err(error) = archiver::empty(&archive, address.partition, identity).await
                 && has_segments
@@ -182,6 +184,11 @@ impl StreamOwner {
         }
         // Last, so that the next owner goes on if this one does not get here.
         store.commit(store.parts.iter().map(|part| (part.clone(), None)).collect()).await;
+    }
+
+    fn refuse(&self, address: &Address, reason: String) {
+        self.board.tell(address, Work::Load, Some(reason));
+        self.board.set_full(address, true);
     }
 
     fn now(&self) -> Now {

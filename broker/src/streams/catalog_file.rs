@@ -54,6 +54,11 @@ impl CatalogFile {
         } else {
             Saved::default()
         };
+        if !path.exists()
+            && path.with_file_name("streams").read_dir().is_ok_and(|mut logs| logs.next().is_some())
+        {
+            tracing::error!(path = %path.display(), "there are logs of streams, but their definitions are missing; only those of the config are served");
+        }
         let mut streams = definitions(&saved.catalog);
         for stream in config
             .streams

@@ -10,7 +10,9 @@ use tidemill_core::partition::Partitioning;
 use tidemill_core::stream::call::{PeerCall, Refusal, Reply, Request};
 use tidemill_core::stream::field::Field;
 use tidemill_core::stream::key::Address;
+use tokio::runtime::Handle;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Longer than the owner itself takes.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
@@ -20,6 +22,8 @@ pub struct Owners {
     pub node: Arc<ClusterNode>,
     pub coordination: Arc<dyn Coordination>,
     pub partitioning: Partitioning,
+    /// The main runtime, so that no thread of connections decodes blocks.
+    pub runtime: Handle,
 }
 
 impl Owners {
@@ -32,11 +36,22 @@ impl Owners {
         Some(self.view().owners.get(usize::from(group.0))?.as_ref()?.member.clone())
     }
 
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> AbortOnDropHandle<T> {
+        AbortOnDropHandle::new(self.runtime.spawn(work))
+    }
+
     /// Asks once.
     pub(super) async fn ask(&self, address: &Address, request: &Request) -> Result<Reply, Refusal> {
         let owner = self.of(address).ok_or(Refusal::NotOwner)?;
         if owner == self.view().own {
-            return self.local.answer(address, request).await;
+            let (local, address, request) = (Arc::clone(&self.local), address.clone(), request.clone());
+            return self
+                .run(async move { local.answer(&address, &request).await })
+                .await
+                .unwrap_or(Err(Refusal::NotOwner));
         }
         let link = self.node.links().to(&owner).ok_or(Refusal::NotOwner)?;
         let call = PeerCall::Owner { address: address.clone(), request: request.clone() }.to_bytes();

@@ -120,8 +120,10 @@ impl Asking<'_> {
             return change.clone();
         }
         let (owners, address) = (Arc::clone(self.owners), self.address(partition));
-        let change =
-            async move { drop(owners.ask(&address, &Request::Watch { version }).await) }.boxed().shared();
+        // Its timers must not end with the thread of the first receive.
+        let watching =
+            self.owners.run(async move { owners.ask(&address, &Request::Watch { version }).await });
+        let change = watching.map(drop).boxed().shared();
         if under_way.is_none_or(|(watched, _)| *watched < version) {
             changes.insert(partition, (version, change.clone()));
         }

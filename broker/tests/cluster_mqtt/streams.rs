@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_broker::app::Running;
 use tidemill_broker::log::logs::StreamName;
+use tidemill_broker::router::{Intake, Publisher, RouteCache};
 use tidemill_broker::streams::Streams;
 use tidemill_broker::streams::calls::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
 use tidemill_core::message::Message;
@@ -325,4 +326,26 @@ async fn a_stream_that_is_made_again_is_empty_and_refuses_old_tokens() {
             .to_string()
             .contains("a former one")
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_was_cut_off_and_has_grown_again_takes_nothing_more() {
+    let cluster = Cluster::start(&chat("")).await;
+    let streams = of(&cluster.nodes[0].running);
+    send(streams, vec![outgoing("t", "lost")]).await;
+    streams.receive("chat", taking(0)).await.unwrap();
+    let mut client = Client::connect(cluster.address(0), Version::V3_1_1, "publisher").await;
+    for group in 0..3 {
+        cluster.take(group).await;
+    }
+    cluster.nodes[0].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().lose_from(Partition(0), 0);
+    crate::publish(&mut client, crate::message("in its place", QoS::AtLeastOnce, false)).await;
+
+    give_all(&cluster, 1).await;
+
+    let troubles = &cluster.nodes[1].running.data_path().troubles;
+    until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("lost its end"))).await;
+    let (router, topic) = (&cluster.nodes[0].running.data_path().router, TopicName::parse("t").unwrap());
+    until(|| router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake() == Intake::Full)
+        .await;
 }

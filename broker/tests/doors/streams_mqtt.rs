@@ -340,3 +340,35 @@ async fn an_archive_that_is_away_is_waited_for_and_a_damaged_one_names_the_way_o
     assert!(problem["status"] == 500 && disconnect.body[0] == 0x83 && says(&disconnect, behind), "{problem}");
     site.reader(user(""), &format!("{STREAM}/@{behind}")).await.hear("a2").await;
 }
+
+#[tokio::test]
+async fn a_session_that_subscribes_before_its_stream_is_made_gets_all_of_it() {
+    let site = Folder::with(&[]).serve("").await;
+    site.reader(lasting(user("resumed")), STREAM).await.vanish().await;
+    let clients = [
+        ("resumed", site.enter(lasting(user("resumed"))).await),
+        ("new", site.reader(lasting(user("new")), STREAM).await),
+    ];
+
+    request_with(site.admin, "PUT", "/v1/streams/chat", r##"{"filters": ["chat/#"]}"##).await;
+    site.say("a1").await;
+
+    for (name, mut client) in clients {
+        assert!(says(&client.receive().await, "connect again"));
+        site.enter(lasting(user(name))).await.hear("a1").await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_is_too_large_for_one_member_stays_with_the_group() {
+    let site = Folder::with(&[]).serve(CHAT).await;
+    let mut small =
+        site.reader(Connect { maximum_packet_bytes: NonZeroU32::new(500), ..user("small") }, GROUP).await;
+    let large = "a".repeat(2_000);
+
+    site.say(&format!("{large} b1")).await;
+    small.hear("b1").await;
+    small.vanish().await;
+
+    site.reader(user("large"), GROUP).await.hear(&large).await;
+}

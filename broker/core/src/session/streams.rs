@@ -52,6 +52,7 @@ impl StreamTarget {
         const FORM: &str = "expected $stream/NAME, then perhaps /@START and /FILTER";
         let (stream, rest) = first_level(target.filter().as_str().strip_prefix(STREAM_PREFIX).ok_or(FORM)?);
         let (start, rest) = match rest.and_then(|rest| rest.strip_prefix('@')).map(first_level) {
+            Some(("", _)) => return Err(FORM),
             Some((start, rest)) => (Some(start.to_owned()), rest),
             None => (None, rest),
         };

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 pub(super) const RULES: Rules = Rules {
     key: KeyRule::Topic,
+    partitions: 1,
     guarantee: Guarantee::UntilAcked,
     attempts_max: 4,
     entries_max: 12,

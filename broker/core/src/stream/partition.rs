@@ -13,7 +13,7 @@ use super::key::Part;
 use super::manifest::{Block, Edges, Manifest, Source};
 use super::progress::Progress;
 use super::repeats::{Appenders, RecentId, RecentIds};
-use super::rules::Rules;
+use super::rules::{KeyRule, Rules};
 use super::segment::{Segment, SegmentName};
 use super::timestamp::Timestamp;
 use crate::binary::FormatError;
@@ -34,8 +34,16 @@ const LEAP_MS: i64 = 5 * 60_000;
 /// A file that nothing names stays this long: for a state that is restored from yesterday's backup.
 pub const GRACE_MS: u64 = 24 * HOUR_MS;
 
+/// What is fixed when a stream is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Shape {
+    key: KeyRule,
+    partitions: u16,
+}
+
 #[derive(Debug, Default)]
 struct Head {
+    shape: Shape,
     identity: u32,
     folded: Offset,
     last: Timestamp,
@@ -44,13 +52,15 @@ struct Head {
     is_end_lost: bool,
 }
 
-fields!(Head { identity, folded, last, edges, appenders, is_end_lost });
+fields!(Shape { key, partitions });
+fields!(Head { identity, shape, folded, last, edges, appenders, is_end_lost });
 
 #[derive(Debug)]
 pub struct StreamPartition {
     pub rules: Rules,
     number: Partition,
     identity: u32,
+    shape: Shape,
     is_end_lost: bool,
     manifest: Manifest,
     /// The block that grows, its messages, and when it got the first by the monotonic clock.
@@ -92,6 +102,7 @@ impl StreamPartition {
         now: Now,
     ) -> Result<Self, FormatError> {
         let mut head = Head {
+            shape: Shape { key: rules.key, partitions: rules.partitions },
             identity,
             edges: Edges { archived_ms: now.unix_ms, ..Edges::default() },
             ..Head::default()
@@ -111,12 +122,13 @@ impl StreamPartition {
                 }
             }
         }
-        let Head { identity, folded, last, edges, appenders, is_end_lost } = head;
+        let Head { identity, shape, folded, last, edges, appenders, is_end_lost } = head;
         let (open, tail) = begin_block(folded, last);
         Ok(Self {
             rules,
             number,
             identity,
+            shape,
             is_end_lost,
             manifest: Manifest { edges, ..manifest },
             open,
@@ -136,6 +148,13 @@ impl StreamPartition {
     #[must_use]
     pub fn identity(&self) -> u32 {
         self.identity
+    }
+
+    /// False if what is fixed of the definition has changed while no broker ran.
+    #[must_use]
+    pub fn fits_rules(&self) -> bool {
+        let Rules { key, partitions, archive, .. } = self.rules;
+        self.shape == Shape { key, partitions } && (archive.is_some() || self.manifest.segments.is_empty())
     }
 
     /// Everything below has its timestamp.
@@ -298,9 +317,9 @@ impl StreamPartition {
     fn value(&self, part: &Part) -> Option<Bytes> {
         match part {
             Part::Head => {
-                let Self { identity, is_end_lost, open: Block { end: folded, last, .. }, .. } = *self;
+                let Self { identity, shape, is_end_lost, open: Block { end: folded, last, .. }, .. } = *self;
                 let (edges, appenders) = (self.manifest.edges, self.appenders.clone());
-                Some(Head { identity, folded, last, edges, appenders, is_end_lost }.to_bytes())
+                Some(Head { identity, shape, folded, last, edges, appenders, is_end_lost }.to_bytes())
             }
             Part::Block(first) if *first == self.open.first => Some(self.open.to_bytes()),
             Part::Block(first) => self.manifest.blocks.get(first).map(Field::to_bytes),
@@ -314,6 +333,12 @@ impl StreamPartition {
     #[must_use]
     pub fn source(&self, place: Place) -> Option<Source> {
         self.manifest.source(place)
+    }
+
+    /// The newest block, if the log has any.
+    #[must_use]
+    pub fn last_block(&self) -> Option<Block> {
+        self.manifest.blocks.values().chain([&self.open]).rfind(|block| block.messages > 0).cloned()
     }
 
     /// The blocks of the next segment, if one is due, and that segment without its seal. `number` is random.

@@ -2,7 +2,7 @@
 
 use super::call::{Offer, Taker};
 use super::entry::{Entry, Guarantee};
-use super::field::fields;
+use super::field::{field, fields};
 use super::ranges::Ranges;
 use super::receipt::{Receipt, Verdict};
 use super::rules::Rules;
@@ -21,6 +21,15 @@ pub(super) struct Progress {
     /// Those of them that have not ended.
     open: BTreeMap<Offset, Open>,
     pub(super) used_ms: u64,
+    held_back: HeldBack,
+}
+
+/// Spares a consumer from looking at the messages of closed keys again and again. It is not stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct HeldBack {
+    /// Invariant: each new message below this has its key in `keys`, with an offset that is not above its own.
+    until: Offset,
+    keys: BTreeMap<u32, Offset>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +42,8 @@ struct Open {
     is_out: bool,
 }
 
-fields!(Progress { seen, open, used_ms });
+fields!(Progress { seen, open, used_ms, held_back });
+field!(HeldBack, |_value, _writer| (), |_reader, _| Ok(Self::default()));
 fields!(Open { key, attempt, until_ms, is_out });
 
 /// What has to be done about a page before it leaves.
@@ -53,7 +63,25 @@ struct Take<'a, 'b> {
     rules: &'a Rules,
     /// Keys of which any message is out, or an earlier one waits.
     closed: BTreeSet<u32>,
+    /// The first new message that was passed of each of them.
+    met: BTreeMap<u32, Offset>,
     duties: Duties,
+}
+
+impl HeldBack {
+    /// All new messages in `looked` are taken, but for those of the keys in `met`.
+    fn update(&mut self, looked: Range<Offset>, met: BTreeMap<u32, Offset>) {
+        self.keys.retain(|key, first| {
+            if looked.contains(first) {
+                *first = met.get(key).copied().unwrap_or(looked.end);
+            }
+            *first < self.until
+        });
+        for (key, first) in met {
+            self.keys.entry(key).or_insert(first);
+        }
+        self.until = self.until.max(looked.end);
+    }
 }
 
 impl Progress {
@@ -107,7 +135,16 @@ impl Progress {
         let now_ms = scan.page.delivered_ms;
         let out = self.open.values().filter(|open| open.is_out && open.until_ms > now_ms);
         let closed = out.filter_map(|open| open.key).collect();
-        let duties = Take { progress: self, scan, taker, rules, closed, duties: Duties::default() }.run();
+        let duties = Take {
+            progress: self,
+            scan,
+            taker,
+            rules,
+            closed,
+            met: BTreeMap::new(),
+            duties: Duties::default(),
+        }
+        .run();
         scan.page.due_in_ms =
             self.open.values().filter(|open| open.until_ms > now_ms).map(|open| open.until_ms - now_ms).min();
         scan.page.position.offset = self.floor();
@@ -118,9 +155,11 @@ impl Progress {
 impl Take<'_, '_> {
     fn run(mut self) -> Duties {
         let (mut from, mut takes_new) = (0, true);
+        let first_new = self.first_new();
+        let mut next_new = first_new;
         loop {
             let new =
-                Some(self.progress.seen.first_free(from)).filter(|new| takes_new && *new < self.scan.end);
+                Some(self.progress.seen.first_free(next_new)).filter(|new| takes_new && *new < self.scan.end);
             let open = self
                 .progress
                 .open
@@ -130,7 +169,7 @@ impl Take<'_, '_> {
             let next = match (open, new) {
                 (Some((offset, open)), _) => self.take_again(offset, open),
                 (None, Some(offset)) if self.has_room_for(offset) && self.scan.may_look() => {
-                    self.take_new(offset)
+                    self.take_new(offset).inspect(|next| next_new = *next)
                 }
                 (None, Some(offset)) => {
                     self.scan.page.is_blocked |= self.scan.may_look();
@@ -138,14 +177,34 @@ impl Take<'_, '_> {
                     takes_new = false;
                     Some(offset)
                 }
-                (None, None) => return self.duties,
+                (None, None) => break,
             };
             let Some(next) = next else {
                 self.scan.page.has_more = true;
-                return self.duties;
+                break;
             };
             from = next;
         }
+        let end = self.progress.seen.first_free(next_new).min(self.scan.end);
+        self.progress.held_back.update(first_new..end, self.met);
+        self.duties
+    }
+
+    /// No new message below can be offered.
+    fn first_new(&mut self) -> Offset {
+        let Progress { open, held_back, .. } = &*self.progress;
+        let waiting = open
+            .values()
+            .filter(|open| !held_back.keys.is_empty() && open.until_ms > self.scan.page.delivered_ms);
+        let closed: BTreeSet<_> = waiting.filter_map(|open| open.key).collect();
+        self.scan.page.is_blocked |= held_back.keys.keys().any(|key| closed.contains(key));
+        held_back
+            .keys
+            .iter()
+            .filter(|(key, _)| !closed.contains(key))
+            .map(|(_, first)| *first)
+            .min()
+            .unwrap_or(held_back.until)
     }
 
     /// The oldest new message opens no gap. Without it, a value that is full of gaps would never shrink.
@@ -173,6 +232,8 @@ impl Take<'_, '_> {
         } else if !self.is_closed(key) {
             self.progress.seen.insert(offset..offset + 1);
             self.offer(entry, key, 0);
+        } else if let Some(key) = key {
+            self.met.entry(key).or_insert(offset);
         }
         Some(offset + 1)
     }

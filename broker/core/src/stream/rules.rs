@@ -1,6 +1,7 @@
 //! What the definition of a stream means for one of its partitions.
 
 use super::entry::{DELIVERIES_PROPERTY, Entry, Guarantee};
+use super::field::variants;
 use crate::message::Message;
 use crate::packet::QoS;
 use crate::partition::Partition;
@@ -11,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
     pub key: KeyRule,
+    pub partitions: u16,
     pub guarantee: Guarantee,
     pub attempts_max: u16,
     /// Deliveries that have not ended, and gaps between those that have, for each consumer.
@@ -31,14 +33,17 @@ pub struct ArchiveRules {
     pub segment_bytes: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KeyRule {
+    #[default]
     Topic,
     Publisher,
     /// Counted from 0.
     Level(usize),
     None,
 }
+
+variants!(KeyRule { 1 => Topic, 2 => Publisher, 3 => Level(level), 4 => None });
 
 impl KeyRule {
     /// The lower half of XXH3-64 of the key. This must never change.

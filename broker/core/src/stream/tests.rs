@@ -83,6 +83,9 @@ fn stored_and_sent_bytes_stay_as_they_are() {
     ]);
     assert_eq!(lines, include_str!("golden.txt").lines().collect::<Vec<_>>());
     assert_eq!(state.load(0, RULES, YEAR).standing().to_bytes(), partition.standing().to_bytes());
+    let changes =
+        [ARCHIVING, RULES, Rules { partitions: 2, ..ARCHIVING }, Rules { key: KeyRule::None, ..ARCHIVING }];
+    assert_eq!(changes.map(|rules| state.load(0, rules, YEAR).fits_rules()), [true, false, false, false]);
 }
 
 #[test]
@@ -110,11 +113,14 @@ fn a_token_that_is_damaged_or_of_another_stream_is_refused() {
 }
 
 #[test]
-fn a_position_beyond_a_restored_log_goes_on_at_its_time() {
-    let page =
-        ask(&mut partition(RULES, &[10, 20, 20, 30]), &reading(Start::At(position(99, 20)), 9)).unwrap();
+fn a_position_beyond_a_restored_log_goes_on_at_its_time_also_when_the_log_has_grown_past_it() {
+    for offset in [99, 4] {
+        let page =
+            ask(&mut partition(RULES, &[10, 20, 20, 30]), &reading(Start::At(position(offset, 20)), 9))
+                .unwrap();
 
-    assert_eq!((offsets(&page), page.is_repositioned), (vec![1, 2, 3], true));
+        assert_eq!((offsets(&page), page.is_repositioned), (vec![1, 2, 3], true));
+    }
 }
 
 #[test]
@@ -221,4 +227,21 @@ fn the_sweep_spares_young_files_and_those_of_others() {
     assert!(!sweep.takes(&own.to_string(), YEAR - GRACE_MS + 1));
     assert!(!sweep.takes(&SegmentName { identity: 1, ..own }.to_string(), 0));
     assert!(!sweep.takes("notes.parquet", 0));
+}
+
+#[test]
+fn a_consumer_looks_at_the_messages_of_a_closed_key_once() {
+    let mut partition = partition(Rules { block_bytes: 1, ..RULES }, &[0; 3]);
+    let runs = partition.poll_closed();
+    for most in [1, 9] {
+        let run = |place| runs.iter().find(|run| Place::At(run.offsets.start) == place).cloned();
+        let draft = partition.draft(&taking("c", most), &run).unwrap();
+        partition.accept(draft);
+    }
+    partition.handle_record(logged(3, 0, &record(3, "other", ""))).unwrap();
+
+    // Only the last run is in memory.
+    let page = ask(&mut partition, &taking("c", 9)).unwrap();
+
+    assert_eq!((offsets(&page), page.is_blocked), (vec![3], true));
 }

@@ -15,7 +15,7 @@ pub struct Position {
     pub identity: u32,
     /// The first that was not read.
     pub offset: Offset,
-    /// No message from there on is older.
+    /// No message from there on is older, and none before is younger. 0 if it is not known.
     pub ms: u64,
 }
 

@@ -16,7 +16,7 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::session::streams::{Role, stamped};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::topic::SubscriptionTarget;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Messages of one answer.
@@ -25,6 +25,9 @@ const TAKE_MAX: usize = 1_000;
 const MEMBER_HOLDS_MAX: usize = 100;
 /// No more is taken while so many messages are not reported to the stream.
 const UNSETTLED_MAX: usize = 4_000;
+
+/// How long a message waits that a member could not be sent.
+const TOO_LARGE_MS: u64 = 1_000;
 
 type Step<T> = Option<BoxFuture<'static, T>>;
 
@@ -48,6 +51,8 @@ pub(super) struct Feed {
     settling: Step<()>,
     /// Completes when a session must extend what it holds.
     renewal: Step<()>,
+    /// From then on, a PUBACK of a member extends what else it holds.
+    extends_from: Instant,
 }
 
 /// Whether the subscription outlives its feed.
@@ -88,6 +93,7 @@ impl Feed {
             verdicts: Vec::new(),
             settling: None,
             renewal: None,
+            extends_from: Instant::now(),
         }
     }
 
@@ -111,6 +117,19 @@ impl Feed {
     pub(super) fn handle_puback(&mut self, packet_id: PacketId) {
         if let Some(id) = self.in_flight.remove(&packet_id) {
             self.acknowledge(id);
+            self.extend_for_member();
+        }
+    }
+
+    /// A member that works through its messages keeps them, however long all of them take.
+    fn extend_for_member(&mut self) {
+        let Source { services, target, .. } = &*self.source;
+        if matches!(target.role, Role::Member(_))
+            && Instant::now() >= self.extends_from
+            && let Some(stream) = services.streams.definition(&target.stream)
+        {
+            self.extends_from = Instant::now() + stream.visibility_timeout.duration() / 10;
+            self.judge_held(Verdict::Extend { by_ms: stream.visibility_timeout.ms() });
         }
     }
 
@@ -204,6 +223,14 @@ impl Feed {
             match if is_own { Pushed::Done } else { self.source.mailbox.push(delivery, batch) } {
                 Pushed::NotYet => return self.ready.len() < before,
                 Pushed::InFlight(packet_id) => drop(self.in_flight.insert(packet_id, id)),
+                // Too large for this member. Another may take it, or it becomes a dead letter.
+                Pushed::Done
+                    if options.qos > QoS::AtMostOnce
+                        && matches!(self.source.target.role, Role::Member(_)) =>
+                {
+                    self.held.remove(&(id.partition, id.offset));
+                    self.verdicts.push((id, Verdict::Retry { delay_ms: TOO_LARGE_MS }));
+                }
                 Pushed::Done => self.acknowledge(id),
             }
             self.ready.pop_front();

@@ -17,7 +17,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::partition::{Offset, PARTITIONS_MAX, Partition};
 
 /// One segment.
 pub(super) struct Segment {
@@ -205,10 +205,17 @@ impl Segment {
             .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
         let io = |source| OpenStorageError::Io { path: path.clone(), source };
         let bytes = file.metadata().map_err(io)?.len();
-        let header = read_header(&**disk, &file, partitions).map_err(io)?;
+        let header = read_header(&**disk, &file, PARTITIONS_MAX.into()).map_err(io)?;
         let header = header
             .map_err(|fault| OpenStorageError::Damaged { path: path.clone(), reason: fault.to_string() })?;
-        if header.number != number || header.bases.len() != partitions {
+        if header.bases.len() != partitions {
+            let reason = format!(
+                "it has {} partitions, not {partitions}; if that setting was changed, put it back",
+                header.bases.len()
+            );
+            return Err(OpenStorageError::Damaged { path, reason });
+        }
+        if header.number != number {
             let reason = "it is another segment than its name says".to_owned();
             return Err(OpenStorageError::Damaged { path, reason });
         }

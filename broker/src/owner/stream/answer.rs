@@ -68,7 +68,15 @@ impl Served {
                 return Ok(Reply::Ignored(ignored));
             }
             Request::Watch { version } => {
-                drop(timeout(WATCH_WAIT, self.version.subscribe().wait_for(|now| now != version)).await)
+                // A consumer that waits must not expire.
+                let expiry = Duration::from_millis(self.with(|partition| partition.rules.consumer_expiry_ms));
+                drop(
+                    timeout(
+                        WATCH_WAIT.min(expiry / 4),
+                        self.version.subscribe().wait_for(|now| now != version),
+                    )
+                    .await,
+                )
             }
             Request::Reclaim { consumer } => {
                 self.with(|partition| partition.reclaim(consumer));
@@ -243,9 +251,10 @@ impl Fetched {
                 Ok(())
             }
             Err(FetchError::Unavailable(reason)) => Err(Refusal::Unavailable(reason)),
-            Err(FetchError::Damaged { reason, behind }) => {
+            Err(FetchError::Damaged { reason, behind, .. }) => {
                 // For a former owner it is the work of its successor.
                 served.commit().await;
+                served.fetcher.note_damage(served, &reason);
                 let position = Position {
                     identity: served.with(|partition| partition.identity()),
                     offset: behind,

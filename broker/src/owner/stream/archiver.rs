@@ -31,6 +31,7 @@ pub(super) async fn run(served: &Served) {
             sweep_at = Instant::now() + if failure.is_some() { RETRY } else { SWEEP_EVERY };
             served.tell(Work::Sweep, failure);
         }
+        served.fetcher.probe(served).await;
         let written = write_segment(served, &archive).await;
         served.is_archive_away.store(written.is_err(), Ordering::Relaxed);
         served.tell(Work::Archive, written.as_ref().err());

@@ -17,6 +17,8 @@ pub enum Work {
     Open,
     Load,
     Fold,
+    Read,
+    Damage,
     Archive,
     Append,
     Trim,
@@ -118,8 +120,9 @@ impl Board {
 
     fn report(&self, reasons: &BTreeMap<(Address, Work), String>) {
         let told = reasons.iter().take(TOLD_MAX);
-        let told: Vec<_> =
+        let mut told: Vec<_> =
             told.map(|((address, _), reason)| format!("stream {}: {reason}", address.stream)).collect();
+        told.dedup();
         if told.is_empty() {
             return self.troubles.end(Affected::Streams);
         }
@@ -128,8 +131,9 @@ impl Board {
 
     pub(super) fn trouble(&self, address: &Address) -> Option<String> {
         let reasons = self.reasons.lock();
-        let own: Vec<_> =
+        let mut own: Vec<_> =
             reasons.iter().filter(|((of, _), _)| of == address).map(|(_, reason)| reason.as_str()).collect();
+        own.dedup();
         (!own.is_empty()).then(|| own.join("; "))
     }
 

@@ -50,6 +50,7 @@ pub(super) fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
     let (hot_bytes, retention_bytes) = (share(stream.hot_bytes), share(kept.bytes.unwrap_or(u64::MAX)));
     Rules {
         key: key_rule(stream.key),
+        partitions: stream.partitions,
         guarantee: match stream.deliveries {
             Deliveries::Times(times) => Guarantee::Times(times),
             Deliveries::UntilAcked => Guarantee::UntilAcked,

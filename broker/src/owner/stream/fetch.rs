@@ -1,6 +1,6 @@
 //! Brings runs into memory: blocks from the log, row groups from the archive.
 
-use super::board::Count;
+use super::board::{Count, Work};
 use super::served::Served;
 use crate::log::{LogReader, ReadError, ReadEvent, StoredRecord};
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const LANES: usize = 4;
 /// A new reader costs Kafka half a second, so one is kept for whoever reads the next block.
 const READER_IDLE: Duration = Duration::from_secs(5);
+/// How long the status names damage after a reader has met it.
+const DAMAGE_TOLD: Duration = Duration::from_secs(600);
 const BLOCK_WAIT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +29,12 @@ pub(super) enum FetchError {
     #[error("{0}")]
     Unavailable(String),
     #[error("{reason}")]
-    Damaged { reason: String, behind: Offset },
+    Damaged {
+        reason: String,
+        behind: Offset,
+        /// The log has other records at these offsets than before.
+        is_replaced: bool,
+    },
 }
 
 #[derive(Default)]
@@ -35,6 +42,9 @@ pub(super) struct Fetcher {
     log_lanes: [tokio::sync::Mutex<()>; LANES],
     archive_lanes: [tokio::sync::Mutex<()>; LANES],
     readers: Mutex<Vec<KeptReader>>,
+    /// Of the last read of the archive, if that got no answer.
+    unreached: Mutex<Option<Place>>,
+    damage_met: Mutex<Option<Instant>>,
     /// Where the last reader of old messages stands.
     pub(super) reading_at: watch::Sender<Offset>,
 }
@@ -77,6 +87,7 @@ impl Fetcher {
         let number = served.address.partition;
         let damaged = |reason: String| FetchError::Damaged {
             reason: format!("its log is damaged: {reason}"),
+            is_replaced: false,
             behind: block.end,
         };
         let kept = self.readers.lock().extract_if(.., |kept| kept.next == block.first).next();
@@ -108,7 +119,8 @@ impl Fetcher {
         if served.log.is_shared()
             && run.entries.last().map_or(block.before, |entry| entry.timestamp) != block.last
         {
-            return Err(damaged(format!("offsets {:?} have other records than before", run.offsets)));
+            let reason = format!("offsets {:?} of its log have other records than before", run.offsets);
+            return Err(FetchError::Damaged { reason, behind: block.end, is_replaced: true });
         }
         // One that has told the end would wait for a record, also where the next block has none.
         if !is_at_end {
@@ -119,8 +131,24 @@ impl Fetcher {
         Ok(Arc::new(run))
     }
 
-    pub(super) fn close_idle_readers(&self) {
+    pub(super) fn note_damage(&self, served: &Served, reason: &str) {
+        *self.damage_met.lock() = Some(Instant::now());
+        served.tell(Work::Damage, Some(reason));
+    }
+
+    pub(super) fn tick(&self, served: &Served) {
+        if self.damage_met.lock().take_if(|met| met.elapsed() >= DAMAGE_TOLD).is_some() {
+            served.tell(Work::Damage, None::<&str>);
+        }
         self.readers.lock().retain(|kept| kept.used.elapsed() < READER_IDLE);
+    }
+
+    /// Tries again, so that the trouble ends also if no reader comes back.
+    pub(super) async fn probe(&self, served: &Served) {
+        let Some(place) = self.unreached.lock().take() else { return };
+        if self.fetch(served, place).await.is_ok() {
+            served.tell(Work::Read, None::<&str>);
+        }
     }
 
     /// Fetches the run behind the one that is being read. Its failure is met by whoever gets there.
@@ -140,14 +168,20 @@ async fn read_segment(served: &Served, segment: &Segment, place: Place) -> Resul
         .ok_or_else(|| FetchError::Unavailable("its definition has lost its archive".into()))?;
     archive.expect_segments();
     served.count(Count::ArchiveReads);
-    Ok(Arc::new(archive.read(served.address.partition, segment, place).await?))
+    let read = archive.read(served.address.partition, segment, place).await;
+    let is_away = matches!(read, Err(ArchiveError::Unavailable { .. }));
+    *served.fetcher.unreached.lock() = is_away.then_some(place);
+    served.tell(Work::Read, read.as_ref().err().filter(|_| is_away));
+    Ok(Arc::new(read?))
 }
 
 impl From<ArchiveError> for FetchError {
     fn from(error: ArchiveError) -> Self {
         match error {
             ArchiveError::Unavailable { .. } => Self::Unavailable(error.to_string()),
-            ArchiveError::Damaged { behind, .. } => Self::Damaged { reason: error.to_string(), behind },
+            ArchiveError::Damaged { behind, .. } => {
+                Self::Damaged { reason: error.to_string(), behind, is_replaced: false }
+            }
         }
     }
 }

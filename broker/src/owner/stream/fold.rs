@@ -1,7 +1,7 @@
 //! Reads the head of a partition's log, each record once.
 
 use super::board::{Count, Work};
-use super::fetch::logged;
+use super::fetch::{FetchError, logged};
 use super::served::Served;
 use crate::log::{ReadError, ReadEvent, StoredRecord};
 use std::time::Duration;
@@ -47,6 +47,18 @@ pub(super) async fn prepare(served: &Served) {
 
 pub(super) async fn run(served: &Served) {
     while !served.with(|partition| partition.is_end_lost()) {
+        match has_other_records(served).await {
+            Ok(false) => served.tell(Work::Fold, None::<&str>),
+            Ok(true) => {
+                lose_end(served).await;
+                break;
+            }
+            Err(reason) => {
+                served.tell(Work::Fold, Some(reason));
+                sleep(RETRY).await;
+                continue;
+            }
+        }
         let mut reader =
             served.log.reader(served.address.partition, served.with(|partition| partition.folded()));
         loop {
@@ -73,6 +85,23 @@ pub(super) async fn run(served: &Served) {
         }
     }
     served.tell(Work::Fold, Some(END_LOST));
+}
+
+/// Whether the log was cut off while nobody read it, and other brokers have filled it up again. The error is for people.
+async fn has_other_records(served: &Served) -> Result<bool, String> {
+    let Some(block) = served.with(|partition| partition.last_block()).filter(|_| served.log.is_shared())
+    else {
+        return Ok(false);
+    };
+    match served.fetcher.read_block(served, &block).await {
+        Err(FetchError::Unavailable(reason)) => {
+            // The reader of the head deals with a log that is too short.
+            let is_short =
+                served.log.bounds(served.address.partition).await.is_ok_and(|bounds| bounds.end < block.end);
+            if is_short { Ok(false) } else { Err(reason) }
+        }
+        read => Ok(matches!(read, Err(FetchError::Damaged { is_replaced: true, .. }))),
+    }
 }
 
 fn fold(served: &Served, records: Vec<StoredRecord>) -> Result<(), FormatError> {

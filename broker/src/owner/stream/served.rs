@@ -142,7 +142,7 @@ impl Served {
                 }
                 (partition.standing(), partition.is_end_lost())
             });
-            self.fetcher.close_idle_readers();
+            self.fetcher.tick(self);
             let slack = if self.is_archive_away.load(Ordering::Relaxed) { 0 } else { BEHIND_BYTES_MAX };
             let is_full = rules
                 .archive

@@ -5,6 +5,7 @@ use crate::partition::Offset;
 use crate::stream::call::{Appended, Page, Query, Refusal};
 use crate::stream::entry::{Place, Run};
 use crate::stream::key::Part;
+use crate::stream::manifest::Source;
 use crate::stream::progress::{Duties, Progress};
 use crate::stream::receipt::{Receipt, Verdict};
 use crate::stream::scan::Scan;
@@ -95,7 +96,7 @@ impl StreamPartition {
         }
         let mut duties = progress.take(&mut scan, taker, &self.rules);
         duties.must_commit |= known.is_none();
-        // Whoever met only closed keys would meet the same ones again.
+        // Whoever got no further would get no further at once.
         scan.page.has_more &= query.most == 0 || known != Some(&progress);
         Ok(Draft {
             page: scan.page,
@@ -127,7 +128,7 @@ impl StreamPartition {
             Start::Latest => (self.folded(), self.open.last.ms()),
             Start::After(timestamp) => after(timestamp)?,
             Start::At(position) | Start::Behind { position, .. } => {
-                page.is_repositioned = position.offset > self.folded();
+                page.is_repositioned = position.offset > self.folded() || self.is_overgrown(position, runs);
                 if page.is_repositioned {
                     after(Timestamp::before(position.ms))?
                 } else {
@@ -136,6 +137,19 @@ impl StreamPartition {
             }
         };
         Ok(())
+    }
+
+    /// Whether a log that was restored from a backup has grown past `position` with other messages.
+    fn is_overgrown(&self, Position { offset, ms, .. }: Position, runs: Runs<'_>) -> bool {
+        let before = || {
+            let run = runs(Place::At(offset))?;
+            let in_run = run.entries.iter().nth_back(run.since(offset).len()).map(|entry| entry.timestamp);
+            in_run.or_else(|| match self.source(Place::At(run.offsets.start.checked_sub(1)?))? {
+                Source::Log(block) => Some(block.last),
+                Source::Archive(segment) => (segment.name.end <= offset).then_some(segment.last),
+            })
+        };
+        ms > 0 && before().is_some_and(|before| before.ms() > ms.max(self.manifest.edges.missed_until_ms))
     }
 
     /// Counts the messages of a draft as offered. No other input may come between the two.
