@@ -10,6 +10,7 @@ pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod status;
+pub(crate) mod stream;
 
 use acl::Acl;
 use admin::Admin;
@@ -23,6 +24,7 @@ use sessions::Sessions;
 use settings::{Limits, Membership, Mqtt, Storage};
 use shared::SharedSubscriptions;
 use status::MqttClusterStatus;
+use stream::Stream;
 
 /// A cluster of Tidemill MQTT brokers.
 #[derive(CustomResource, Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -75,6 +77,10 @@ use status::MqttClusterStatus;
         .message("exactly one of kafka and embedded must be given: it is where messages are kept"),
     validation = Rule::new("has(self.kafka) == has(oldSelf.kafka)")
         .message("a cluster cannot switch between kafka and embedded: its messages would stay behind"),
+    validation = Rule::new("!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))")
+        .message("a stream has at most as many partitions as the cluster"),
+    validation = Rule::new("!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))")
+        .message("a folder of a pod does not last: file:// is only for embedded, as file:///var/lib/tidemill/archive"),
     validation = Rule::new("!has(self.embedded) || self.replicas == 1")
         .message("embedded keeps everything in one broker: replicas must be 1"),
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
@@ -126,6 +132,11 @@ pub struct MqttClusterSpec {
     /// How shared subscriptions distribute messages to their members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptions>,
+    /// Queues that keep the messages of topic filters. A stream that is taken out is deleted with all its messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub streams: Vec<Stream>,
     /// Behaviour that MQTT leaves to the broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Mqtt>,

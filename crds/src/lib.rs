@@ -28,8 +28,9 @@ pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use cluster::settings::{Limits, Membership, Mqtt, Storage, Text};
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
-    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, TopicStatus, condition,
+    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, StreamStatus, TopicStatus, condition,
 };
+pub use cluster::stream::{Stream, StreamArchive, StreamRetention};
 pub use cluster::{MqttCluster, MqttClusterSpec};
 pub use definition::{mqtt_cluster_definition, mqtt_cluster_yaml, mqtt_user_definition, mqtt_user_yaml};
 pub use user::{MqttUser, MqttUserSpec, MqttUserStatus, PasswordSource};

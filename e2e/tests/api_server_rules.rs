@@ -374,3 +374,31 @@ async fn the_sample_user_is_taken_and_keeps_its_name_and_cluster() -> anyhow::Re
     users.delete("pump-7", &DeleteParams::default()).await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_stream_keeps_its_partitions_its_key_and_an_archive_that_lasts() -> anyhow::Result<()> {
+    let clusters = clusters().await?;
+    let every_key: Value = serde_saphyr::from_str(include_str!("../../operator/tests/specs/streams.yaml"))?;
+    let with = |key, value| {
+        let stream = changed(every_key["streams"][0].clone(), &[(key, value)]);
+        changed(kafka_spec(), &[("streams", json!([stream]))])
+    };
+    let stored = document("streams", &with("deliveries", json!("untilAcked")));
+    clusters.patch("streams", &PatchParams::apply("tidemill-rules").force(), &Patch::Apply(stored)).await?;
+
+    for spec in [with("filters", json!(["#"])), with("name", json!("other")), kafka_spec()] {
+        dry_run(&clusters, "streams", &spec).await.map_err(anyhow::Error::msg)?;
+    }
+    for (spec, words) in [
+        (with("partitions", Value::Null), "partitions of a stream cannot change"),
+        (with("partitions", json!(33)), "at most as many partitions as the cluster"),
+        (with("key", Value::Null), "key of a stream cannot change"),
+        (with("archive", Value::Null), "archive cannot be taken away"),
+        (with("archive/url", json!("file:///var/lib/tidemill/archive")), "file:// is only for embedded"),
+        (with("hotFor", json!("1 day")), "streams[0].hotFor"),
+    ] {
+        assert_refused(&clusters, "streams", &spec, words).await;
+    }
+    clusters.delete("streams", &DeleteParams::default()).await?;
+    Ok(())
+}

@@ -5,10 +5,13 @@
 
 use anyhow::Context;
 use std::time::{Duration, Instant};
+use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load, Verdict};
 use tidemill_e2e::environment::{is_soak, kafka};
 use tidemill_e2e::kubernetes::{apply, broker_pods, client, kill_pod, wait_for_brokers, wait_until_ready};
 use tidemill_e2e::mosquitto::{Subscriber, publish};
+use tidemill_e2e::wait::until;
+use tidemill_kafka::{Admin, ClientSettings};
 
 const NAMESPACE: &str = "default";
 const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
@@ -46,14 +49,15 @@ async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
     assert_eq!(subscriber.next_message().await.unwrap(), "news/local across");
     assert_eq!(subscriber.next_message().await.unwrap(), "news/local again");
 
+    add_and_remove_a_stream(&kube, &name).await;
+
     // Story 2: a subscriber that was away gets its message, although the broker that accepted it was killed in between.
     Subscriber::start(&pods[0].mqtt, "orders/#", 1, &PERSISTENT).await.unwrap().kill().await.unwrap();
     publish(&pods[1].mqtt, "orders/1", "kept", 1, &[]).await.unwrap();
     kill_pod(&kube, NAMESPACE, &pods[1].name).await.unwrap();
-    let resumed =
-        tidemill_e2e::wait::until("the session at another broker", Duration::from_secs(60), || async {
-            Subscriber::start(&pods[2].mqtt, "orders/#", 1, &PERSISTENT).await.map(Some)
-        });
+    let resumed = until("the session at another broker", Duration::from_secs(60), || async {
+        Subscriber::start(&pods[2].mqtt, "orders/#", 1, &PERSISTENT).await.map(Some)
+    });
     assert_eq!(resumed.await.unwrap().next_message().await.unwrap(), "orders/1 kept");
 
     // A broker pod is deleted under light load: no acknowledged message is lost.
@@ -65,6 +69,42 @@ async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
         assert_eq!(verdict.lost, []);
         assert_eq!(verdict.reordered, []);
     }
+}
+
+async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
+    const PATIENCE: Duration = Duration::from_secs(240);
+    let pods = wait_for_brokers(kube, NAMESPACE, name, 3, None).await.unwrap();
+
+    let with_stream = cluster_yaml() + "  streams: [{name: chat, filters: ['chat/#'], partitions: 2}]\n";
+    apply(kube, NAMESPACE, &with_stream).await.unwrap();
+    wait_until_ready(kube, NAMESPACE, name, PATIENCE).await.unwrap();
+    let cluster = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE).get(name).await.unwrap();
+    let stream = cluster.status.unwrap().streams.remove(0);
+    assert_eq!(stream.ready, Some(true), "{stream:?}");
+
+    for pod in &pods {
+        publish(&pod.mqtt, "chat/lobby", &pod.name, 1, &[]).await.unwrap();
+    }
+    let subscribed = until("a subscription to the stream", PATIENCE, || async {
+        Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await.map(Some)
+    });
+    let mut subscriber = subscribed.await.unwrap();
+    for pod in &pods {
+        let message = subscriber.next_message().await.unwrap();
+        assert!(message.ends_with(&format!("chat/lobby {}", pod.name)), "{message}");
+    }
+    subscriber.kill().await.unwrap();
+
+    apply(kube, NAMESPACE, &cluster_yaml()).await.unwrap();
+    let admin = Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", Duration::from_secs(30))
+        .unwrap();
+    let topic = [stream.topic.unwrap()];
+    let deleted = until("the stream's topic is deleted", PATIENCE, || async {
+        Ok(admin.topic_ids(&topic).await?.is_empty().then_some(()))
+    });
+    deleted.await.unwrap();
+    publish(&pods[1].mqtt, "chat/lobby", "waits for no topic", 1, &[]).await.unwrap();
+    assert_eq!(wait_for_brokers(kube, NAMESPACE, name, 3, None).await.unwrap(), pods, "no pod was replaced");
 }
 
 async fn audit_one_kill(kube: &kube::Client, cluster: &str, victim: &str) -> anyhow::Result<Verdict> {

@@ -15,6 +15,7 @@ pub mod platform;
 pub mod reconcile;
 pub mod rules;
 pub mod status;
+pub mod streams;
 pub mod topics;
 pub mod trigger;
 mod unserved;

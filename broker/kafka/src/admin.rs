@@ -61,8 +61,8 @@ pub enum CreateError {
 #[derive(Debug, thiserror::Error)]
 #[error("Kafka did not delete topic {topic}: {reason}")]
 pub struct DeleteError {
-    topic: String,
-    reason: String,
+    pub topic: String,
+    pub reason: String,
 }
 
 impl Admin {

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 /// A port for clients, with a Service `<cluster>-<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
-    validation = Rule::new("has(self.tls) == (self.protocol in ['mqtts', 'wss'])")
-        .message("mqtts and wss need tls, and no other protocol takes it"),
-    validation = Rule::new("self.protocol in ['ws', 'wss'] || !(has(self.path) || has(self.allowedOrigins))")
-        .message("path and allowedOrigins are only for ws and wss")
+    validation = Rule::new("has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])")
+        .message("https, mqtts and wss need tls, and no other protocol takes it"),
+    validation = Rule::new("self.protocol in ['ws', 'wss'] || !has(self.path)")
+        .message("path is only for ws and wss"),
+    validation = Rule::new("self.protocol in ['ws', 'wss', 'http', 'https'] || !has(self.allowedOrigins)")
+        .message("allowedOrigins is only for ws, wss, http and https")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
@@ -22,7 +24,7 @@ pub struct Listener {
     #[x_kube(validation = Rule::new("!(self in ['peers', 'admin'])")
         .message("the names peers and admin are taken by the brokers' own ports"))]
     pub name: String,
-    /// `mqtt`, `mqtts`, `ws` or `wss`.
+    /// `mqtt`, `mqtts`, `ws` or `wss`; `http` or `https` for streams.
     #[serde(default)]
     pub protocol: ListenerProtocol,
     /// Port of the brokers and of the Service, 1024 or higher. Not 7883 (peers) and not 8080 (admin).
@@ -33,7 +35,7 @@ pub struct Listener {
     /// The Service of this listener. It selects ready brokers only.
     #[serde(default)]
     pub service: ListenerService,
-    /// Needed for `mqtts` and `wss`.
+    /// Needed for `mqtts`, `wss` and `https`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ListenerTls>,
     /// The only path of `ws` and `wss`. Default: any.
@@ -89,6 +91,10 @@ pub enum ListenerProtocol {
     Ws,
     /// MQTT over WebSocket over TLS.
     Wss,
+    /// Streams over HTTP.
+    Http,
+    /// Streams over HTTP over TLS.
+    Https,
 }
 
 /// TLS of a listener.

@@ -23,6 +23,8 @@ pub mod condition {
     pub const MEMBERSHIP_HEALTHY: &str = "MembershipHealthy";
     /// Certificates, users and rules can be used as they are.
     pub const ACCESS_READY: &str = "AccessReady";
+    /// Every broker captures the streams of the spec.
+    pub const STREAMS_READY: &str = "StreamsReady";
     /// `spec.paused` is set, and the operator changes nothing.
     pub const PAUSED: &str = "Paused";
 }
@@ -58,6 +60,10 @@ pub struct MqttClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub topics: Vec<TopicStatus>,
+    /// The streams of the spec.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub streams: Vec<StreamStatus>,
     /// The brokers, according to their leases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -96,6 +102,22 @@ pub struct TopicStatus {
     /// Id that Kafka gave it. A topic that is deleted and made again has another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+}
+
+/// A stream of the spec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StreamStatus {
+    /// Its name.
+    pub name: String,
+    /// Whether every broker captures it as specified. Absent if that is unknown: an embedded broker has no lease to say so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ready: Option<bool>,
+    /// Its topic in Kafka.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Why it is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 /// One broker, according to its lease.

@@ -1,4 +1,4 @@
-//! What the operator asks a Kafka: which topics are there, and to create others.
+//! What the operator asks a Kafka: which topics are there, and to create or delete some.
 //!
 //! A client blocks when it is dropped, so each lives on the blocking pool, with a deadline on every request. Their number
 //! is bounded: a Kafka that does not answer delays only the clusters that use it.
@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::TopicReport;
-use tidemill_kafka::{Admin, ClientSettings, CreateError, DescribeError, KafkaError, observe_topics};
+use tidemill_kafka::{
+    Admin, ClientSettings, CreateError, DeleteError, DescribeError, KafkaError, observe_topics,
+};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -94,6 +96,21 @@ impl KafkaObserver {
         let changed = self.with_client(access, change).await;
         self.looks.lock().retain(|look| look.access != *access);
         changed?
+    }
+
+    /// Deletes those of `topics` that exist.
+    ///
+    /// # Errors
+    ///
+    /// The first [`DeleteError`]; trying again is safe.
+    pub async fn delete(&self, access: &KafkaAccess, topics: Vec<String>) -> Result<(), DeleteError> {
+        let topic = topics.join(", ");
+        let delete = move |admin: &Admin, _: &ClientSettings, handle: &Handle| {
+            topics.iter().try_for_each(|topic| handle.block_on(admin.delete(topic)))
+        };
+        let deleted = self.with_client(access, delete).await;
+        self.looks.lock().retain(|look| look.access != *access);
+        deleted.map_err(|error| DeleteError { topic, reason: error.to_string() })?
     }
 
     /// Does `work` with a client of its own. [`KafkaError::Canceled`]: the operator is shutting down.

@@ -6,6 +6,7 @@
 pub(crate) mod access;
 pub(crate) mod kafka;
 mod settings;
+pub(crate) mod streams;
 
 use serde_json::Value;
 use std::path::PathBuf;

@@ -151,6 +151,11 @@ pub(crate) fn chosen_access_cluster() -> MqttCluster {
     with(kafka_cluster(), serde_saphyr::from_str(include_str!("../../tests/specs/access.yaml")).unwrap())
 }
 
+/// [`kafka_cluster`] with every choice of a stream.
+pub(crate) fn chosen_streams_cluster() -> MqttCluster {
+    with(kafka_cluster(), serde_saphyr::from_str(include_str!("../../tests/specs/streams.yaml")).unwrap())
+}
+
 /// [`kafka_cluster`] with the choice that [`chosen_access_cluster`] excludes.
 pub(crate) fn chosen_trusting_cluster() -> MqttCluster {
     let jwt = json!({"jwksUrl": "https://login.example/keys", "trustUserName": true});
@@ -257,6 +262,10 @@ pub(crate) fn healthy(replicas: i32) -> Observed {
 
 /// The topics that `cluster` needs, as the operator makes them.
 pub(crate) fn all_topics(cluster: &ValidatedCluster) -> BTreeMap<String, ObservedTopic> {
+    as_made(desired_topics(cluster))
+}
+
+pub(crate) fn as_made(topics: Vec<Topic>) -> BTreeMap<String, ObservedTopic> {
     let observed = |topic: Topic| {
         let settings = topic.settings.iter().chain(&topic.preferences);
         let observed = ObservedTopic {
@@ -268,7 +277,7 @@ pub(crate) fn all_topics(cluster: &ValidatedCluster) -> BTreeMap<String, Observe
         };
         (topic.name, observed)
     };
-    desired_topics(cluster).into_iter().map(observed).collect()
+    topics.into_iter().map(observed).collect()
 }
 
 /// The clusters of `deploy/samples`, each with its path.

@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use kube::ResourceExt;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::names;
@@ -16,6 +17,8 @@ pub struct MemberObservation {
     pub state: Option<String>,
     /// What keeps users of the holder from being served.
     pub troubles: Vec<Trouble>,
+    /// Of the streams that the holder captures; 0 if it does not say.
+    pub streams_revision: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -75,14 +78,15 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
     MemberObservation {
         epoch: spec.lease_transitions.unwrap_or_default(),
         state: holder(spec).map(|_| written.unwrap_or_else(|| STATE_UNKNOWN.to_owned())),
-        troubles: troubles(lease, spec).unwrap_or_default(),
+        troubles: signed(lease, spec, names::ANNOTATION_TROUBLES).unwrap_or_default(),
+        streams_revision: signed(lease, spec, names::ANNOTATION_STREAMS_REVISION).unwrap_or_default(),
     }
 }
 
 /// What the present holder wrote; a former one may have left its own.
-fn troubles(lease: &Lease, spec: &LeaseSpec) -> Option<Vec<Trouble>> {
+fn signed<T: DeserializeOwned>(lease: &Lease, spec: &LeaseSpec, annotation: &str) -> Option<T> {
     let (_, incarnation) = holder(spec)?.rsplit_once('_')?;
-    let (by, text) = lease.annotations().get(names::ANNOTATION_TROUBLES)?.split_once(' ')?;
+    let (by, text) = lease.annotations().get(annotation)?.split_once(' ')?;
     (by == incarnation).then(|| serde_json::from_str(text).ok()).flatten()
 }
 
@@ -119,7 +123,12 @@ mod tests {
 
         let membership = Membership::from_leases("demo", &leases);
 
-        let serving = MemberObservation { epoch: 3, state: Some("Serving".to_owned()), troubles: Vec::new() };
+        let serving = MemberObservation {
+            epoch: 3,
+            state: Some("Serving".to_owned()),
+            troubles: Vec::new(),
+            streams_revision: 0,
+        };
         assert_eq!(membership.members["demo-0"], serving);
         assert_eq!(
             membership.members["demo-1"].state, None,

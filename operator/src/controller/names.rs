@@ -54,6 +54,18 @@ impl ValidatedCluster {
         format!("{}-config", self.name)
     }
 
+    /// The ConfigMap in which the operator keeps the catalogs of streams. No pod mounts it.
+    #[must_use]
+    pub fn streams_record(&self) -> String {
+        format!("{}-streams", self.name)
+    }
+
+    /// The Secret with copies of the credentials of archives.
+    #[must_use]
+    pub fn archives_secret(&self) -> String {
+        format!("{}-archive-keys", self.name)
+    }
+
     /// The Secret with the key of the certificate authority. No pod mounts it.
     #[must_use]
     pub fn authority_secret(&self) -> String {

@@ -5,6 +5,7 @@ use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lastin
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
+use crate::controller::streams::StreamPlan;
 use crate::controller::topics::{KafkaObservation, report_topics};
 use crate::controller::users::files::read_files;
 use crate::controller::validate::{Store, ValidatedCluster};
@@ -67,6 +68,8 @@ pub struct Plan {
     /// Running brokers keep their config and image, because they could not start with their topics or Secrets.
     pub holds_brokers: bool,
     pub surplus: Vec<Surplus>,
+    /// Known when the topics of streams were seen to. `None` for brokers that get no catalog.
+    pub streams: Option<StreamPlan>,
 }
 
 /// `default_image` is used by clusters that name no image and have no brokers yet.
@@ -100,6 +103,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         topics: topic_report(cluster, observed),
         unusable_files: read_files(cluster, &observed.access).faults,
         holds_brokers: false,
+        streams: None,
         surplus: surplus(cluster, observed),
     }
 }
@@ -141,7 +145,7 @@ fn certificates(
     CertificatePlan { admin, ..plan }
 }
 
-fn manages_topics(cluster: &ValidatedCluster) -> bool {
+pub(crate) fn manages_topics(cluster: &ValidatedCluster) -> bool {
     match &cluster.store {
         Store::Kafka { kafka, .. } => match kafka.topic_management {
             TopicManagement::Managed => true,

@@ -1,6 +1,7 @@
 //! One reconcile pass: validate, read, plan, build, apply, and write the status.
 
 pub(crate) mod access;
+mod streams;
 
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
@@ -11,6 +12,7 @@ use crate::controller::ownership::{NameConflict, check_names};
 use crate::controller::plan::{Operation, Plan, plan};
 use crate::controller::platform::Platform;
 use crate::controller::status::{NOT_POWER_LOSS_DURABLE, build_status, failed_status, refused_status};
+use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
 use crate::metrics::{Metrics, Outcome};
 use k8s_openapi::jiff::Timestamp;
@@ -110,7 +112,7 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         return Ok((Outcome::Done, None));
     }
     let now = Timestamp::now();
-    let validated = match validate(cluster) {
+    let mut validated = match validate(cluster) {
         Ok(validated) => validated.on(context.platform),
         Err(refusal) => {
             refuse(cluster, context, &refusal, now).await?;
@@ -121,15 +123,31 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, status)).await;
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
+    let catalogs = take_up(&mut validated, &observed, &context.default_image);
     let mut plan = plan(&validated, &observed, &context.default_image, now);
     let mut refused_users = 0;
     if !validated.paused {
         warn_once_per_generation(cluster, &validated, context).await;
         // First, so that no failure of another object keeps a deleted user in.
-        let observed_access = std::mem::take(&mut observed.access);
+        let observed_access = observed.access.clone();
         let shortfall = Box::pin(access::write_access(&validated, observed_access, context, now)).await?;
         refused_users = shortfall.refused_users;
         plan.unusable_files.extend(shortfall.failed_test);
+    }
+    match catalogs {
+        Ok(None) => {}
+        Ok(Some(catalogs)) => {
+            let streams =
+                Box::pin(streams::write_streams(cluster, &validated, &catalogs, &observed, context)).await?;
+            plan.topics.problems.extend_from_slice(&streams.refusals);
+            plan.streams = Some(streams);
+        }
+        Err(refusal) => {
+            refuse(cluster, context, &refusal, now).await?;
+            return Ok((Outcome::Refused, Some(RECHECK_READY)));
+        }
+    }
+    if !validated.paused {
         write_objects(&validated, &mut plan, &mut observed, context, now).await?;
     }
     let status = build_status(status, &validated, &plan, &observed, now);

@@ -21,7 +21,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use tidemill_crds::{
     Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
-    condition,
+    StreamStatus, condition,
 };
 
 /// State of a member without a lease.
@@ -39,9 +39,12 @@ pub fn build_status(
     let membership = Membership::from_leases(&cluster.name, &observed.leases);
     let replicas = Replicas::of(observed.stateful_set.as_ref());
     let starting = conditions::is_starting(old, now);
-    let findings =
+    let mut findings =
         conditions::findings(&Facts { cluster, plan, observed, membership: &membership, replicas, starting });
+    let streams = plan.streams.as_ref().map(|streams| streams.statuses.clone()).unwrap_or_default();
+    add_streams(&mut findings, &streams);
     MqttClusterStatus {
+        streams,
         observed_generation: Some(cluster.generation),
         replicas: replicas.present,
         ready_replicas: replicas.ready,
@@ -66,6 +69,32 @@ pub fn build_status(
             now,
         ),
     }
+}
+
+/// A cluster with a stream that is not ready does not run its spec yet.
+fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus]) {
+    let faults: Vec<_> = streams
+        .iter()
+        .filter_map(|stream| Some(format!("stream {}: {}", stream.name, stream.message.as_ref()?)))
+        .collect();
+    let (status, reason, message) = match streams.first() {
+        None => return,
+        Some(_) if !faults.is_empty() => (ConditionStatus::False, "StreamsNotReady", &*faults.join("; ")),
+        Some(StreamStatus { ready: None, .. }) => (
+            ConditionStatus::Unknown,
+            "SingleBroker",
+            "the broker takes changes when Kubernetes updates its files",
+        ),
+        Some(_) => (ConditionStatus::True, "Capturing", "every broker captures all streams"),
+    };
+    let is_ready =
+        |finding: &&mut Finding| finding.type_ == condition::READY && finding.status == ConditionStatus::True;
+    if !faults.is_empty()
+        && let Some(ready) = findings.iter_mut().find(is_ready)
+    {
+        *ready = Finding::new(condition::READY, status, reason, message);
+    }
+    findings.push(Finding::new(condition::STREAMS_READY, status, reason, message));
 }
 
 /// The status of a cluster with an invalid spec. All but the conditions stays as it was.

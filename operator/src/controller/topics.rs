@@ -3,6 +3,8 @@
 
 use crate::controller::validate::{Store, ValidatedCluster};
 use std::collections::BTreeMap;
+use tidemill_contract::names::Topics;
+use tidemill_contract::streams::MadeStream;
 use tidemill_contract::topics::{
     self, ObservedTopic, Topic, TopicId, TopicNumbers, TopicReport, commands, compare_topics,
 };
@@ -21,14 +23,28 @@ pub enum KafkaObservation {
 /// The topics of `cluster` in the order in which they are created. An embedded cluster has none.
 #[must_use]
 pub fn desired_topics(cluster: &ValidatedCluster) -> Vec<Topic> {
-    let Store::Kafka { kafka, topics: names } = &cluster.store else { return Vec::new() };
+    numbers(cluster).map_or_else(Vec::new, |(names, numbers)| topics::desired_topics(names, numbers))
+}
+
+/// The topic of a stream, unless the cluster is embedded.
+pub(crate) fn stream_topic(cluster: &ValidatedCluster, stream: &MadeStream) -> Option<Topic> {
+    let (names, numbers) = numbers(cluster)?;
+    Some(topics::stream_topic(
+        names,
+        &stream.id(),
+        TopicNumbers { partitions: stream.definition.partitions, ..numbers },
+    ))
+}
+
+fn numbers(cluster: &ValidatedCluster) -> Option<(&Topics, TopicNumbers)> {
+    let Store::Kafka { kafka, topics: names } = &cluster.store else { return None };
     let numbers = TopicNumbers {
         partitions: kafka.partitions,
         replication_factor: kafka.replication_factor,
         min_in_sync_replicas: kafka.min_in_sync_replicas,
         maximum_packet_bytes: cluster.config.limits.maximum_packet_bytes,
     };
-    topics::desired_topics(names, numbers)
+    Some((names, numbers))
 }
 
 /// Compares the topics of `cluster` with its spec, and with those that it had. One that it had is never missing but
@@ -85,9 +101,9 @@ pub fn remember_topics(
 
 /// Why brokers that start now would refuse the topics, and what helps. `None` if they would not.
 #[must_use]
-pub fn refusal(report: &TopicReport, bootstrap_servers: &str) -> Option<String> {
+pub fn refusal(report: &TopicReport, connection: &str) -> Option<String> {
     let mut message = report.refusals().join("; ");
-    let commands = commands(&report.alterations, bootstrap_servers);
+    let commands = commands(&report.alterations, connection);
     if !commands.is_empty() {
         message = format!("{message}. This helps: {}", commands.join("; "));
     }

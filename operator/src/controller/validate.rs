@@ -2,6 +2,7 @@
 //! API server may be older than a rule.
 
 use crate::controller::broker_config::access::{Mounts, sections};
+use crate::controller::broker_config::streams::{WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
@@ -29,6 +30,8 @@ pub enum Refusal {
     Replicas(i32),
     #[error("{key}: {reason}")]
     Value { key: &'static str, reason: String },
+    #[error("streams[{name}]: {reason}")]
+    Stream { name: String, reason: String },
     #[error("acl: {0}")]
     Rules(#[from] RulesError),
     #[error("exactly one of kafka and embedded must be given: it is where messages are kept")]
@@ -73,6 +76,7 @@ pub struct ValidatedCluster {
     /// The config file of every broker.
     pub config: Config,
     pub mounts: Mounts,
+    pub streams: WantedStreams,
     /// `acl.rules` and `acl.expect`.
     pub rules: RulesFile,
     /// Whether `MqttUser` resources count.
@@ -130,6 +134,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         admin_port: admin_port(spec),
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
+        streams: wanted_streams(spec, config.partition_count())?,
         config,
         mounts,
         takes_users: spec.takes_users(),

@@ -27,6 +27,13 @@ pub enum Source {
 }
 
 impl Source {
+    pub(crate) fn of(file: &FileSource) -> Self {
+        match &file.secret_name {
+            Some(name) => Self::Secret(name.clone()),
+            None => Self::ConfigMap(file.config_map_name.clone().unwrap_or_default()),
+        }
+    }
+
     /// Its mount path.
     pub(crate) fn directory(&self) -> String {
         match self {
@@ -59,11 +66,7 @@ pub struct Mounts {
 
 impl Mounts {
     fn add(&mut self, file: &FileSource) -> PathBuf {
-        let source = match &file.secret_name {
-            Some(name) => Source::Secret(name.clone()),
-            None => Source::ConfigMap(file.config_map_name.clone().unwrap_or_default()),
-        };
-        self.add_key(source, &file.key)
+        self.add_key(Source::of(file), &file.key)
     }
 
     fn add_optional(&mut self, file: Option<&FileSource>) -> Option<PathBuf> {

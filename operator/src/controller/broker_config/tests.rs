@@ -2,8 +2,8 @@ mod keys;
 
 use super::*;
 use crate::controller::fixtures::{
-    chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster, chosen_token_cluster,
-    chosen_trusting_cluster, embedded_cluster, kafka_cluster, samples,
+    chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster, chosen_streams_cluster,
+    chosen_token_cluster, chosen_trusting_cluster, embedded_cluster, kafka_cluster, samples,
 };
 use crate::controller::validate::validate;
 use std::collections::BTreeSet;
@@ -95,11 +95,15 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     for cluster in [
         chosen_access_cluster(),
         chosen_trusting_cluster(),
+        chosen_streams_cluster(),
         chosen_kafka_cluster(),
         chosen_token_cluster(),
         chosen_embedded_cluster(),
     ] {
-        let written = keys::values(&config_document(&validate(&cluster).unwrap().config));
+        let validated = validate(&cluster).unwrap();
+        // Streams have a file of their own.
+        let config = Config { streams: validated.streams.definitions, ..validated.config };
+        let written = keys::values(&config_document(&config));
         for (key, choice) in keys::values(&spec_document(&cluster)) {
             if shared.contains(&key) {
                 // A placeholder is filled in by each pod.

@@ -1,18 +1,35 @@
-//! The ConfigMap with the brokers' config file.
+//! The ConfigMaps with the brokers' config file and the catalogs of streams.
 
 use super::metadata;
 use crate::controller::broker_config::config_yaml;
+use crate::controller::streams::{Catalogs, NEXT_FILE, STREAMS_FILE};
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::ConfigMap;
 use std::collections::BTreeMap;
+use tidemill_contract::streams::Catalog;
 
 /// Key of the config file in the ConfigMap, and its file name in the pod.
 pub(crate) const CONFIG_FILE: &str = "broker.yaml";
 
-pub(crate) fn build_config_map(cluster: &ValidatedCluster) -> ConfigMap {
-    ConfigMap {
-        metadata: metadata(cluster, cluster.config_map()),
-        data: Some(BTreeMap::from([(CONFIG_FILE.to_owned(), config_yaml(&cluster.config))])),
-        ..ConfigMap::default()
-    }
+pub(crate) fn build_config_map(cluster: &ValidatedCluster, streams: Option<&Catalog>) -> ConfigMap {
+    let mut data = BTreeMap::from([(CONFIG_FILE.to_owned(), config_yaml(&cluster.config))]);
+    data.extend(streams.map(|catalog| file(STREAMS_FILE, catalog)));
+    ConfigMap { metadata: metadata(cluster, cluster.config_map()), data: Some(data), ..ConfigMap::default() }
+}
+
+/// It has no owner: topics and volume outlive the cluster, and it says which of their logs belong to which stream.
+pub(crate) fn build_streams_record(
+    cluster: &ValidatedCluster,
+    Catalogs { released, next }: &Catalogs,
+) -> ConfigMap {
+    let mut data = BTreeMap::from([file(STREAMS_FILE, released)]);
+    data.extend((next != released).then(|| file(NEXT_FILE, next)));
+    let mut metadata = metadata(cluster, cluster.streams_record());
+    metadata.owner_references = None;
+    ConfigMap { metadata, data: Some(data), ..ConfigMap::default() }
+}
+
+/// As JSON, which is YAML too, and which no limit of a YAML parser keeps the operator from reading back.
+fn file(name: &str, catalog: &Catalog) -> (String, String) {
+    (name.to_owned(), serde_json::to_string(catalog).expect("a catalog of plain types is JSON"))
 }

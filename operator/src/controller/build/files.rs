@@ -1,8 +1,9 @@
-//! The volumes with certificates, users and rules.
+//! The volumes with certificates, users, rules and the credentials of archives.
 
 use crate::controller::broker_config::access::{
     ACCESS_DIRECTORY, CLUSTER_RULES, PASSWORDS, Source, TICKET_KEY, USER_RULES,
 };
+use crate::controller::broker_config::streams::{ARCHIVES_DIRECTORY, ARCHIVES_VOLUME};
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, KeyToPath, SecretVolumeSource, Volume};
 
@@ -22,7 +23,18 @@ pub(super) fn build_file_volumes(cluster: &ValidatedCluster) -> Vec<MountedVolum
         volume: volume(format!("files-{index}"), source.clone(), keys.iter().map(String::as_str)),
         directory: source.directory(),
     });
-    own.into_iter().chain(named).collect()
+    let archives = cluster.config.streams_file.is_some().then(|| {
+        // It is made when the first stream has credentials.
+        let secret = SecretVolumeSource {
+            secret_name: Some(cluster.archives_secret()),
+            items: None,
+            default_mode: Some(0o440),
+            optional: Some(true),
+        };
+        let volume = Volume { name: ARCHIVES_VOLUME.to_owned(), secret: Some(secret), ..Volume::default() };
+        MountedVolume { volume, directory: ARCHIVES_DIRECTORY.to_owned() }
+    });
+    own.into_iter().chain(named).chain(archives).collect()
 }
 
 /// Only `keys` are mounted: the Secret of an authority also has its private key.

@@ -1,8 +1,12 @@
 //! The Secrets: the cluster's certificate authority, the certificates that it has signed, and what users need.
 
 use super::metadata;
+use crate::controller::broker_config::access::Source;
+use crate::controller::broker_config::streams::copy_name;
 use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential};
+use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
+use crate::controller::streams::Catalogs;
 use crate::controller::users::SecretContent;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::ByteString;
@@ -70,6 +74,29 @@ pub(crate) fn build_secret(cluster: &ValidatedCluster, content: &SecretContent) 
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     }
+}
+
+/// Copies of the credentials that the catalogs name; the last copy stays of one that is gone. `None` if nothing changes.
+pub(crate) fn build_archives_secret(
+    cluster: &ValidatedCluster,
+    Catalogs { released, next }: &Catalogs,
+    observed: &ObservedAccess,
+) -> Option<Secret> {
+    let present =
+        observed.secrets.get(&cluster.archives_secret()).filter(|secret| cluster.owns(&secret.metadata));
+    let present = present.and_then(|secret| secret.data.clone()).unwrap_or_default();
+    let streams = released.streams.iter().chain(&next.streams).chain(&next.deleted);
+    let named: Vec<_> =
+        streams.filter_map(|made| made.definition.archive.as_ref()?.credentials_file.as_ref()).collect();
+    let mut data = present.clone();
+    data.retain(|name, _| named.iter().any(|path| path.ends_with(name)));
+    for file in cluster.streams.credentials.values() {
+        if let Ok(bytes) = observed.file(&Source::of(file), &file.key) {
+            data.insert(copy_name(file), ByteString(bytes.to_vec()));
+        }
+    }
+    let empty = SecretContent { name: cluster.archives_secret(), keys: Vec::new() };
+    (data != present).then(|| Secret { data: Some(data), ..build_secret(cluster, &empty) })
 }
 
 /// It is deleted with its user, and outlives the cluster.

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use tidemill_contract::{names, ports};
 
 /// Mount path of the ConfigMap.
-const CONFIG_DIRECTORY: &str = "/etc/tidemill";
+pub(crate) const CONFIG_DIRECTORY: &str = "/etc/tidemill";
 /// User and group id in the image.
 const USER: i64 = 65532;
 /// Time after SIGTERM in which a broker hands its partition groups over.

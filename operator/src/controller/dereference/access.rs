@@ -1,4 +1,4 @@
-//! Reads the users of a cluster, their Secrets, and the files that the spec names.
+//! Reads the users of a cluster, their Secrets, the files that the spec names, and the catalogs of its streams.
 
 use crate::controller::broker_config::access::Source;
 use crate::controller::names::user_secret;
@@ -15,7 +15,7 @@ use tidemill_crds::MqttUser;
 pub(crate) const REQUESTS_MAX: usize = 16;
 const USERS_PER_PAGE: u32 = 250;
 
-/// What certificates, users and rules are made from.
+/// What certificates, users, rules and streams are made from.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ObservedAccess {
     /// Without those that are being deleted.
@@ -60,7 +60,13 @@ pub(super) async fn observe_access(
     let mut names: BTreeSet<_> = observed.users.iter().filter_map(user_secret).collect();
     names.extend(cluster.access_secret().into_iter().chain(cluster.default_user_secret()));
     let config_maps = Api::<ConfigMap>::namespaced(client.clone(), &cluster.namespace);
-    for source in cluster.mounts.keys.keys() {
+    let of_streams = cluster.streams.credentials.values().map(Source::of).chain([
+        Source::Secret(cluster.archives_secret()),
+        Source::ConfigMap(cluster.streams_record()),
+        Source::ConfigMap(cluster.config_map()),
+    ]);
+    let sources: BTreeSet<_> = cluster.mounts.keys.keys().cloned().chain(of_streams).collect();
+    for source in &sources {
         match source {
             Source::Secret(name) => {
                 names.insert(name.clone());

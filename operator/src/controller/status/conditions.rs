@@ -214,7 +214,9 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
             return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka cannot be asked");
         }
     }
-    if let Some(refusal) = topics::refusal(&plan.topics, &kafka.bootstrap_servers) {
+    if let Some(refusal) =
+        topics::refusal(&plan.topics, &format!("--bootstrap-server {}", kafka.bootstrap_servers))
+    {
         return finding(ConditionStatus::False, "Mismatch", &refusal);
     }
     if !plan.topics.missing.is_empty() {

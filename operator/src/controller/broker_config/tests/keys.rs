@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 29] = [
+const OF_THE_OPERATOR: [&str; 30] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -27,6 +27,8 @@ const OF_THE_OPERATOR: [&str; 29] = [
     // The resource has `secretName`.
     "listeners[].tls.certificateFile",
     "listeners[].tls.keyFile",
+    // Has `streams` of the resource.
+    "streamsFile",
     // The volume.
     "data.directory",
     // The resource has `topicManagement`: topics are the operator's business.

@@ -1,0 +1,194 @@
+use super::*;
+use crate::controller::build::build;
+use crate::controller::build::config_map::build_streams_record;
+use crate::controller::build::secrets::build_archives_secret;
+use crate::controller::fixtures::{
+    as_made, assert_golden, chosen_streams_cluster, embedded_cluster, healthy, kafka_cluster, now, with,
+};
+use crate::controller::plan::{Plan, plan};
+use crate::controller::validate::validate;
+use serde_json::{Value, json};
+use tidemill_contract::names::ANNOTATION_STREAMS_REVISION;
+use tidemill_crds::{MqttCluster, TopicManagement, TopicStatus};
+
+const CHAT: &str = "messaging.demo.stream-chat";
+
+/// A new cluster, with what its passes leave in Kubernetes and Kafka.
+struct World {
+    resource: MqttCluster,
+    observed: Observed,
+    topics: BTreeMap<String, ObservedTopic>,
+}
+
+impl World {
+    fn new() -> Self {
+        let known_topics = vec![TopicStatus { name: "messaging.demo.log".to_owned(), id: None }];
+        let observed = Observed { stateful_set: None, known_topics, ..healthy(3) };
+        Self { resource: kafka_cluster(), observed, topics: BTreeMap::new() }
+    }
+
+    fn set(&mut self, names: &[&str]) -> StreamPlan {
+        let streams: Value = names.iter().map(|name| json!({"name": name, "filters": ["a/#"]})).collect();
+        self.resource.spec.streams = serde_json::from_value(streams).unwrap();
+        *self.resource.metadata.generation.as_mut().unwrap() += 1;
+        self.pass().unwrap()
+    }
+
+    fn pass(&mut self) -> Result<StreamPlan, Refusal> {
+        let mut cluster = validate(&self.resource)?;
+        let catalogs = take_up(&mut cluster, &self.observed, "image")?.unwrap();
+        let (cluster, observed) = (&cluster, &self.observed);
+        let before = Situation {
+            cluster,
+            observed,
+            catalogs: &catalogs,
+            topics: Ok(self.topics.clone()),
+            failure: None,
+        };
+        self.topics.extend(as_made(before.changes().unwrap_or_default().missing));
+        let streams = Situation { topics: Ok(self.topics.clone()), ..before }.plan();
+        let secret = build_archives_secret(cluster, &catalogs, &observed.access);
+        let record =
+            build_streams_record(cluster, &Catalogs { released: streams.released.clone(), ..catalogs });
+        let objects = build(
+            cluster,
+            &Plan { streams: Some(streams.clone()), ..plan(cluster, observed, "image", now()) },
+            None,
+        );
+        self.observed
+            .access
+            .config_maps
+            .extend([record, objects.config_map].map(|map| (map.name_any(), map)));
+        self.observed.access.secrets.extend(secret.map(|secret| (secret.name_any(), secret)));
+        self.observed.stateful_set = Some(objects.stateful_set);
+        Ok(streams)
+    }
+
+    fn announce(&mut self, members: usize, revision: u64) -> StreamPlan {
+        for lease in &mut self.observed.leases[..members] {
+            lease.annotations_mut().insert(ANNOTATION_STREAMS_REVISION.to_owned(), format!("c {revision}"));
+        }
+        self.pass().unwrap()
+    }
+}
+
+fn message(plan: &StreamPlan) -> &str {
+    plan.statuses[0].message.as_deref().unwrap_or_default()
+}
+
+#[test]
+fn a_stream_is_ready_and_its_topic_goes_only_when_all_members_have_the_revision() {
+    let mut world = World::new();
+
+    let added = world.set(&["chat"]).released.revision;
+    assert_eq!(message(&world.announce(2, added)), "waits for demo-2");
+    assert_eq!(world.announce(3, added).statuses[0].ready, Some(true));
+
+    let removed = world.set(&[]).released.revision;
+    assert!(world.announce(2, removed).surplus.is_empty());
+    assert_eq!(world.announce(3, removed).surplus, [CHAT]);
+}
+
+#[test]
+fn brokers_get_a_stream_when_somebody_has_made_its_topic_and_it_is_left_to_them() {
+    let (mut world, mut managed) = (World::new(), World::new());
+    world.resource.spec.kafka.as_mut().unwrap().topic_management = TopicManagement::Observe;
+    managed.set(&["chat"]);
+
+    let waiting = world.set(&["chat"]);
+    world.topics = managed.topics;
+    let served = world.set(&["chat"]);
+    let removed = world.set(&[]).released.revision;
+
+    assert!(message(&waiting).contains(&format!("--create --topic {CHAT} --partitions 1")));
+    assert_eq!((waiting.released.revision, served.released.revision), (0, 5));
+    assert!(world.announce(3, removed).surplus.is_empty());
+}
+
+#[test]
+fn generations_and_deleted_streams_survive_the_loss_of_either_config_map() {
+    let mut world = World::new();
+    world.set(&["chat"]);
+    world.set(&[]);
+    let catalog = world.set(&["chat"]).released;
+    assert_eq!([catalog.streams[0].id(), catalog.deleted[0].id()], ["chat.7", "chat"]);
+
+    for lost in ["demo-config", "demo-streams", "demo-config"] {
+        world.observed.access.config_maps.remove(lost).unwrap();
+        assert_eq!(world.pass().unwrap().released, catalog, "{lost}");
+    }
+}
+
+#[test]
+fn a_lost_topic_is_told_and_not_made_again_and_holds_up_no_other_stream() {
+    let mut world = World::new();
+    world.set(&["chat"]);
+    world.topics.clear();
+
+    let plan = world.set(&["chat", "push"]);
+
+    assert!(message(&plan).contains("has disappeared") && !world.topics.contains_key(CHAT));
+    assert!(plan.released.get("push").is_some());
+}
+
+#[test]
+fn credentials_reach_the_pods_without_a_restart_and_outlive_their_stream() {
+    let mut world = World::new();
+    world.pass().unwrap();
+    let brokers = world.observed.stateful_set.clone();
+    world.resource = chosen_streams_cluster();
+    assert!(message(&world.pass().unwrap()).ends_with("Secret bucket does not exist"));
+
+    let secret = serde_json::from_value(json!({"metadata": {}, "data": {"credentials": "a2V5"}})).unwrap();
+    world.observed.access.secrets.insert("bucket".to_owned(), secret);
+    let catalog = world.pass().unwrap().released;
+    assert_eq!(world.observed.stateful_set, brokers);
+    let file = &world.observed.access.config_maps["demo-config"].data.as_ref().unwrap()[STREAMS_FILE];
+    assert_eq!(serde_saphyr::from_str::<Catalog>(file).unwrap(), catalog);
+    world.observed.access.secrets.remove("bucket");
+    world.set(&["push"]);
+
+    let Observed { access, stateful_set, .. } = world.observed;
+    assert_eq!(access.secrets["demo-archive-keys"].data.as_ref().unwrap().len(), 1);
+    let objects = json!([access.config_maps, access.secrets, stateful_set]);
+    assert_golden("streams.yaml", &serde_saphyr::to_string(&objects).unwrap());
+}
+
+#[test]
+fn brokers_that_may_be_of_an_earlier_release_keep_their_config_until_the_first_stream() {
+    let pinned = with(kafka_cluster(), json!({"image": "earlier"}));
+    for (resource, observed, gets_file) in [
+        (kafka_cluster(), healthy(3), false),
+        (pinned, Observed::default(), false),
+        (chosen_streams_cluster(), healthy(3), true),
+    ] {
+        let mut cluster = validate(&resource).unwrap();
+
+        take_up(&mut cluster, &observed, "image").unwrap();
+
+        assert_eq!(cluster.config.streams_file.is_some(), gets_file);
+    }
+}
+
+#[test]
+fn a_change_of_what_is_fixed_and_a_foreign_config_map_are_refused() {
+    let mut world = World::new();
+    world.set(&["chat"]);
+
+    world.resource.spec.streams[0].partitions = 2;
+    assert!(world.pass().unwrap_err().to_string().contains("streams[chat].partitions"));
+    world.observed.access.config_maps.insert("demo-streams".to_owned(), ConfigMap::default());
+    assert!(world.pass().unwrap_err().to_string().contains("demo-streams is not part of this cluster"));
+}
+
+#[test]
+fn an_archive_in_a_folder_must_be_on_a_volume_that_lasts() {
+    let is_valid = |cluster, url: &str| {
+        let stream = json!({"name": "chat", "filters": ["#"], "archive": {"url": url}});
+        validate(&with(cluster, json!({"streams": [stream]}))).is_ok()
+    };
+
+    assert!(is_valid(embedded_cluster(), "file:///var/lib/tidemill/archive"));
+    assert!(!is_valid(embedded_cluster(), "file:///tmp/archive"));
+    assert!(!is_valid(kafka_cluster(), "file:///var/lib/tidemill/archive"));
+}
