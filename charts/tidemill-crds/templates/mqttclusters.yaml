@@ -940,12 +940,14 @@ spec:
                         rule: "!(self in [7883, 8080])"
                     protocol:
                       default: mqtt
-                      description: "`mqtt`, `mqtts`, `ws` or `wss`."
+                      description: "`mqtt`, `mqtts`, `ws` or `wss`; `http` or `https` for streams."
                       enum:
                       - mqtt
                       - mqtts
                       - ws
                       - wss
+                      - http
+                      - https
                       type: string
                     proxyProtocol:
                       description: "Each connection begins with a PROXY header, version 1 or 2. Default: false."
@@ -1015,7 +1017,7 @@ spec:
                       - message: loadBalancerSourceRanges and loadBalancerClass need the type LoadBalancer
                         rule: self.type == 'LoadBalancer' || !(has(self.loadBalancerSourceRanges) || has(self.loadBalancerClass))
                     tls:
-                      description: Needed for `mqtts` and `wss`.
+                      description: Needed for `mqtts`, `wss` and `https`.
                       properties:
                         caFile:
                           description: The authorities of client certificates. Without it clients are not asked for one.
@@ -1109,10 +1111,12 @@ spec:
                   - port
                   type: object
                   x-kubernetes-validations:
-                  - message: mqtts and wss need tls, and no other protocol takes it
-                    rule: has(self.tls) == (self.protocol in ['mqtts', 'wss'])
-                  - message: path and allowedOrigins are only for ws and wss
-                    rule: self.protocol in ['ws', 'wss'] || !(has(self.path) || has(self.allowedOrigins))
+                  - message: https, mqtts and wss need tls, and no other protocol takes it
+                    rule: has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])
+                  - message: path is only for ws and wss
+                    rule: self.protocol in ['ws', 'wss'] || !has(self.path)
+                  - message: allowedOrigins is only for ws, wss, http and https
+                    rule: self.protocol in ['ws', 'wss', 'http', 'https'] || !has(self.allowedOrigins)
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -1342,6 +1346,156 @@ spec:
                     minLength: 1
                     type: string
                 type: object
+              streams:
+                description: Queues that keep the messages of topic filters. A stream that is taken out is deleted with all its messages.
+                items:
+                  description: A queue that keeps the messages of topic filters.
+                  properties:
+                    archive:
+                      description: Where old messages go. Without it they stay in the log. Cannot be taken away.
+                      properties:
+                        credentialsFile:
+                          description: A file with lines such as `AWS_ACCESS_KEY_ID=…`, or with the JSON of a Google service account.
+                          properties:
+                            configMapName:
+                              description: Name of the ConfigMap.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: The key that has the file.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                              type: string
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - key
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of secretName and configMapName must be given
+                            rule: has(self.secretName) != has(self.configMapName)
+                        endpoint:
+                          description: The address of a store that is not the provider's own.
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        region:
+                          description: The region of an S3 bucket.
+                          maxLength: 255
+                          minLength: 1
+                          type: string
+                        url:
+                          description: "`s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/FOLDER`. With `embedded` also `file:///var/lib/tidemill/archive`, on the broker's volume."
+                          maxLength: 512
+                          minLength: 1
+                          pattern: ^(s3|gs|az|hdfs|file)://
+                          type: string
+                      required:
+                      - url
+                      type: object
+                    consumerExpiry:
+                      description: "A consumer is forgotten this long after its last call. Default: `7d`."
+                      maxLength: 32
+                      minLength: 2
+                      pattern: ^([0-9]+(ms|s|m|h|d))+$
+                      type: string
+                    deliveries:
+                      description: "How often a consumer is offered a message that names no guarantee: 1 to 65535, or `untilAcked`. Default: `untilAcked`."
+                      x-kubernetes-int-or-string: true
+                    filters:
+                      description: Topic filters that it captures. Whoever may read `$stream/NAME` may read all of that.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                    hotBytes:
+                      description: "With more than this in the log, the oldest messages move to the archive whatever their age. Default: 10 GiB."
+                      maximum: 9007199254740991
+                      minimum: 1048576
+                      type: integer
+                    hotFor:
+                      description: "Older messages move to the archive. Default: `1d`."
+                      maxLength: 32
+                      minLength: 2
+                      pattern: ^([0-9]+(ms|s|m|h|d))+$
+                      type: string
+                    key:
+                      default: topic
+                      description: "Messages with the same key keep their order: `topic`, `clientId`, `none`, or a level of the topic such as `level:2`. Cannot change."
+                      maxLength: 9
+                      minLength: 4
+                      pattern: ^(topic|clientId|none|level:[1-9][0-9]*)$
+                      type: string
+                    maxAttempts:
+                      description: "Deliveries after which a message of `untilAcked` is a dead letter. Default: 20."
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    name:
+                      description: "Unique name: at most 63 of a-z, 0-9 and '-'."
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    partitions:
+                      default: 1
+                      description: At most as many as the cluster has. Cannot change.
+                      maximum: 64
+                      minimum: 1
+                      type: integer
+                    purgeEvery:
+                      description: "How often old messages are archived that do not fill a segment. Default: `6h`."
+                      maxLength: 32
+                      minLength: 2
+                      pattern: ^([0-9]+(ms|s|m|h|d))+$
+                      type: string
+                    retention:
+                      description: What is kept, in log and archive together.
+                      properties:
+                        bytes:
+                          description: "Beyond this size the oldest messages are deleted. Default: `hotBytes`; with an archive no limit."
+                          maximum: 9007199254740991
+                          minimum: 1048576
+                          type: integer
+                        time:
+                          description: "Older messages are deleted. Default: `7d`; with an archive no limit."
+                          maxLength: 32
+                          minLength: 2
+                          pattern: ^([0-9]+(ms|s|m|h|d))+$
+                          type: string
+                      type: object
+                    visibilityTimeout:
+                      description: "How long a consumer has a message, at most `12h`. Default: `30s`."
+                      maxLength: 32
+                      minLength: 2
+                      pattern: ^([0-9]+(ms|s|m|h|d))+$
+                      type: string
+                  required:
+                  - filters
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: partitions of a stream cannot change
+                    rule: self.partitions == oldSelf.partitions
+                  - message: key of a stream cannot change
+                    rule: self.key == oldSelf.key
+                  - message: archive cannot be taken away, because it has messages
+                    rule: has(self.archive) || !has(oldSelf.archive)
+                maxItems: 256
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               threads:
                 description: "Threads of each broker that serve connections. Default: 1 with up to two cores, otherwise one less than there are cores."
                 maximum: 1024
@@ -1355,6 +1509,10 @@ spec:
               rule: has(self.kafka) != has(self.embedded)
             - message: "a cluster cannot switch between kafka and embedded: its messages would stay behind"
               rule: has(self.kafka) == has(oldSelf.kafka)
+            - message: a stream has at most as many partitions as the cluster
+              rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
+            - message: "a folder of a pod does not last: file:// is only for embedded, as file:///var/lib/tidemill/archive"
+              rule: "!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))"
             - message: "embedded keeps everything in one broker: replicas must be 1"
               rule: "!has(self.embedded) || self.replicas == 1"
             - fieldPath: .storage.storageClassName
@@ -1499,6 +1657,30 @@ spec:
               selector:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string
+              streams:
+                description: The streams of the spec.
+                items:
+                  description: A stream of the spec.
+                  properties:
+                    message:
+                      description: Why it is not ready.
+                      type: string
+                    name:
+                      description: Its name.
+                      type: string
+                    ready:
+                      description: "Whether every broker captures it as specified. Absent if that is unknown: an embedded broker has no lease to say so."
+                      type: boolean
+                    topic:
+                      description: Its topic in Kafka.
+                      type: string
+                  required:
+                  - name
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               topics:
                 description: The Kafka topics of the cluster, from when all of them existed. If one disappears, or another one takes its name, that is an alarm, and the operator creates no new one.
                 items:
