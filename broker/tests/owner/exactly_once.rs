@@ -116,7 +116,7 @@ async fn pubrel_is_asked_for_when_pubrec_is_stored_and_again_after_a_crash_until
 }
 
 #[tokio::test]
-async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_forgotten_if_it_is_nowhere() {
+async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_keeps_its_id_if_it_is_nowhere() {
     let world = World::new().await;
     subscriber(&world, "receiver").await;
     let publisher = world.attach(request("p")).await.unwrap();
@@ -131,9 +131,9 @@ async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_forgotten_if_
     // The repeat goes only to the partitions that do not have the record, of which there may be several.
     let known = granted(&publisher);
     let found = 1 << world.partitioning.partition_of(QueueKind::Session, "receiver").0;
-    assert_eq!(stored(&known), [(1, 11, found)]);
+    assert_eq!(stored(&known), [(1, 11, found), (2, 22, 0)], "a stream may have the second");
     assert!(known.received.is_empty(), "nobody knows whether it was in all that it is for");
-    world.store_exactly_once(&publisher, &[], &[], &[1]).await.unwrap();
+    world.store_exactly_once(&publisher, &[], &[], &[1, 2]).await.unwrap();
     let world = world.crash(3).await;
     let publisher = world.attach(request("p")).await.unwrap();
     assert!(granted(&publisher).received.is_empty() && granted(&publisher).incoming.is_empty());
@@ -153,7 +153,7 @@ async fn what_the_host_knows_of_a_publish_holds_over_a_reconnect_and_a_crash() {
     let world = world.crash(2).await;
     let publisher = world.attach(request("p")).await.unwrap();
     assert_eq!(granted(&publisher).received, [id(2)], "of the other one nothing is in the log");
-    assert_eq!(stored(&granted(&publisher)), [(2, 22, 0)]);
+    assert_eq!(stored(&granted(&publisher)), [(1, 11, 0), (2, 22, 0)]);
 }
 
 /// The records may already be trimmed, so only the state shows that the message was published.

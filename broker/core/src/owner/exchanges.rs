@@ -155,18 +155,15 @@ impl Session {
     }
 
     /// Notes for each publish without a known outcome which partitions have its record: the client's repeat goes only
-    /// to the others. A publish that none has is forgotten, and its repeat goes to all.
+    /// to the others. One that none has is kept as well: a stream may have it, and knows the repeat by its unique id.
     pub(super) fn note_found(&mut self, partitions_of: impl Fn(u128) -> u64) -> Writes {
         let Some(mut exactly_once) = self.exactly_once.take() else { return Vec::new() };
         let unsettled: Vec<_> = exactly_once.unsettled().collect();
         let mut writes = Vec::new();
         for (packet_id, incoming) in unsettled {
             let found = partitions_of(incoming.attempt_id);
-            let noted = exactly_once.note_found(packet_id, found).filter(|noted| noted.found.partitions != 0);
-            if noted.is_none() {
-                exactly_once.release(packet_id);
-            }
-            writes.push((self.in_key(packet_id), noted.map(|noted| noted.encode())));
+            let noted = exactly_once.note_found(packet_id, found);
+            writes.extend(noted.map(|noted| (self.in_key(packet_id), Some(noted.encode()))));
         }
         self.exactly_once = (!exactly_once.is_empty()).then_some(exactly_once);
         writes

@@ -209,8 +209,8 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
         incoming.map(|(_, incoming)| (incoming.attempt_id, incoming.since_ms)).collect()
     }
 
-    /// Applies the result of the search for them: unique ids, and the partitions that have a record, as bits. Those
-    /// that no partition has are forgotten: the client's repeat is appended everywhere. Returns what to write.
+    /// Applies the result of the search for them: unique ids, and the partitions that have a record, as bits.
+    /// Returns what to write.
     pub fn handle_found(&mut self, found: &BTreeMap<u128, u64>) -> Vec<(Partition, StateKey, Option<Bytes>)> {
         let mut writes = Vec::new();
         for (partition, queues) in &mut self.partitions {
