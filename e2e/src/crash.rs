@@ -11,6 +11,7 @@ mod publisher;
 mod receiver;
 mod sender;
 mod stream;
+pub mod streams;
 mod subscriber;
 mod world;
 
@@ -58,6 +59,10 @@ pub async fn expect_no_violation(scene: Scene<'_>, rounds: u32, disaster: Disast
     audited.inspect_err(|_| println!("the last warnings of the broker, newest first:\n{}", broker.warnings()))
 }
 
+fn seed() -> Result<u64> {
+    number("TIDEMILL_CRASH_SEED", SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())
+}
+
 /// Runs the clients for as long as `disasters` takes, and fails unless the auditor is satisfied.
 async fn audit(
     endpoints: Vec<Endpoint>,
@@ -65,8 +70,7 @@ async fn audit(
     disaster: Disaster,
     disasters: impl AsyncFnOnce(&World) -> Result<()>,
 ) -> Result<()> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let seed = number("TIDEMILL_CRASH_SEED", now)?;
+    let seed = seed()?;
     let this = format!("TIDEMILL_CRASH_SEED={seed}, {rounds} rounds, {disaster:?}");
     println!("{this}");
     let world = Arc::new(World::new(endpoints, Plan { seed, rounds, disaster }));

@@ -45,6 +45,17 @@ pub struct Surroundings {
     pub membership: Membership,
 }
 
+impl Surroundings {
+    /// The API server of the tests, and [`quick_leases`].
+    ///
+    /// # Errors
+    ///
+    /// When there is no API server.
+    pub fn on(kafkas: Vec<String>) -> Result<Self> {
+        Ok(Self { kafkas, kubeconfig: kubeconfig()?, membership: quick_leases() })
+    }
+}
+
 /// Timings with which a broker that was killed is replaced soon.
 #[must_use]
 pub fn quick_leases() -> Membership {
@@ -79,8 +90,7 @@ impl Processes {
     ///
     /// As [`Self::start`].
     pub async fn start_on(cluster: &str, kafkas: &[String]) -> Result<Self> {
-        let (kafkas, kubeconfig) = (kafkas.to_vec(), kubeconfig()?);
-        Self::start_in(cluster, Surroundings { kafkas, kubeconfig, membership: quick_leases() }).await
+        Self::start_in(cluster, Surroundings::on(kafkas.to_vec())?).await
     }
 
     /// Like [`Self::start`], with one broker for each of the Kafkas.
@@ -89,6 +99,19 @@ impl Processes {
     ///
     /// As [`Self::start`].
     pub async fn start_in(cluster: &str, surroundings: Surroundings) -> Result<Self> {
+        Self::start_with(cluster, surroundings, |_, _| {}).await
+    }
+
+    /// Like [`Self::start_in`]; `change` gets number and config of each broker.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub async fn start_with(
+        cluster: &str,
+        surroundings: Surroundings,
+        change: impl Fn(usize, &mut Config),
+    ) -> Result<Self> {
         let Surroundings { kafkas, kubeconfig, membership } = surroundings;
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
@@ -103,7 +126,8 @@ impl Processes {
 
         let kubeconfig = kubeconfig.to_str().context("a path in UTF-8")?;
         let mut brokers = Vec::new();
-        for (member, config) in members.iter().zip(configs) {
+        for (member, mut config) in members.iter().zip(configs) {
+            change(brokers.len(), &mut config);
             brokers.push(Broker::spawn(&folder.path().join(member), config, &[("KUBECONFIG", kubeconfig)])?);
         }
         for broker in &mut brokers {

@@ -1,8 +1,8 @@
 //! What the embedded log promises holds on Kafka: acknowledged messages survive `kill -9` of the broker and every outage of
 //! Kafka at any moment, and exactly-once messages are not repeated.
 //!
-//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. Without it each run uses a new seed and
-//! prints it. `make soak` runs more rounds of the same.
+//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make test` fixes it; a run without it
+//! prints its own. `make soak` runs more rounds of the same.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use tidemill_contract::config::Config;

@@ -1,14 +1,18 @@
-//! One of three brokers has a clock that is ahead.
+//! Wrong clocks: one of three brokers is ahead, and the only broker of a stream goes back.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+use serde_json::{Value, json};
 use std::path::Path;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::trouble::Affected;
+use tidemill_contract::config::Config;
 use tidemill_core::partition::Partitioning;
-use tidemill_e2e::broker::{Broker, get};
+use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
 use tidemill_e2e::mosquitto::publish;
 use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::streams::StreamClient;
+use tidemill_e2e::wait::until;
 use tokio::process::Command;
 
 /// Sessions of [`RawClient`] last for ten minutes.
@@ -47,6 +51,59 @@ async fn nothing_expires_at_a_broker_whose_clock_is_ahead_from_its_start_or_jump
     resume_sessions(&cluster, "jump").await;
     // libfaketime leaves its shared memory behind if it is killed.
     cluster.brokers[0].terminate().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timestamps_of_a_stream_rise_and_stay_when_the_clock_goes_an_hour_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let clock = folder.path().join("clock");
+    let streams = serde_json::from_value(json!([{ "name": "s", "filters": ["t"] }])).unwrap();
+    let mut broker =
+        Broker::start(folder.path(), Config { streams, ..Config::default() }, &[]).await.unwrap();
+    set_clock(&clock, "+0");
+    restart_with_clock(&mut broker, &clock).await;
+    let mut sent = Vec::new();
+    let mut last = send_and_check(&broker, "earliest", &mut sent).await;
+
+    set_clock(&clock, "-1h");
+    let client = StreamClient::new(broker.admin(), "s");
+    let is_back = || async {
+        let answer: Value = serde_json::from_slice(&client.call("POST", "/receive", "{}").await?)?;
+        let first = &answer["messages"][0];
+        Ok((first["deliveredAt"].as_str() < first["sentAt"].as_str()).then_some(()))
+    };
+    until("a delivery before its message was sent", READY_LIMIT, is_back).await.unwrap();
+    last = send_and_check(&broker, &last, &mut sent).await;
+
+    for offset in ["-1h", "+0"] {
+        broker.terminate().await.unwrap();
+        set_clock(&clock, offset);
+        broker.restart().await.unwrap();
+        last = send_and_check(&broker, &last, &mut sent).await;
+    }
+    broker.terminate().await.unwrap();
+}
+
+/// Adds three timestamps to `sent`, and reads from the start, from each timestamp and from `last`. Returns the next `last`.
+async fn send_and_check(broker: &Broker, last: &str, sent: &mut Vec<String>) -> String {
+    let client = StreamClient::new(broker.admin(), "s");
+    let before = sent.len();
+    let message =
+        |number: usize| json!({ "topic": "t", "payload": "x", "idempotencyKey": number.to_string() });
+    let messages: Vec<_> = (before..before + 3).map(message).collect();
+    let stamped = || async { Ok(Some(client.send(&messages).await?).filter(|all| !all.is_empty())) };
+    sent.extend(until("timestamps", READY_LIMIT, stamped).await.unwrap());
+    assert!(sent.is_sorted_by(|one, next| one < next), "{sent:?}");
+
+    let starts = ["earliest"].into_iter().chain(sent.iter().map(String::as_str)).enumerate();
+    let mut next = String::new();
+    for (skipped, start) in starts.chain([(before, last)]) {
+        let read = client.read(start, sent.len() - skipped).await.unwrap();
+        let timestamps: Vec<_> = read.messages.into_iter().map(|message| message.timestamp).collect();
+        assert_eq!(timestamps, sent[skipped..], "from {start}");
+        next = read.last;
+    }
+    next
 }
 
 fn is_ahead(status: &BrokerStatus) -> bool {
