@@ -115,6 +115,7 @@ const CONTROLLER: &[&str] = &[
     "apply",
     "build",
     "plan",
+    "streams",
     "users",
     "ownership",
     "dereference",

@@ -15,6 +15,8 @@ use tidemill_contract::{names, ports};
 use tidemill_crds::MqttClusterSpec;
 use xxhash_rust::xxh3::xxh3_128;
 
+/// Mount path of the ConfigMap.
+pub(crate) const CONFIG_DIRECTORY: &str = "/etc/tidemill";
 /// Mount path of the Secret with the brokers' certificates.
 pub(crate) const TLS_DIRECTORY: &str = "/etc/tidemill-tls";
 /// Mount path of the Secret with the certificate of the admin API.

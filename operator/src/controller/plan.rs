@@ -6,9 +6,9 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::streams::StreamPlan;
-use crate::controller::topics::{KafkaObservation, report_topics};
+use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
 use crate::controller::users::files::read_files;
-use crate::controller::validate::{Store, ValidatedCluster};
+use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -16,7 +16,6 @@ use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeSet;
 use tidemill_contract::names;
 use tidemill_contract::topics::TopicReport;
-use tidemill_crds::TopicManagement;
 
 /// What happens to the brokers in this pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,16 +142,6 @@ fn certificates(
         client: keep(observed.admin_client.as_ref()),
     });
     CertificatePlan { admin, ..plan }
-}
-
-pub(crate) fn manages_topics(cluster: &ValidatedCluster) -> bool {
-    match &cluster.store {
-        Store::Kafka { kafka, .. } => match kafka.topic_management {
-            TopicManagement::Managed => true,
-            TopicManagement::Observe => false,
-        },
-        Store::Embedded(_) => false,
-    }
 }
 
 fn topic_report(cluster: &ValidatedCluster, observed: &Observed) -> TopicReport {

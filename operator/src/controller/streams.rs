@@ -3,13 +3,12 @@
 //! A change is recorded first, which fixes the names of new topics. It is released to the brokers when these exist. The topic
 //! of a deleted stream goes when all brokers have the release. So no publish waits for a topic that is not there.
 
+use crate::controller::broker_config::CONFIG_DIRECTORY;
 use crate::controller::broker_config::access::Source;
 use crate::controller::broker_config::streams::ARCHIVES_VOLUME;
-use crate::controller::build::stateful_set::CONFIG_DIRECTORY;
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
-use crate::controller::plan::manages_topics;
-use crate::controller::topics::{refusal, stream_topic};
+use crate::controller::topics::{manages_topics, refusal, stream_topic};
 use crate::controller::validate::{Refusal, ValidatedCluster};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;

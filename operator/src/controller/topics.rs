@@ -8,7 +8,7 @@ use tidemill_contract::streams::MadeStream;
 use tidemill_contract::topics::{
     self, ObservedTopic, Topic, TopicId, TopicNumbers, TopicReport, commands, compare_topics,
 };
-use tidemill_crds::TopicStatus;
+use tidemill_crds::{TopicManagement, TopicStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KafkaObservation {
@@ -34,6 +34,16 @@ pub(crate) fn stream_topic(cluster: &ValidatedCluster, stream: &MadeStream) -> O
         &stream.id(),
         TopicNumbers { partitions: stream.definition.partitions, ..numbers },
     ))
+}
+
+pub(crate) fn manages_topics(cluster: &ValidatedCluster) -> bool {
+    match &cluster.store {
+        Store::Kafka { kafka, .. } => match kafka.topic_management {
+            TopicManagement::Managed => true,
+            TopicManagement::Observe => false,
+        },
+        Store::Embedded(_) => false,
+    }
 }
 
 fn numbers(cluster: &ValidatedCluster) -> Option<(&Topics, TopicNumbers)> {

@@ -2,7 +2,7 @@
 //! API server may be older than a rule.
 
 use crate::controller::broker_config::access::{Mounts, sections};
-use crate::controller::broker_config::streams::{WantedStreams, wanted_streams};
+use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
@@ -30,8 +30,8 @@ pub enum Refusal {
     Replicas(i32),
     #[error("{key}: {reason}")]
     Value { key: &'static str, reason: String },
-    #[error("streams[{name}]: {reason}")]
-    Stream { name: String, reason: String },
+    #[error(transparent)]
+    Streams(#[from] StreamsError),
     #[error("acl: {0}")]
     Rules(#[from] RulesError),
     #[error("exactly one of kafka and embedded must be given: it is where messages are kept")]

@@ -2,9 +2,9 @@
 
 use super::DATA_DIRECTORY;
 use super::access::Source;
-use crate::controller::validate::Refusal;
 use serde_json::json;
 use std::collections::BTreeMap;
+use tidemill_contract::config::ConfigError;
 use tidemill_contract::streams::{Stream, check_all};
 use tidemill_crds::{FileSource, MqttClusterSpec};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,6 +16,17 @@ pub(crate) const ARCHIVES_DIRECTORY: &str = "/etc/tidemill-archives";
 /// Of all definitions as JSON. A ConfigMap has 1 MiB for two catalogs with their deleted streams.
 const BYTES_MAX: usize = 192 << 10;
 
+/// Why `spec.streams` is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StreamsError {
+    #[error("streams[{name}]: {reason}")]
+    Stream { name: String, reason: String },
+    #[error("streams: all together have more than 192 KiB")]
+    TooLarge,
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
 /// The streams of a spec.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WantedStreams {
@@ -24,11 +35,14 @@ pub struct WantedStreams {
     pub credentials: BTreeMap<String, FileSource>,
 }
 
-pub(crate) fn wanted_streams(spec: &MqttClusterSpec, partitions_max: u16) -> Result<WantedStreams, Refusal> {
+pub(crate) fn wanted_streams(
+    spec: &MqttClusterSpec,
+    partitions_max: u16,
+) -> Result<WantedStreams, StreamsError> {
     let mut wanted = WantedStreams::default();
     let on_volume = format!("file://{DATA_DIRECTORY}/archive");
     for stream in &spec.streams {
-        let wrong = |reason| Refusal::Stream { name: stream.name.clone(), reason };
+        let wrong = |reason| StreamsError::Stream { name: stream.name.clone(), reason };
         let mut document = json!(stream);
         if let Some(archive) = &stream.archive {
             if archive.url.starts_with("file:") && (spec.embedded.is_none() || archive.url != on_volume) {
@@ -46,10 +60,7 @@ pub(crate) fn wanted_streams(spec: &MqttClusterSpec, partitions_max: u16) -> Res
     }
     check_all(&wanted.definitions, partitions_max)?;
     if json!(wanted.definitions).to_string().len() > BYTES_MAX {
-        return Err(Refusal::Value {
-            key: "streams",
-            reason: "all together have more than 192 KiB".to_owned(),
-        });
+        return Err(StreamsError::TooLarge);
     }
     Ok(wanted)
 }

@@ -4,7 +4,9 @@ use super::config_map::CONFIG_FILE;
 use super::files::build_file_volumes;
 use super::metadata;
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
-use crate::controller::broker_config::{ADMIN_TLS_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY, config_hash};
+use crate::controller::broker_config::{
+    ADMIN_TLS_DIRECTORY, CONFIG_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY, config_hash,
+};
 use crate::controller::certificates::ClusterIdentity;
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_CONFIG};
 use crate::controller::plan::Plan;
@@ -23,8 +25,6 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::BTreeMap;
 use tidemill_contract::{names, ports};
 
-/// Mount path of the ConfigMap.
-pub(crate) const CONFIG_DIRECTORY: &str = "/etc/tidemill";
 /// User and group id in the image.
 const USER: i64 = 65532;
 /// Time after SIGTERM in which a broker hands its partition groups over.

@@ -5,6 +5,7 @@ use crate::controller::fixtures::{
 use crate::controller::validate::validate;
 use serde_json::json;
 use tidemill_crds::MqttCluster;
+use tidemill_crds::TopicManagement;
 
 const IMAGE: &str = "tidemill/broker:0.1.0";
 
