@@ -15,8 +15,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// rustls warns of each odd handshake, with which anybody could fill the log.
-const USUAL_LINES: &str = "info,rustls=off,fjall=warn,lsm_tree=warn";
+/// rustls warns of each odd handshake, with which anybody could fill the log. The clients of archives report each retry.
+const USUAL_LINES: &str = "info,rustls=off,fjall=warn,lsm_tree=warn,object_store=warn,hdfs_native=error";
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

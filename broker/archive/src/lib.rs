@@ -117,6 +117,16 @@ impl Archive {
             .map_err(|error| self.explain(&error.into(), &file, behind))
     }
 
+    /// Finds out within seconds whether the store answers, however many files it has.
+    ///
+    /// # Errors
+    ///
+    /// [`ArchiveError::Unavailable`].
+    pub async fn probe(&self) -> Result<(), ArchiveError> {
+        // No stream has this partition.
+        self.list(Partition(u16::MAX)).await.map(drop)
+    }
+
     /// All files, also what is left of uploads.
     ///
     /// # Errors

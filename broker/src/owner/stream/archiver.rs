@@ -65,7 +65,7 @@ async fn write_segment(served: &Served, archive: &Archive) -> Result<bool, Fetch
         return Ok(false);
     };
     // An archive that is away must not keep those of other streams from their turn.
-    archive.list(number).await?;
+    archive.probe().await?;
     let _turn = served.owner.writing.acquire().await;
     let mut runs = Vec::new();
     for block in &blocks {
