@@ -42,6 +42,7 @@ test: ## everything: check, then tests on a real Kafka and a real Kubernetes (ro
 bench: ## the benchmarks; prints figures
 	@deploy/local/packages.sh build mosquitto kafka
 	@deploy/local/tools.sh kafka
+	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	cargo build --release --locked -p tidemill-broker
 # The rows of a cluster need leases. The API server stays until `make down`.
 ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS)),all),)

@@ -98,6 +98,8 @@ step_fuzz() {
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
   TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test standalone_fuzz -- --nocapture
 }
+# The tests start their own stores, and mostly wait for them.
+step_archives() { needs_archives; RUST_TEST_THREADS=4 e2e archives; }
 step_kafka() { needs_kafka; e2e kafka; }
 step_processes() { needs_processes; e2e processes; }
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
@@ -124,6 +126,12 @@ needs_interop() {
   needs_clients
   deploy/local/packages.sh doors
 }
+needs_archives() {
+  deploy/local/packages.sh hdfs
+  deploy/local/tools.sh seaweedfs hadoop azurite duckdb
+  export TIDEMILL_E2E_SEAWEEDFS=$TOOLS/seaweedfs-$SEAWEEDFS_VERSION TIDEMILL_E2E_HADOOP=$TOOLS/hadoop-$HADOOP_VERSION
+  export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
+}
 needs_kafka() {
   deploy/local/packages.sh kafka
   deploy/local/tools.sh kafka
@@ -149,6 +157,7 @@ needs_kafka_image() {
 declare -A TESTS=(
   [standalone]='standalone*'
   [interop]='interop* rumqttd*'
+  [archives]='archives'
   [kafka]='*kafka*'
   [processes]='*processes* api_server* leases*'
   [kubernetes]='pods*'
@@ -238,7 +247,7 @@ run_services() {
   services_started=yes
   $cluster down
   run_step binaries || return 1
-  for name in standalone interop; do run_step "$name" || failed=1; done
+  for name in standalone interop archives; do run_step "$name" || failed=1; done
   [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step fuzz || failed=1
   run_step tools || return 1
   for name in recipe kafka processes; do run_step "$name" || failed=1; done

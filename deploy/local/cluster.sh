@@ -132,6 +132,8 @@ cmd_env() {
   [ -z "$kubeconfig" ] || echo "export KUBECONFIG='$kubeconfig' TIDEMILL_E2E_KUBECONFIG='$kubeconfig'"
   if runs kafka1; then echo "export TIDEMILL_E2E_KAFKA='$(kafka_bootstrap)'"; fi
   echo "export TIDEMILL_E2E_KAFKA_JARS='$(tool kafka)/jars'"
+  local valkey=$TOOLS/valkey-$VALKEY_VERSION/bin/valkey-server
+  [ ! -x "$valkey" ] || echo "export TIDEMILL_E2E_VALKEY='$valkey'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"
   if [ "$ROOTED" = yes ] && [ -e "/run/netns/$NETNS" ]; then echo "export TIDEMILL_E2E_NETNS='$NETNS'"; fi
   echo "export PATH='$TOOLS/kubernetes-$KUBERNETES_VERSION/bin:$TOOLS/helm-$HELM_VERSION/bin:'\"\$PATH\""

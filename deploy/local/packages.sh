@@ -9,6 +9,7 @@
 #   mosquitto   clients and a broker to test and to compare with
 #   doors       a browser, a proxy and a TLS client to test listeners with
 #   kafka       what the local Kafka is fetched and run with
+#   hdfs        what the HDFS of tests is fetched and run with
 #   clocks      what gives a process a wrong clock
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
@@ -30,13 +31,17 @@ for set in "$@"; do
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     doors) required+=(chromium curl haproxy openssl) ;;
     kafka) required+=(java) ;;
+    hdfs)
+      required+=(java)
+      command -v javac >/dev/null || required+=(default-jdk-headless)
+      ;;
     clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, hdfs, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 

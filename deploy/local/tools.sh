@@ -2,6 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff interop
+#                        seaweedfs hadoop azurite duckdb valkey
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -9,7 +10,7 @@
 # tool is made in a sibling folder and renamed when it is whole, so an interruption leaves nothing that looks finished.
 #
 # Where micromamba is installed, what CONDA_FORGE lists comes ready-made within seconds. Everything else, and all of it
-# without micromamba, is built from its source packages: Go modules, crates.io.
+# without micromamba, is built from its source packages: Go modules, crates.io. Only seaweedfs and valkey need micromamba.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=versions.env
@@ -25,12 +26,14 @@ declare -A CONDA_FORGE=(
   [helm]="kubernetes-helm=$HELM_VERSION"
   [cargo-deny]="cargo-deny=$CARGO_DENY_VERSION"
   [actionlint]="actionlint=$ACTIONLINT_VERSION"
+  [seaweedfs]="seaweedfs=$SEAWEEDFS_VERSION"
 )
 declare -A PROGRAMS=(
   [kubernetes]="${KUBERNETES_PROGRAMS[*]}"
   [helm]=helm
   [cargo-deny]=cargo-deny
   [actionlint]=actionlint
+  [seaweedfs]=weed
 )
 
 # version TOOL: as versions.env has it.
@@ -47,7 +50,12 @@ version() {
     actionlint) echo "$ACTIONLINT_VERSION" ;;
     ruff) echo "$RUFF_VERSION" ;;
     interop) echo "$INTEROP_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, interop; cluster, all)" >&2; return 2 ;;
+    seaweedfs) echo "$SEAWEEDFS_VERSION" ;;
+    hadoop) echo "$HADOOP_VERSION" ;;
+    azurite) echo "$AZURITE_VERSION" ;;
+    duckdb) echo "$DUCKDB_VERSION" ;;
+    valkey) echo "$VALKEY_VERSION" ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, interop, seaweedfs, hadoop, azurite, duckdb, valkey; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -210,6 +218,39 @@ build_interop() {
   npm ci --prefix "$1" --silent --ignore-scripts --no-audit --no-fund
 }
 
+needs_micromamba() {
+  echo "tools.sh: $1 comes from conda-forge, by micromamba: https://mamba.readthedocs.io" >&2
+  return 1
+}
+build_seaweedfs() { needs_micromamba seaweedfs; }
+
+# With the libraries that it looks for beside itself.
+build_valkey() {
+  conda_forge "$1" "valkey-server=$VALKEY_VERSION" || needs_micromamba valkey
+  mv "$1/src/env/bin" "$1/src/env/lib" "$1/"
+}
+
+build_hadoop() {
+  cd "$1/src"
+  cat > pom.xml <<XML
+<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
+<groupId>tidemill.local</groupId><artifactId>hadoop</artifactId><version>1</version><packaging>pom</packaging><dependencies>
+<dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-minicluster</artifactId><version>$HADOOP_VERSION</version></dependency>
+<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>$SLF4J_VERSION</version></dependency>
+</dependencies></project>
+XML
+  mvn -q -B -Dstyle.color=never dependency:copy-dependencies -DoutputDirectory="$1/jars"
+}
+
+build_azurite() {
+  npm install --prefix "$1" --loglevel error --ignore-scripts --no-audit --no-fund --before "$AZURITE_DAY" "azurite@$AZURITE_VERSION"
+}
+
+build_duckdb() {
+  python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-compile \
+    --only-binary :all: --target "$1" "duckdb==$DUCKDB_VERSION"
+}
+
 if [ "${1:-}" = --one ]; then
   provide "$2"
   exit
@@ -220,7 +261,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff interop) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff interop seaweedfs hadoop azurite duckdb valkey) ;;
     *) wanted+=("$name") ;;
   esac
 done
