@@ -188,7 +188,7 @@ mod tests {
     async fn large_bodies_share_their_room_and_small_ones_need_none() {
         let bodies = Bodies::new();
         let read = |bytes| bodies.collect(vec![0; bytes].into(), TOTAL_BYTES_MAX);
-        let write = |bytes| bodies.write(bytes, |_| {}).now_or_never();
+        let write = |bytes| bodies.write(bytes, |json| json.push(b'0')).now_or_never();
         let held = (read(TOTAL_BYTES_MAX).await.unwrap(), write(TOTAL_BYTES_MAX).unwrap());
 
         assert!(read(1 << 20).await.is_err() && write(1 << 20).is_none());

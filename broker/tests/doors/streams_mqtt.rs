@@ -284,10 +284,13 @@ async fn topics_are_ordinary_until_there_is_a_stream_and_refusals_name_it() {
 
     request_with(site.admin, "PUT", "/v1/streams/chat", r#"{"filters": ["chat/#"]}"#).await;
 
+    assert!(says(&client.receive().await, "connect again"));
+    let mut client = site.enter(Connect { clean_start: true, ..curious() }).await;
     for (filter, offset, words) in [
         ("$stream/chta", "latest", "chta"),
         (STREAM, "yesterday", "stream chat"),
         ("$stream/chat/", "latest", "expected"),
+        ("$stream/chat/@", "latest", "expected"),
         ("$share/mqtt:c/$stream/chat", "latest", "sessions"),
     ] {
         let suback = client.read_from(filter, offset).await;

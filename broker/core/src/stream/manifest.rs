@@ -114,6 +114,15 @@ impl Manifest {
         segment.copied().map(Source::Archive).or_else(|| block.cloned().map(Source::Log))
     }
 
+    /// The time of the last block or segment that ends at or below `offset`; 0 if there is none.
+    pub(super) fn ms_before(&self, offset: Offset) -> u64 {
+        let block = self.blocks.range(..offset).rfind(|(_, one)| one.end <= offset).map(|(_, one)| one.last);
+        let segment = || {
+            self.segments.range(..offset).rfind(|(_, one)| one.name.end <= offset).map(|(_, one)| one.last)
+        };
+        block.or_else(segment).map_or(0, Timestamp::ms)
+    }
+
     pub(super) fn hot_bytes(&self) -> u64 {
         self.blocks.values().map(|block| block.bytes).sum()
     }

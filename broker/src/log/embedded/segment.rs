@@ -205,7 +205,11 @@ impl Segment {
             .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
         let io = |source| OpenStorageError::Io { path: path.clone(), source };
         let bytes = file.metadata().map_err(io)?.len();
-        let header = read_header(&**disk, &file, PARTITIONS_MAX.into()).map_err(io)?;
+        let mut header = read_header(&**disk, &file, partitions).map_err(io)?;
+        if header.is_err() {
+            // It may only have more partitions.
+            header = read_header(&**disk, &file, PARTITIONS_MAX.into()).map_err(io)?;
+        }
         let header = header
             .map_err(|fault| OpenStorageError::Damaged { path: path.clone(), reason: fault.to_string() })?;
         if header.bases.len() != partitions {

@@ -5,7 +5,7 @@ use crate::partition::Offset;
 use crate::stream::call::{Appended, Page, Query, Refusal};
 use crate::stream::entry::{Place, Run};
 use crate::stream::key::Part;
-use crate::stream::manifest::Source;
+
 use crate::stream::progress::{Duties, Progress};
 use crate::stream::receipt::{Receipt, Verdict};
 use crate::stream::scan::Scan;
@@ -80,6 +80,11 @@ impl StreamPartition {
         let mut scan = Scan::new(query, page, self.folded(), runs);
         let Some(taker) = &query.taker else {
             scan.read();
+            // A power cut may have taken the last messages of a block, and the next look must not take that for a restore.
+            let Position { offset, ms, .. } = &mut scan.page.position;
+            if *ms > 0 {
+                *ms = self.manifest.ms_before(*offset).max(*ms);
+            }
             return Ok(Draft {
                 page: scan.page,
                 lacks: scan.lacks,
@@ -141,15 +146,9 @@ impl StreamPartition {
 
     /// Whether a log that was restored from a backup has grown past `position` with other messages.
     fn is_overgrown(&self, Position { offset, ms, .. }: Position, runs: Runs<'_>) -> bool {
-        let before = || {
-            let run = runs(Place::At(offset))?;
-            let in_run = run.entries.iter().nth_back(run.since(offset).len()).map(|entry| entry.timestamp);
-            in_run.or_else(|| match self.source(Place::At(run.offsets.start.checked_sub(1)?))? {
-                Source::Log(block) => Some(block.last),
-                Source::Archive(segment) => (segment.name.end <= offset).then_some(segment.last),
-            })
-        };
-        ms > 0 && before().is_some_and(|before| before.ms() > ms.max(self.manifest.edges.missed_until_ms))
+        let in_run = runs(Place::At(offset))
+            .and_then(|run| Some(run.entries.iter().nth_back(run.since(offset).len())?.timestamp.ms()));
+        ms > 0 && in_run.unwrap_or_else(|| self.manifest.ms_before(offset)) > ms
     }
 
     /// Counts the messages of a draft as offered. No other input may come between the two.
