@@ -210,18 +210,14 @@ impl Segment {
             // It may only have more partitions.
             header = read_header(&**disk, &file, PARTITIONS_MAX.into()).map_err(io)?;
         }
-        let header = header
-            .map_err(|fault| OpenStorageError::Damaged { path: path.clone(), reason: fault.to_string() })?;
-        if header.bases.len() != partitions {
-            let reason = format!(
-                "it has {} partitions, not {partitions}; if that setting was changed, put it back",
-                header.bases.len()
-            );
-            return Err(OpenStorageError::Damaged { path, reason });
+        let damaged = |reason| OpenStorageError::Damaged { path: path.clone(), reason };
+        let header = header.map_err(|fault| damaged(fault.to_string()))?;
+        let found = header.bases.len();
+        if found != partitions {
+            return Err(damaged(format!("it was made with {found} partitions, not {partitions}")));
         }
         if header.number != number {
-            let reason = "it is another segment than its name says".to_owned();
-            return Err(OpenStorageError::Damaged { path, reason });
+            return Err(damaged("it is another segment than its name says".to_owned()));
         }
         let own = vec![Share::default(); partitions];
         let written = RwLock::new(Written { bytes, own, copied: Vec::new(), runs: None });
