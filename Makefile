@@ -52,7 +52,7 @@ ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS)),all),)
 endif
 	eval "$$(deploy/local/cluster.sh env)" && cargo run --release --locked -p tidemill-e2e --bin bench -- $(ARGS)
 
-soak: ## the long forms of the crash, fault, race and fuzz tests (root)
+soak: ## the long forms of the crash, fault, race and fuzz tests; upgrades; the unit tests under CPU load (root)
 	@TIDEMILL_SOAK=1 deploy/ci/steps.sh services
 
 crds: ## writes the generated resource definitions again

@@ -16,6 +16,8 @@ cd "$repo"
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
 TOOLS=$TIDEMILL_CACHE/tools
 cluster=deploy/local/cluster.sh
+# The commit from which the step `released` upgrades.
+LAST_RELEASE=d4fde9e
 
 # Random tests take the same cases in every run, so that a commit is judged by what it changes. Only `make soak` looks for new ones.
 seed=1
@@ -49,10 +51,13 @@ step_charts() {
 step_lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
 # All but the files of e2e/tests, which need services. Leaving out that crate instead would change the features of dependencies, and
 # everything would be compiled again for the later steps.
-step_unit() {
+unit_tests() {
   local targets
   mapfile -t targets < <(git ls-files -co --exclude-standard ':!e2e' | sed -nE '\|/src/|d; s|.*/tests/([^/]+)(/main)?\.rs$|--test=\1|p')
-  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}"
+  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}" "$@"
+}
+step_unit() {
+  unit_tests
   cargo test --workspace --locked --quiet --doc
 }
 
@@ -102,6 +107,24 @@ step_fuzz() {
 step_archives() { needs_archives; RUST_TEST_THREADS=4 e2e archives; }
 step_kafka() { needs_kafka; e2e kafka; }
 step_processes() { needs_processes; e2e processes; }
+# Upgrades from the last release, and rollbacks to it. Only `make soak` runs this step, because it compiles that release.
+step_released() { needs_released; e2e released; }
+# Repeats the tests without services while every core is busy, to find tests that depend on timing. Only in `make soak`.
+step_load() {
+  local runs=${TIDEMILL_LOAD_RUNS:-20} run core failed_runs=()
+  [[ $runs =~ ^[1-9][0-9]*$ ]] || { echo "steps.sh: TIDEMILL_LOAD_RUNS must be a positive number, not '$runs'" >&2; return 2; }
+  unset TIDEMILL_SOAK
+  unit_tests --no-run
+  # Each loop ends when this process has exited.
+  for ((core = 0; core < $(nproc); core++)); do
+    while kill -0 $$; do :; done > /dev/null 2>&1 &
+  done
+  for ((run = 1; run <= runs; run++)); do
+    echo "--- run $run of $runs under CPU load"
+    unit_tests || failed_runs+=("$run")
+  done
+  [ ${#failed_runs[@]} -eq 0 ] || { echo "failed runs: ${failed_runs[*]}"; return 1; }
+}
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
 step_newcomer() { deploy/ci/newcomer.sh; }
 # Checks the manifests of a release on an API server. Compiling its programs as well would take too long here.
@@ -144,6 +167,11 @@ needs_processes() {
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }
+needs_released() {
+  TIDEMILL_E2E_RELEASED=$(deploy/local/released.sh "$LAST_RELEASE")
+  export TIDEMILL_E2E_RELEASED
+  needs_processes
+}
 needs_kubernetes() {
   deploy/local/demo.sh cluster
   needs_kafka_image
@@ -160,6 +188,7 @@ declare -A TESTS=(
   [archives]='archives'
   [kafka]='*kafka*'
   [processes]='*processes* api_server* leases*'
+  [released]='upgrade*'
   [kubernetes]='pods*'
 )
 
@@ -251,12 +280,14 @@ run_services() {
   [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step fuzz || failed=1
   run_step tools || return 1
   for name in recipe kafka processes; do run_step "$name" || failed=1; done
+  [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step released || failed=1
   $cluster down
   if run_step newcomer; then
     for name in release kubernetes; do run_step "$name" || failed=1; done
   else
     failed=1
   fi
+  [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step load || failed=1
   return $failed
 }
 
