@@ -9,6 +9,7 @@
 # A failed step does not hide the next ones, unless those need its result. TIDEMILL_STEPS='unit kafka' runs only these.
 # A local cluster that runs already is removed first.
 set -euo pipefail
+shopt -s extglob
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cd "$repo"
 # shellcheck source=../local/versions.env
@@ -186,8 +187,8 @@ declare -A TESTS=(
   [standalone]='standalone*'
   [interop]='interop* rumqttd*'
   [archives]='archives'
-  [kafka]='*kafka*'
-  [processes]='*processes* api_server* leases*'
+  [kafka]='kafka* !(released)_kafka*'
+  [processes]='*processes* api_server* leases* released_kafka'
   [released]='upgrade*'
   [kubernetes]='pods*'
 )

@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::message::publish_of;
 use crate::scenario::{
-    BOTH, LARGE, PUBCOMP, PUBREC, PUBREL, READINGS, READINGS_ACKNOWLEDGED, READINGS_SENT, Reading, SMALL,
-    Store, archived, every_property, message, name, retained, session,
+    BOTH, PUBCOMP, PUBREC, PUBREL, READINGS, READINGS_ACKNOWLEDGED, READINGS_SENT, Reading, Store, archived,
+    every_property, message, name, retained, session,
 };
 use std::net::SocketAddr;
 use tidemill_core::packet::{AckKind, PublishPacket, QoS, Version};
@@ -16,9 +16,9 @@ pub(crate) async fn find_everything(mqtt: SocketAddr, store: Store) {
     find_readings(mqtt, &mut sender).await;
     find_what_was_parked(mqtt).await;
     find_shared_subscription(mqtt, &mut sender).await;
-    if store == Store::DataDirectory {
+    if store != Store::KafkaLogAndState {
         find_retained(mqtt).await;
-        find_archive(mqtt).await;
+        find_archive(mqtt, store).await;
     }
     find_wills(mqtt).await;
 }
@@ -215,9 +215,9 @@ async fn find_retained(mqtt: SocketAddr) {
 }
 
 /// A backlog that starts in a sealed segment, and for which the queue has an index.
-async fn find_archive(mqtt: SocketAddr) {
+async fn find_archive(mqtt: SocketAddr, store: Store) {
     let mut archive = resume(mqtt, Version::V3_1_1, "archive").await;
-    for number in 0..LARGE + SMALL {
+    for number in store.backlog() {
         let (publish, id) = next_message(&mut archive).await;
         assert!(publish.payload == archived(number), "message {number} of the archive");
         archive.puback(id).await;

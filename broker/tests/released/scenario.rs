@@ -17,8 +17,21 @@ const NEVER: u32 = u32::MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Store {
     DataDirectory,
-    /// One broker with its records and sessions in Kafka. Retained messages exist only in memory.
+    /// One broker with its records, sessions, index and retained messages in Kafka.
     Kafka,
+    /// Kafka as `7b06457` used it: without an index and without retained messages.
+    KafkaLogAndState,
+}
+
+impl Store {
+    /// The numbers of the messages for the session `archive`.
+    pub(crate) fn backlog(self) -> std::ops::Range<usize> {
+        match self {
+            Self::DataDirectory => 0..LARGE + SMALL,
+            Self::Kafka => LARGE..LARGE + SMALL,
+            Self::KafkaLogAndState => 0..0,
+        }
+    }
 }
 
 /// A message for the sessions `reader-3` and `reader-5`, which subscribe to `plant/+/temperature` at QoS 2 (identifier 7)

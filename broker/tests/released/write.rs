@@ -19,9 +19,9 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 /// Between two checks of what the broker has done.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// After this time the broker has stored even what no client waits for.
-const STORED: Duration = Duration::from_secs(3);
+pub(crate) const STORED: Duration = Duration::from_secs(3);
 
 /// The name of the fixture to write, and the broker to write it with, if the environment sets them.
 pub(crate) fn wanted() -> Option<(String, PathBuf)> {
@@ -31,14 +31,40 @@ pub(crate) fn wanted() -> Option<(String, PathBuf)> {
     Some((name, binary.into()))
 }
 
-/// Runs `binary` on `data`, lets the clients do their work, and kills the broker.
-pub(crate) async fn write(binary: &Path, data: &Path, flags: &[&str], store: Store) {
-    let (mqtt, admin) = (free_address(), free_address());
-    let mut broker = start(binary, data, flags, (mqtt, admin));
-    while tokio::net::TcpStream::connect(mqtt).await.is_err() {
-        assert_eq!(broker.try_wait().unwrap(), None, "the broker has ended");
-        sleep(PAUSE).await;
+/// A process of a released broker.
+pub(crate) struct Released {
+    child: Child,
+    pub(crate) mqtt: SocketAddr,
+    pub(crate) admin: SocketAddr,
+}
+
+impl Released {
+    /// Runs `command`, which is the broker with further flags, on `data`. Waits until the broker is ready.
+    pub(crate) async fn start(mut command: Command, data: &Path) -> Self {
+        let (mqtt, admin) = (free_address(), free_address());
+        command
+            .args(["--listen", &format!("mqtt://{mqtt}"), "--admin", &admin.to_string(), "--data"])
+            .arg(data);
+        command.args(["--set", "member=broker-0", "--set", "sessions.maxExpirySecs=4294967295"]);
+        command.args(["--set", "sessions.parkAfterSecs=1"]);
+        let mut child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        while tokio::net::TcpStream::connect(admin).await.is_err()
+            || request(admin, "GET", "/readyz").await.status != 200
+        {
+            assert_eq!(child.try_wait().unwrap(), None, "the broker has ended");
+            sleep(PAUSE).await;
+        }
+        Self { child, mqtt, admin }
     }
+
+    pub(crate) async fn kill(mut self) {
+        self.child.kill().await.unwrap();
+    }
+}
+
+/// Lets the clients do their work, and kills the broker.
+pub(crate) async fn write(broker: Released, store: Store) {
+    let (mqtt, admin) = (broker.mqtt, broker.admin);
     let mut sender = Client::connect(mqtt, Version::V5, "sender").await;
 
     subscribe_and_leave(mqtt).await;
@@ -46,29 +72,19 @@ pub(crate) async fn write(binary: &Path, data: &Path, flags: &[&str], store: Sto
     let receivers = stop_within_deliveries(mqtt, &mut sender).await;
     stop_within_a_publish(mqtt).await;
     retain(mqtt, &mut sender).await;
-    if store == Store::DataDirectory {
-        fill_a_segment(&mut sender).await;
-    }
+    publish_backlog(&mut sender, store).await;
     let silent = be_silent((mqtt, admin), &mut sender).await;
     let willing = leave_wills(mqtt).await;
     sleep(STORED).await;
     // This comes last, so that the broker does not store the outcome of the publish.
     let publisher = begin_a_publish(mqtt).await;
 
-    broker.kill().await.unwrap();
+    broker.kill().await;
     drop((sender, receivers, silent, willing, publisher));
 }
 
 fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
-}
-
-fn start(binary: &Path, data: &Path, flags: &[&str], (mqtt, admin): (SocketAddr, SocketAddr)) -> Child {
-    let mut command = Command::new(binary);
-    command.args(["--listen", &format!("mqtt://{mqtt}"), "--admin", &admin.to_string(), "--data"]).arg(data);
-    command.args(["--set", "member=broker-0", "--set", "sessions.maxExpirySecs=4294967295"]);
-    command.args(["--set", "sessions.parkAfterSecs=1"]).args(flags);
-    command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }
 
 /// Sessions that are away while messages for them are published.
@@ -195,12 +211,12 @@ async fn retain(mqtt: SocketAddr, sender: &mut Client) {
     late.leave().await;
 }
 
-async fn fill_a_segment(sender: &mut Client) {
-    for number in 0..LARGE + SMALL {
+async fn publish_backlog(sender: &mut Client, store: Store) {
+    for (sent, number) in store.backlog().enumerate() {
         let id = u16::try_from(number + 1).unwrap();
         sender.publish("archive/all", &archived(number), Some(id)).await;
         // Up to 500 publishes are in flight, because the broker syncs many of them together.
-        if number >= 500 {
+        if sent >= 500 {
             sender.expect_ack(PUBACK, id - 500).await;
         }
     }

@@ -1,18 +1,26 @@
-//! The records of a cluster's topics as text, one per line: `<topic> <partition> <offset> <time> <key> <value>`. The
-//! topic is `log` or `state`; key and value are hexadecimal, or `-` if there is none.
+//! The topics of a cluster as text. Topic names are written without the prefix. There are two kinds of lines:
+//!
+//! - `topic <topic> <partitions> <topic id>`
+//! - `<topic> <partition> <offset> <time> <key> <value> [<header name>=<header value>]...`
+//!
+//! Keys, values and header values are hexadecimal, or `-` if they are null. A text without `topic` lines has the topics
+//! `log` and `state`.
 
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
-use rdkafka::message::Message;
+use rdkafka::message::{Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 use tidemill_contract::names::Topics;
-use tidemill_contract::topics::{Topic, TopicNumbers, desired_topics};
+use tidemill_contract::topics::{Topic, TopicNumbers, desired_topics, stream_topic};
+use tidemill_e2e::environment::kafka;
+use tidemill_kafka::{Admin, ClientSettings};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PARTITIONS: u16 = 32;
@@ -25,46 +33,58 @@ struct Record {
     time_ms: i64,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
+    headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-fn client(servers: &str) -> ClientConfig {
+fn client() -> ClientConfig {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", servers);
+    config.set("bootstrap.servers", kafka().unwrap());
     config
 }
 
-/// All committed records of the log and the state.
-pub(crate) fn read(servers: &str, topics: &Topics) -> String {
+fn admin() -> Admin {
+    Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", PATIENCE).unwrap()
+}
+
+/// All committed records of the topics whose names begin with `prefix`.
+pub(crate) async fn read(prefix: &str) -> String {
+    let metadata = client().create::<BaseConsumer>().unwrap().fetch_metadata(None, PATIENCE).unwrap();
+    let names = metadata.topics().iter().map(|topic| topic.name().to_owned());
+    let names: Vec<_> = names.filter(|name| name.starts_with(&format!("{prefix}."))).collect();
     let mut text = String::new();
-    for (name, topic) in [("log", topics.log()), ("state", topics.state())] {
-        for Record { partition, offset, time_ms, key, value } in read_topic(servers, &topic) {
-            let (key, value) = (to_hex(key), to_hex(value));
-            writeln!(text, "{name} {partition} {offset} {time_ms} {key} {value}").unwrap();
+    for (topic, observed) in admin().describe(&names).await.unwrap() {
+        let (name, partitions) = (&topic[prefix.len() + 1..], i32::try_from(observed.partitions).unwrap());
+        writeln!(text, "topic {name} {partitions} {}", observed.id.unwrap()).unwrap();
+        for Record { partition, offset, time_ms, key, value, headers } in read_topic(&topic, partitions) {
+            write!(text, "{name} {partition} {offset} {time_ms} {} {}", to_hex(key), to_hex(value)).unwrap();
+            text.extend(headers.into_iter().map(|(name, value)| format!(" {name}={}", to_hex(value))));
+            text.push('\n');
         }
     }
     text
 }
 
-fn read_topic(servers: &str, topic: &str) -> Vec<Record> {
-    let mut config = client(servers);
+fn read_topic(topic: &str, partitions: i32) -> Vec<Record> {
+    let mut config = client();
     config.set("group.id", "unused").set("enable.partition.eof", "true").set("enable.auto.commit", "false");
     let consumer: BaseConsumer = config.create().unwrap();
     let mut assignment = TopicPartitionList::new();
-    for partition in 0..i32::from(PARTITIONS) {
+    for partition in 0..partitions {
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&assignment).unwrap();
     let (mut records, mut ended) = (Vec::new(), 0);
-    while ended < PARTITIONS {
+    while ended < partitions {
         match consumer.poll(PATIENCE).expect("kafka answers") {
             Ok(message) => {
-                assert!(message.headers().is_none(), "headers are not kept");
+                let headers = message.headers().into_iter().flat_map(Headers::iter);
                 records.push(Record {
                     partition: message.partition(),
                     offset: message.offset(),
                     time_ms: message.timestamp().to_millis().unwrap(),
                     key: message.key().map(<[u8]>::to_vec),
                     value: message.payload().map(<[u8]>::to_vec),
+                    headers: headers.map(|one| (one.key.to_owned(), one.value.map(<[u8]>::to_vec))).collect(),
                 });
             }
             Err(KafkaError::PartitionEOF(_)) => ended += 1,
@@ -75,23 +95,39 @@ fn read_topic(servers: &str, topic: &str) -> Vec<Record> {
     records
 }
 
-/// Creates the two topics and writes the records of `text` to them, each with its time.
-pub(crate) async fn restore(servers: &str, topics: &Topics, text: &str) {
-    let numbers = TopicNumbers {
-        partitions: PARTITIONS,
-        replication_factor: 1,
-        min_in_sync_replicas: 1,
-        maximum_packet_bytes: 1 << 20,
-    };
-    let wanted = desired_topics(topics, numbers);
-    let [log, state] = &wanted[..2] else { panic!("log and state come first") };
-    let admin: AdminClient<DefaultClientContext> = client(servers).create().unwrap();
-    for topic in [log, state] {
+/// Creates the topics of `text` under `prefix` and writes their records, each with its time.
+pub(crate) async fn restore(prefix: &str, text: &str) {
+    let mut listed: Vec<_> =
+        lines(text, "topic").map(|line| (line[1], line[2].parse().unwrap(), Some(line[3]))).collect();
+    if listed.is_empty() {
+        listed = vec![("log", PARTITIONS, None), ("state", PARTITIONS, None)];
+    }
+    let topics: Vec<_> =
+        listed.iter().map(|(name, partitions, _)| desired(prefix, name, *partitions)).collect();
+    let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
+    for topic in &topics {
         create(&admin, topic).await;
     }
-    write_log(servers, &log.name, &records(text, "log"));
-    write_state(servers, &state.name, &records(text, "state"));
-    for topic in [log, state] {
+    let own_admin = self::admin();
+    own_admin.wait_for_leaders(&topics, PATIENCE).await.unwrap();
+
+    // Records contain the ids of topics, and Kafka gives a new topic a new id.
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let new_ids = own_admin.topic_ids(&names).await.unwrap();
+    let hex = |id: &str| to_hex(Some(id.into()));
+    let mut text = text.to_owned();
+    for ((_, _, old_id), name) in listed.iter().zip(&names) {
+        if let Some(old_id) = old_id {
+            text = text.replace(&hex(old_id), &hex(&new_ids[name].as_ref().unwrap().0));
+        }
+    }
+
+    for ((name, ..), topic) in listed.iter().zip(&topics) {
+        if matches!(*name, "state" | "index") {
+            write_in_transaction(&topic.name, &records(&text, name));
+        } else {
+            write_at_offsets(&own_admin, topic, &records(&text, name)).await;
+        }
         let resource = ResourceSpecifier::Topic(&topic.name);
         let config = topic
             .settings
@@ -99,6 +135,19 @@ pub(crate) async fn restore(servers: &str, topics: &Topics, text: &str) {
             .fold(AlterConfig::new(resource), |config, (key, value)| config.set(key, value));
         admin.alter_configs(&[config], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
     }
+}
+
+fn desired(prefix: &str, name: &str, partitions: u16) -> Topic {
+    let numbers = TopicNumbers {
+        partitions,
+        replication_factor: 1,
+        min_in_sync_replicas: 1,
+        maximum_packet_bytes: 1 << 20,
+    };
+    let topics = Topics::new(prefix);
+    let mut all = desired_topics(&topics, numbers);
+    all.extend(name.strip_prefix("stream-").map(|stream| stream_topic(&topics, stream, numbers)));
+    all.into_iter().find(|topic| topic.name == format!("{prefix}.{name}")).unwrap()
 }
 
 /// Creates a topic that keeps the producer's timestamps.
@@ -109,19 +158,27 @@ async fn create(admin: &AdminClient<DefaultClientContext>, topic: &Topic) {
     admin.create_topics(&[new], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
 }
 
-/// The records must get the same offsets again, because the state refers to them.
-fn write_log(servers: &str, topic: &str, records: &[Record]) {
-    let producer: BaseProducer = client(servers).set("enable.idempotence", "true").create().unwrap();
-    send(&producer, topic, records);
+/// The records must get the same offsets again, because the state refers to them. Where a partition was trimmed,
+/// placeholders are written and deleted.
+async fn write_at_offsets(admin: &Admin, topic: &Topic, records: &[Record]) {
+    let producer: BaseProducer = client().set("enable.idempotence", "true").create().unwrap();
+    let first_offsets: BTreeMap<_, _> = records.iter().rev().map(|one| (one.partition, one.offset)).collect();
+    for (partition, first) in first_offsets.into_iter().filter(|(_, first)| *first > 0) {
+        let placeholder =
+            |offset| Record { partition, offset, time_ms: 1, key: None, value: None, headers: Vec::new() };
+        send(&producer, &topic.name, &(0..first).map(placeholder).collect::<Vec<_>>());
+        admin.delete_records(&topic.name, partition, first).await.unwrap();
+    }
+    send(&producer, &topic.name, records);
     let offsets = |records: &[Record]| -> Vec<_> {
         records.iter().map(|record| (record.partition, record.offset)).collect()
     };
-    assert_eq!(offsets(&read_topic(servers, topic)), offsets(records));
+    assert_eq!(offsets(&read_topic(&topic.name, topic.partitions)), offsets(records));
 }
 
-/// Writes in a transaction, as a broker does. Nothing refers to the offsets of the state topic.
-fn write_state(servers: &str, topic: &str, records: &[Record]) {
-    let producer: BaseProducer = client(servers).set("transactional.id", topic).create().unwrap();
+/// Writes in a transaction, as a broker does. Nothing refers to the offsets of these topics.
+fn write_in_transaction(topic: &str, records: &[Record]) {
+    let producer: BaseProducer = client().set("transactional.id", topic).create().unwrap();
     producer.init_transactions(PATIENCE).unwrap();
     producer.begin_transaction().unwrap();
     send(&producer, topic, records);
@@ -129,26 +186,36 @@ fn write_state(servers: &str, topic: &str, records: &[Record]) {
 }
 
 fn send(producer: &BaseProducer, topic: &str, records: &[Record]) {
-    for Record { partition, time_ms, key, value, .. } in records {
+    for Record { partition, time_ms, key, value, headers, .. } in records {
         let mut record: BaseRecord<'_, [u8], [u8]> =
             BaseRecord::to(topic).partition(*partition).timestamp(*time_ms);
         (record.key, record.payload) = (key.as_deref(), value.as_deref());
+        let add = |all: OwnedHeaders, (key, value): &(String, Option<Vec<u8>>)| {
+            all.insert(Header { key, value: value.as_deref() })
+        };
+        record.headers = Some(headers.iter().fold(OwnedHeaders::new(), add));
         producer.send(record).map_err(|(error, _)| error).unwrap();
     }
     producer.flush(PATIENCE).unwrap();
 }
 
+/// The fields of the lines that begin with the word `first`.
+pub(crate) fn lines<'a>(text: &'a str, first: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
+    text.lines().map(|line| line.split(' ').collect::<Vec<_>>()).filter(move |fields| fields[0] == first)
+}
+
 fn records(text: &str, topic: &str) -> Vec<Record> {
-    let lines = text.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    let of_topic = lines.filter(|fields| fields[0] == topic);
+    let header =
+        |field: &&str| field.split_once('=').map(|(name, value)| (name.to_owned(), from_hex(value))).unwrap();
     let record = |fields: Vec<&str>| Record {
         partition: fields[1].parse().unwrap(),
         offset: fields[2].parse().unwrap(),
         time_ms: fields[3].parse().unwrap(),
         key: from_hex(fields[4]),
         value: from_hex(fields[5]),
+        headers: fields[6..].iter().map(header).collect(),
     };
-    of_topic.map(record).collect()
+    lines(text, topic).map(record).collect()
 }
 
 fn to_hex(bytes: Option<Vec<u8>>) -> String {
