@@ -19,6 +19,7 @@ pub use crate::http::moment;
 pub use callers::Token;
 
 use crate::cluster::{ClusterView, MemberInfo, Validity};
+use crate::format::FormatGate;
 use crate::http::{StreamApi, harden, problem};
 use crate::metrics::Metrics;
 use crate::router::{Router, RouterProbe};
@@ -87,6 +88,7 @@ pub type IsReachable = dyn Fn(&Member) -> bool + Send + Sync;
 pub struct AdminParts {
     pub partitioning: Partitioning,
     pub validity: Arc<Validity>,
+    pub format: FormatGate,
     /// Readiness asks it whether the routes of all partitions are known.
     pub router: Arc<Router>,
     pub metrics: Metrics,
@@ -252,6 +254,7 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
             .collect(),
         connections: state.parts.metrics.connections(),
         troubles: (state.parts.troubles)(),
+        storage_format: Some(state.parts.format.status()),
     })
 }
 

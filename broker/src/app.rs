@@ -189,6 +189,7 @@ fn admin_parts(
     Ok(AdminParts {
         partitioning: data_path.partitioning,
         validity: Arc::clone(&data_path.validity),
+        format: data_path.format.clone(),
         router: Arc::clone(&data_path.router),
         metrics: data_path.metrics.clone(),
         view: wiring.view.clone(),

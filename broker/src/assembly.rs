@@ -75,7 +75,7 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
     // Before the membership: it may wait some seconds for Kafka, and a member without links holds up the others' durable
     // SUBACKs.
     let storage = storage::open(config, environment, directory, partitioning).await?;
-    let joined = membership::join(config, environment, &storage.directory, partitioning).await?;
+    let joined = membership::join(config, environment, &storage, partitioning).await?;
     start_on(config, storage, joined).await
 }
 
@@ -91,6 +91,7 @@ pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Resu
         own: coordination.view().borrow().own.clone(),
         partitioning,
         validity: coordination.validity(),
+        format: storage.format.clone(),
         logs: Arc::clone(&storage.logs),
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
@@ -108,7 +109,7 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, embedded, kafka } = storage;
+    let Storage { logs, log, state, retained, directory, format, embedded, kafka } = storage;
     let registry = data_path.metrics.registry();
     embedded.map_or(Ok(()), |metrics| metrics.register(registry))?;
     kafka.map_or(Ok(()), |metrics| metrics.register(registry))?;
@@ -137,6 +138,7 @@ fn wire(
         dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
         surroundings,
         validity: coordination.validity(),
+        format,
         metrics: OwnerMetrics::register(registry)?,
         troubles: Arc::clone(&reported),
     };

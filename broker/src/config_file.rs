@@ -67,6 +67,9 @@ pub struct Environment {
     pub namespace: Option<String>,
     /// `TIDEMILL_ZONE`.
     pub zone: Option<String>,
+    /// `TIDEMILL_ALLOW_ROLLBACK` is set to anything but `false` or `0`. The switch cannot be undone, so a misspelled
+    /// value prevents it.
+    pub allow_rollback: bool,
 }
 
 impl Environment {
@@ -80,11 +83,14 @@ impl Environment {
             pod_ip: read(names::ENV_POD_IP),
             namespace: read(names::ENV_NAMESPACE),
             zone: read(names::ENV_ZONE),
+            allow_rollback: read(names::ENV_ALLOW_ROLLBACK)
+                .is_some_and(|value| !value.eq_ignore_ascii_case("false") && value != "0"),
         }
     }
 
     /// Fills in what the file leaves open, and replaces `${TIDEMILL_MEMBER}` in the paths of certificates.
     fn apply(&self, config: &mut Config) {
+        config.allow_rollback |= self.allow_rollback;
         if config.member.is_none() {
             config.member = self.member.clone().or_else(host_name);
         }
@@ -363,6 +369,7 @@ mod tests {
             pod_ip: Some("10.0.0.9".into()),
             namespace: Some("mq".into()),
             zone: Some("zone-a".into()),
+            allow_rollback: false,
         };
 
         let config = load(Some(file.path()), &Overrides::default(), &environment).unwrap();

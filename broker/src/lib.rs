@@ -11,6 +11,7 @@ mod clock;
 pub mod cluster;
 pub mod config_file;
 pub mod connection;
+pub mod format;
 pub mod http;
 pub mod listener;
 pub mod log;

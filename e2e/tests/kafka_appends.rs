@@ -7,6 +7,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+use tidemill_broker::format::FormatGate;
 use tidemill_broker::log::conformance::Handles;
 use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
 use tidemill_broker::log::{Log, LogReader, ReadError, ReadEvent, Sequence};
@@ -32,6 +33,7 @@ async fn open(kafka: &KafkaCluster, copies: i16) -> Arc<dyn Log> {
         replication_factor: copies,
         min_in_sync_replicas: copies.min(2),
         maximum_packet_bytes: 1 << 20,
+        format: FormatGate::default(),
     };
     // A new Kafka needs a moment until it knows where transactions are coordinated.
     let storage = until("a Kafka that can be used", LIMIT, || async {

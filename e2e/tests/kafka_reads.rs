@@ -5,6 +5,7 @@ use bytes::Bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_broker::format::FormatGate;
 use tidemill_broker::log::conformance::Handles;
 use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
 use tidemill_broker::log::{Log, LogReader, ReadError, ReadEvent};
@@ -28,6 +29,7 @@ async fn storage(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
             replication_factor: 1,
             min_in_sync_replicas: 1,
             maximum_packet_bytes: 1 << 20,
+            format: FormatGate::default(),
         };
         Ok(KafkaStorage::connect(settings, TopicCreation::Create).await.ok())
     })

@@ -12,6 +12,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tidemill_broker::format::FormatGate;
 use tidemill_broker::log::conformance::{Handles, Store};
 use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
 use tidemill_broker::log::logs::{Logs, StreamName};
@@ -44,6 +45,7 @@ fn settings(prefix: &str) -> KafkaSettings {
         replication_factor: 1,
         min_in_sync_replicas: 1,
         maximum_packet_bytes: 1 << 20,
+        format: FormatGate::default(),
     }
 }
 

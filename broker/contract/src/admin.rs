@@ -44,6 +44,21 @@ pub struct BrokerStatus {
     /// What keeps users from being served now, although the broker runs. Empty when all is well.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
+    /// The storage format that this broker writes. Absent in the status of a broker that supports only format 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_format: Option<StorageFormatStatus>,
+}
+
+/// The storage format of a broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StorageFormatStatus {
+    /// The format that the broker writes.
+    pub active: u16,
+    /// The newest format that the broker supports.
+    pub supported: u16,
+    /// The reasons why `active` is below `supported`. Features that need the newer format are off until then.
+    pub waiting_for: Vec<String>,
 }
 
 /// One partition group that a broker owns.

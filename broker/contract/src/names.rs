@@ -21,6 +21,9 @@ pub const ANNOTATION_STATE: &str = "tidemill.dev/state";
 pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the revision of the streams that it captures.
 pub const ANNOTATION_STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
+/// Annotation of a member lease: the incarnation that wrote it, a space, and the active, the accepted and the supported
+/// storage format, such as `1/2/2`. A broker that supports only format 1 does not write it.
+pub const ANNOTATION_STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 
 /// Environment variable with the member id if the config file has none. In a pod it is the name of the pod.
 pub const ENV_MEMBER: &str = "TIDEMILL_MEMBER";
@@ -32,6 +35,8 @@ pub const ENV_POD_UID: &str = "TIDEMILL_POD_UID";
 pub const ENV_POD_IP: &str = "TIDEMILL_POD_IP";
 /// Environment variable with the zone of the pod's node, for `kafka.rack` if the config file has none.
 pub const ENV_ZONE: &str = "TIDEMILL_ZONE";
+/// Environment variable that sets `allowRollback` if it is `true`. Older brokers ignore it, but reject the config key.
+pub const ENV_ALLOW_ROLLBACK: &str = "TIDEMILL_ALLOW_ROLLBACK";
 
 /// Name of the member lease of `pod`.
 #[must_use]

@@ -7,6 +7,7 @@ pub mod binary;
 pub mod claims;
 pub mod cursor;
 pub mod fence;
+pub mod format;
 pub mod member;
 pub mod membership;
 pub mod message;

@@ -9,6 +9,7 @@
 pub mod annotations;
 pub mod config;
 pub mod event;
+pub mod format_switch;
 pub mod hold;
 pub mod lease;
 pub mod log_reach;
@@ -330,6 +331,9 @@ impl Membership {
         let mut members = BTreeMap::new();
         for (id, known) in &self.knowledge.members {
             let Some(lease) = self.lease_to_judge(id).map(Cow::into_owned) else { continue };
+            if self.is_too_old_to_join(&known.content) {
+                continue;
+            }
             let Some(member) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { continue };
             let renewed = if known.is_renewed(now) { Renewed::Lately } else { Renewed::NotLately };
             members.insert(id.clone(), KnownMember { member, epoch: lease.epoch, renewed, lease });

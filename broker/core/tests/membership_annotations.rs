@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::annotations::{
     DECLARED_DEAD, DecodeError, FORMAT, LeaseFields, decode, encode,
@@ -68,6 +69,7 @@ fn member_lease() -> MemberLease {
         log_access: Some(LogAccess::CutOff),
         troubles: "no answer".to_owned(),
         streams_revision: 5,
+        formats: FormatStatus::at_start(false),
         declared_dead: None,
     }
 }
@@ -94,6 +96,7 @@ fn a_member_lease_is_written_like_this() {
             ("log", "0000000000c0ffee cut-off"),
             ("troubles", "0000000000c0ffee no answer"),
             ("streams-revision", "0000000000c0ffee 5"),
+            ("storage-format", "0000000000c0ffee 1/2/2"),
         ],
     );
     let content = LeaseContent::Member(member_lease());

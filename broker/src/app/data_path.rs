@@ -8,6 +8,7 @@ use crate::admin::sessions::SessionDirectory;
 use crate::admin::{IsReachable, ListTroubles, WaitingFor};
 use crate::cluster::{ClusterView, Forwarder, RouteExchange, Validity};
 use crate::connection::{ServiceParts, Services};
+use crate::format::FormatGate;
 use crate::log::Log;
 use crate::log::health::Troubles;
 use crate::log::logs::Logs;
@@ -35,6 +36,7 @@ pub struct Foundation {
     pub own: Member,
     pub partitioning: Partitioning,
     pub validity: Arc<Validity>,
+    pub format: FormatGate,
     /// They close with the broker.
     pub logs: Arc<dyn Logs>,
     /// The log of the cluster.
@@ -48,6 +50,7 @@ pub struct Foundation {
 pub struct DataPath {
     pub own: Member,
     pub validity: Arc<Validity>,
+    pub format: FormatGate,
     pub partitioning: Partitioning,
     pub router: Arc<Router>,
     /// Also the [`HostSide`](crate::owner::HostSide) of this broker.
@@ -101,7 +104,7 @@ impl DataPath {
     ///
     /// [`StartError::File`] if users or rules cannot be read.
     pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
-        let Foundation { own, partitioning, validity, log, logs, retained: _ } = foundation;
+        let Foundation { own, partitioning, validity, format, log, logs, retained: _ } = foundation;
         let metrics = Metrics::new()?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
@@ -118,7 +121,19 @@ impl DataPath {
             board,
         };
         let streams = Streams::open(config, parts, &reloads)?;
-        Ok(Self { own, validity, partitioning, router, registry, metrics, gate, reloads, streams, troubles })
+        Ok(Self {
+            own,
+            validity,
+            format,
+            partitioning,
+            router,
+            registry,
+            metrics,
+            gate,
+            reloads,
+            streams,
+            troubles,
+        })
     }
 
     /// Prepares the router, with the streams and the stored retained messages. Must complete before anything is published.

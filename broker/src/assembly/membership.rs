@@ -1,5 +1,6 @@
 //! Joins the cluster: as its only member, or through leases.
 
+use super::storage::Storage;
 use crate::cluster::lease::api::LeaseApi;
 use crate::cluster::lease::identity::Place;
 use crate::cluster::lease::{LeaseConfig, LeaseCoordination, LeaseError, durable_gate, timings_of};
@@ -8,7 +9,6 @@ use crate::cluster::node::PeerAccess;
 use crate::cluster::peer::tls::{PeerTls, TlsError};
 use crate::cluster::{Coordination, DurableGate};
 use crate::config_file::Environment;
-use crate::log::embedded::DataDirectory;
 use std::io;
 use std::sync::Arc;
 use tidemill_contract::config::{Config, Coordination as CoordinationKind, Peers};
@@ -55,13 +55,13 @@ pub struct Joined {
 pub(super) async fn join(
     config: &Config,
     environment: &Environment,
-    directory: &DataDirectory,
+    storage: &Storage,
     partitioning: Partitioning,
 ) -> Result<Joined, MembershipError> {
     let name = config.member.as_deref().ok_or(MembershipError::Missing("member"))?;
     match config.coordination {
         CoordinationKind::Local => Ok(alone(name, partitioning)),
-        CoordinationKind::Kubernetes => by_leases(name, config, environment, directory).await,
+        CoordinationKind::Kubernetes => by_leases(name, config, environment, storage).await,
     }
 }
 
@@ -78,7 +78,7 @@ async fn by_leases(
     name: &str,
     config: &Config,
     environment: &Environment,
-    directory: &DataDirectory,
+    storage: &Storage,
 ) -> Result<Joined, MembershipError> {
     let peers = config.peers.as_ref().ok_or(MembershipError::Missing("peers"))?;
     let tls = Arc::new(PeerTls::new(peers.tls.clone()));
@@ -87,11 +87,13 @@ async fn by_leases(
     let timings = timings_of(&config.membership);
     let lease_config = LeaseConfig {
         member: MemberId::new(name),
-        place: Place::find(environment.pod_uid.clone(), directory.path())?,
+        place: Place::find(environment.pod_uid.clone(), storage.directory.path())?,
         endpoint: endpoint(peers, &listener)?,
         group_count: config.group_count(),
         timings,
         strict_identity: config.membership.strict_identity,
+        format: storage.format.clone(),
+        allow_rollback: config.allow_rollback,
     };
     let api = LeaseApi::connect(&config.cluster.0, config.membership.namespace.as_deref()).await?;
     let (leases, driver) = LeaseCoordination::new(lease_config, api);

@@ -1,6 +1,7 @@
 //! Opens the logs and the state: embedded, or in Kafka.
 
 use crate::config_file::Environment;
+use crate::format::FormatGate;
 use crate::log::Log;
 use crate::log::embedded::{DataDirectory, Durability, EmbeddedMetrics, EmbeddedStorage, OpenStorageError};
 use crate::log::kafka::{KafkaMetrics, KafkaSettings, KafkaStorage};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::{self, Config, Coordination, Embedded, Kafka};
 use tidemill_contract::names::{Topics, default_topic_prefix};
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_kafka::{TopicCreation, TopicsError};
 
@@ -40,6 +42,7 @@ pub struct Storage {
     /// Locks the data directory, also with Kafka, so that a second broker on this machine does not fence this one by
     /// accident.
     pub(super) directory: DataDirectory,
+    pub(super) format: FormatGate,
     /// `None` with Kafka.
     pub(super) embedded: Option<EmbeddedMetrics>,
     /// `None` without Kafka.
@@ -53,21 +56,29 @@ pub(super) async fn open(
     directory: DataDirectory,
     partitioning: Partitioning,
 ) -> Result<Storage, StorageError> {
+    // The members of a cluster switch together, by their leases.
+    let switches = config.coordination == Coordination::Local && !config.allow_rollback;
+    let wanted = if switches { StorageFormat::LATEST } else { StorageFormat::V1 };
+    let format = FormatGate::at(wanted);
+    if config.allow_rollback {
+        format.set_waiting_for(vec!["allowRollback is set".to_owned()]);
+    }
     if let Some(kafka) = &config.kafka {
-        let storage = connect(config, kafka, environment).await?;
+        let storage = connect(config, kafka, environment, format.clone()).await?;
         let metrics = Some(storage.metrics().clone());
         let retained = RetainedStorage::Shared(storage.retained());
-        return Ok(Storage { kafka: metrics, ..Storage::new(storage, retained, directory).await? });
+        return Ok(Storage { kafka: metrics, format, ..Storage::new(storage, retained, directory).await? });
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
+    format.raise(EmbeddedStorage::raise_format(&directory, wanted)?);
     storage.hold_appends();
     let (retained, embedded) = (RetainedStorage::Own(storage.retained()), Some(storage.metrics().clone()));
-    Ok(Storage { embedded, ..Storage::new(storage, retained, directory).await? })
+    Ok(Storage { embedded, format, ..Storage::new(storage, retained, directory).await? })
 }
 
 impl Storage {
-    /// Opens the log of the cluster in `storage`.
+    /// Opens the log of the cluster in `storage`, which is written in the latest format.
     ///
     /// # Errors
     ///
@@ -79,7 +90,8 @@ impl Storage {
     ) -> Result<Self, StorageError> {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
-        Ok(Self { logs, log, state: storage, retained, directory, embedded: None, kafka: None })
+        let format = FormatGate::at(StorageFormat::LATEST);
+        Ok(Self { logs, log, state: storage, retained, directory, format, embedded: None, kafka: None })
     }
 }
 
@@ -109,10 +121,12 @@ async fn connect(
     config: &Config,
     kafka: &Kafka,
     environment: &Environment,
+    format: FormatGate,
 ) -> Result<Arc<KafkaStorage>, StorageError> {
     let topics = Topics::new(topic_prefix(config, kafka, environment));
     let member = config.member.as_deref();
     let settings = KafkaSettings::new(kafka, member, topics, config.limits.maximum_packet_bytes)?;
+    let settings = KafkaSettings { format, ..settings };
     if kafka.replication_factor == 1 {
         tracing::warn!(
             "kafka.replicationFactor is 1: what is acknowledged does not survive the loss of a Kafka broker"

@@ -13,6 +13,7 @@ use super::boot_time_nanos;
 use super::peer::random_u64;
 use super::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use super::{ClusterView, Coordination, GroupCommand, Validity};
+use crate::format::FormatGate;
 use api::LeaseApi;
 pub use driver::LeaseDriver;
 use futures::future::BoxFuture;
@@ -23,6 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::Membership as MembershipSettings;
+use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
@@ -64,6 +66,10 @@ pub struct LeaseConfig {
     /// A pod of the same name with another UID does not prove that the broker before is dead. Without pods it never
     /// does.
     pub strict_identity: bool,
+    /// The driver raises it when the cluster switches, and announces what the store has raised it to.
+    pub format: FormatGate,
+    /// This member does not agree to a newer storage format.
+    pub allow_rollback: bool,
 }
 
 /// The timings of the config file; `None` if it has none. Those that it leaves out get the defaults of a cluster of up
@@ -158,6 +164,7 @@ fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),
         protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
+        formats: FormatStatus::at_start(config.allow_rollback),
         group_count: config.group_count,
         mode: MODE,
         timings: config.timings,

@@ -51,6 +51,7 @@ use parking_lot::{Mutex, RwLock};
 use state::{StateParts, StateStore};
 use std::sync::Arc;
 use tail::Tail;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tokio::sync::watch;
 
@@ -110,6 +111,18 @@ impl EmbeddedStorage {
         let size =
             disk.size(path).map_err(|source| OpenStorageError::Io { path: path.to_owned(), source })?;
         Self::open_with(directory, partitioning, durability, Arc::new(disk), Shares::of(size))
+    }
+
+    /// Switches a directory that was opened to the storage format `wanted`, unless it has a newer one. Returns its format.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenStorageError`] if the format cannot be read or recorded: the broker must not start.
+    pub fn raise_format(
+        directory: &DataDirectory,
+        wanted: StorageFormat,
+    ) -> Result<StorageFormat, OpenStorageError> {
+        open::raise_format(directory.path(), wanted)
     }
 
     fn open_with(

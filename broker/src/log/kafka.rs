@@ -24,6 +24,7 @@ use super::health::{Affected, Trouble};
 use super::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use super::queue_index::Index;
 use super::state::{OpenError, OpenedGroup, State};
+use crate::format::FormatGate;
 use clients::SharedClients;
 use futures::future::BoxFuture;
 use index::KafkaIndex;
@@ -66,6 +67,8 @@ pub struct KafkaSettings {
     pub min_in_sync_replicas: i16,
     /// Largest MQTT packet; the topics must take records of it.
     pub maximum_packet_bytes: u32,
+    /// Every commit of the state records its format, and loading a state raises it to the recorded one.
+    pub format: FormatGate,
 }
 
 impl KafkaSettings {
@@ -88,6 +91,7 @@ impl KafkaSettings {
             replication_factor: kafka.replication_factor,
             min_in_sync_replicas: kafka.min_in_sync_replicas,
             maximum_packet_bytes,
+            format: FormatGate::default(),
         })
     }
 
@@ -101,6 +105,7 @@ impl KafkaSettings {
             replication_factor: 1,
             min_in_sync_replicas: 1,
             maximum_packet_bytes: 1 << 20,
+            format: FormatGate::default(),
         }
     }
 

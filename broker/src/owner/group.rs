@@ -148,6 +148,7 @@ impl Group {
         self.report("the state is being loaded".to_owned());
         self.start_loading(Duration::ZERO);
         let mut alarm = Alarm::new();
+        let mut format = self.parts.format.subscribe();
         while self.end.is_none() {
             tokio::select! {
                 stopped = &mut self.inbox.stop => self.end = Some(End::Stopped(stopped.ok())),
@@ -155,6 +156,8 @@ impl Group {
                 notices = self.inbox.notices.take() => self.handle_notices(notices),
                 Some(job) = self.jobs.running.next() => self.handle_job(job),
                 Some(writes) = self.stream_writes.recv() => self.ledger.write_for_stream(writes),
+                // The commit records the new format, which keeps older releases out.
+                Ok(()) = format.changed() => self.ledger.store_soon(),
                 () = alarm.ring() => self.handle_tick(),
                 () = tokio::task::yield_now(), if self.has_more => {}
             }

@@ -4,6 +4,7 @@ use super::metrics::OwnerMetrics;
 use super::stream::home::Home;
 use super::{DeadLetters, HostSide};
 use crate::cluster::{RouteExchange, Validity};
+use crate::format::FormatGate;
 use crate::log::Log;
 use crate::log::health::Troubles;
 use crate::log::state::State;
@@ -111,6 +112,7 @@ pub struct OwnerParts {
     pub route_exchange: Arc<dyn RouteExchange>,
     pub surroundings: Arc<dyn Surroundings>,
     pub validity: Arc<Validity>,
+    pub format: FormatGate,
     pub metrics: OwnerMetrics,
     /// Groups that are not served and partitions that are refused, with the reasons.
     pub troubles: Arc<Troubles>,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_broker::cluster::{GroupCommand, Validity};
+use tidemill_broker::format::FormatGate;
 use tidemill_broker::log::memory::{MemoryLog, Offsets};
 use tidemill_broker::log::state::{State, StateEntry};
 use tidemill_broker::log::{AppendError, Log, Sequence};
@@ -19,6 +20,7 @@ use tidemill_core::attach::{
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId, ReceiverId,
     StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest, WillOutcome,
 };
+use tidemill_core::format::StorageFormat;
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};
@@ -107,6 +109,7 @@ impl World {
         let owner = OwnerService::new(OwnerParts {
             homes: tokio::sync::mpsc::channel(1).0,
             has_peers: false,
+            format: FormatGate::at(StorageFormat::LATEST),
             retained: None,
             member: member.clone(),
             partitioning,

@@ -16,6 +16,7 @@ use tidemill_broker::cluster::lease::object::{observe, replacement};
 use tidemill_broker::cluster::lease::{LeaseConfig, LeaseCoordination};
 use tidemill_broker::cluster::peer::random_u64;
 use tidemill_broker::cluster::{ClusterView, Coordination, GroupCommand};
+use tidemill_broker::format::FormatGate;
 use tidemill_contract::names;
 use tidemill_core::member::{MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::lease::{LeaseContent, MemberLease};
@@ -123,6 +124,8 @@ impl Leases {
             group_count: GROUPS,
             timings: Some(timings),
             strict_identity: true,
+            format: FormatGate::default(),
+            allow_rollback: false,
         };
         let api = LeaseApi::with_config(CLUSTER, Some(&self.namespace), self.config.clone()).unwrap();
         let (coordination, driver) = LeaseCoordination::new(config, api);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::lease::{GroupLease, LeaseContent, LeaseKey, MemberLease, MemberState, NamedMember, View};
 use super::log_reach::LogAccess;
 use super::timings::Mode;
+use crate::format::FormatStatus;
 use crate::member::MemberId;
 use reader::Reader;
 
@@ -28,11 +29,13 @@ const ROUTE_DIGEST: &str = "tidemill.dev/route-digest";
 const VIEW_NUMBER: &str = "tidemill.dev/view-number";
 const MODE: &str = "tidemill.dev/mode";
 const TIMINGS: &str = "tidemill.dev/timings-ms";
-/// This and the next two begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
+/// This and the next three begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
 /// over.
 const LOG: &str = "tidemill.dev/log";
 const TROUBLES: &str = "tidemill.dev/troubles";
 const STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
+/// The active, the accepted and the supported storage format, with slashes between them.
+const STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 const EPOCH: &str = "tidemill.dev/epoch";
 const MEMBER_EPOCH: &str = "tidemill.dev/member-epoch";
 const VIEW_MEMBERS: &str = "tidemill.dev/view-members";
@@ -93,6 +96,7 @@ pub fn decode(key: &LeaseKey, fields: &LeaseFields) -> Result<LeaseContent, Deco
 
 fn encode_member(lease: &MemberLease) -> LeaseFields {
     let timings = lease.timings;
+    let FormatStatus { active, accepted, supported } = lease.formats;
     let container = lease.holder.as_ref().and_then(|holder| holder.container_id.clone()).unwrap_or_default();
     let reachable: Vec<_> = lease.reachable.iter().map(MemberId::as_str).collect();
     let annotations = [
@@ -115,6 +119,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
         (LOG, signed(lease, lease.log_access.map_or("", log_access_name))),
         (TROUBLES, signed(lease, &lease.troubles)),
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
+        (STORAGE_FORMAT, signed(lease, &format!("{active}/{accepted}/{supported}"))),
     ];
     LeaseFields {
         holder_identity: lease

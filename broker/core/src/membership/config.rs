@@ -2,6 +2,7 @@
 
 use super::lease::ProtocolRange;
 use super::timings::{Mode, Timings};
+use crate::format::FormatStatus;
 use crate::member::MemberId;
 
 #[derive(Debug, Clone)]
@@ -12,6 +13,8 @@ pub struct MembershipConfig {
     /// `host:port` under which peers reach this broker.
     pub endpoint: String,
     pub protocol: ProtocolRange,
+    /// The storage formats of this broker. The membership raises them when the cluster switches.
+    pub formats: FormatStatus,
     pub group_count: u16,
     /// The switch for [`super::hold`].
     pub mode: Mode,

@@ -35,6 +35,15 @@ impl Membership {
         let others: Vec<MemberId> =
             self.knowledge.members.keys().filter(|member| **member != self.config.member).cloned().collect();
         for member in others {
+            if self
+                .knowledge
+                .members
+                .get(&member)
+                .is_some_and(|known| self.is_too_old_to_join(&known.content))
+            {
+                self.expire(&member, now);
+                continue;
+            }
             match self.judge(&member, now) {
                 Judgement::MayExpire => self.expire(&member, now),
                 Judgement::NotBefore(at) => self.wake_at(at),

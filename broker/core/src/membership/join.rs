@@ -144,6 +144,7 @@ impl Membership {
             log_access: Some(self.log_access()),
             troubles: self.troubles.clone(),
             streams_revision: self.streams_revision,
+            formats: self.config.formats,
             declared_dead: None,
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::log_reach::LogAccess;
 use super::timings::{Mode, Timings};
+use crate::format::FormatStatus;
 use crate::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use crate::partition::PartitionGroup;
 
@@ -92,6 +93,7 @@ pub struct MemberLease {
     pub troubles: String,
     /// Of the streams that the holder captures, for the operator.
     pub streams_revision: u64,
+    pub formats: FormatStatus,
     /// UID of a pod that an administrator has declared dead. Brokers only read it.
     pub declared_dead: Option<String>,
 }
@@ -115,6 +117,7 @@ impl MemberLease {
             log_access: None,
             troubles: String::new(),
             streams_revision: 0,
+            formats: FormatStatus::default(),
             declared_dead: None,
         }
     }

@@ -128,6 +128,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.view_number != wanted.view_number
         || said.timings != wanted.timings
         || said.log_access != wanted.log_access
+        || said.formats != wanted.formats
         || said.holder != wanted.holder;
     if is_urgent {
         BootTime::ZERO

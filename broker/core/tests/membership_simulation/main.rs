@@ -11,6 +11,7 @@ mod deliver;
 mod earlier_faults;
 mod failure_schedules;
 mod faults;
+mod format_switch;
 mod happening;
 mod log_reach;
 mod mutations;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
@@ -82,6 +83,8 @@ pub(crate) struct World {
     pub(crate) log_works: Vec<bool>,
     /// A member whose release does not know what a way to the log is.
     pub(crate) older_release: Option<usize>,
+    /// The storage formats with which the next process of each member starts.
+    pub(crate) formats: Vec<FormatStatus>,
     pub(crate) checker: Checker,
     /// Owner epochs in the state of the groups: outlive the leases.
     pub(crate) stored_epochs: BTreeMap<PartitionGroup, OwnerEpoch>,
@@ -131,6 +134,7 @@ impl World {
             links: vec![vec![true; count]; count],
             log_works: vec![true; count],
             older_release: None,
+            formats: vec![FormatStatus::at_start(false); count],
             checker: Checker::default(),
             stored_epochs: BTreeMap::new(),
             queue: BinaryHeap::new(),
@@ -264,6 +268,7 @@ impl World {
             pod_uid: pod_uid.clone(),
             endpoint: format!("{}:7883", member(slot)),
             protocol: ProtocolRange { min: 1, max: 1 },
+            formats: self.formats[slot],
             group_count: GROUPS,
             mode,
             timings: self.setup.timings,

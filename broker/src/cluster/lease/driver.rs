@@ -18,6 +18,7 @@ use std::time::Duration;
 use tidemill_core::member::{Member, MemberEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::event::MembershipEvent;
+use tidemill_core::membership::format_switch::FormatBlocker;
 use tidemill_core::membership::lease::{
     LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
 };
@@ -110,6 +111,7 @@ impl LeaseDriver {
     /// Carries out everything that the protocol asks for. `Break`: the driver ends.
     fn poll_membership(&mut self) -> ControlFlow<()> {
         self.state.validity.set(self.membership.valid_until().0);
+        self.update_format();
         let mut flow = ControlFlow::Continue(());
         while let Some(event) = self.membership.poll_event() {
             if let MembershipEvent::Joined { member, epoch } = &event {
@@ -133,6 +135,19 @@ impl LeaseDriver {
         self.state.validity.set(self.membership.valid_until().0);
         self.publish_view();
         flow
+    }
+
+    /// Gives the format gate and the membership the newer of their two formats.
+    fn update_format(&mut self) {
+        let gate = &self.config.format;
+        self.membership.handle_stored_format(gate.current(), now());
+        gate.raise(self.membership.storage_format());
+        let reasons = self.membership.format_blockers(now()).into_iter().map(|blocker| match blocker {
+            FormatBlocker::OlderRelease(member) => format!("{member} runs an older release"),
+            FormatBlocker::AllowsRollback(member) => format!("{member} runs with allowRollback"),
+            FormatBlocker::Stopped(member) => format!("{member} has stopped and may run an older release"),
+        });
+        gate.set_waiting_for(reasons.collect());
     }
 
     fn handle_event(&mut self, event: MembershipEvent) -> ControlFlow<()> {

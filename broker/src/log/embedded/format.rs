@@ -13,6 +13,7 @@ pub(super) use header::{Base, Layout, SegmentHeader};
 pub(super) use segment_index::{IndexHeader, IndexRun, Run, RunKind, encode_index};
 
 use bytes::BufMut;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partitioning;
 
 /// First bytes of a segment.
@@ -21,7 +22,7 @@ const SEGMENT_MAGIC: [u8; 4] = *b"TMSG";
 const INDEX_MAGIC: [u8; 4] = *b"TMIX";
 /// First bytes of the file that keeps the partitioning.
 const PARTITIONING_MAGIC: [u8; 4] = *b"TMPG";
-/// The first version of each of them, and the newest of the partitioning.
+/// The first version of each of them.
 const VERSION_1: u16 = 1;
 /// The newest version of segments and indexes.
 const VERSION_2: u16 = 2;
@@ -113,11 +114,12 @@ fn put_number(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// The file that keeps how many partitions and groups the data directory was made with.
-pub(super) fn encode_partitioning(partitioning: Partitioning) -> Vec<u8> {
+/// The file that keeps how many partitions and groups the data directory was made with. Its version is the storage
+/// format of the whole directory.
+pub(super) fn encode_partitioning(partitioning: Partitioning, format: StorageFormat) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_slice(&PARTITIONING_MAGIC);
-    bytes.put_u16_le(VERSION_1);
+    bytes.put_u16_le(format.number());
     bytes.put_u16_le(partitioning.partition_count());
     bytes.put_u16_le(partitioning.group_count());
     bytes.put_u32_le(crc32c::crc32c(&bytes));
@@ -125,11 +127,19 @@ pub(super) fn encode_partitioning(partitioning: Partitioning) -> Vec<u8> {
 }
 
 pub(super) fn decode_partitioning(bytes: &[u8]) -> Result<Partitioning, FormatFault> {
+    decode_partitioning_and_format(bytes).map(|(partitioning, _)| partitioning)
+}
+
+pub(super) fn decode_partitioning_and_format(
+    bytes: &[u8],
+) -> Result<(Partitioning, StorageFormat), FormatFault> {
     let mut fields = Fields(bytes);
-    fields.begin(PARTITIONING_MAGIC, "a partitioning", VERSION_1)?;
+    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning", StorageFormat::LATEST.number())?;
     let (partitions, groups) = (fields.u16()?, fields.u16()?);
     fields.check_sum(bytes)?;
-    Partitioning::new(partitions, groups).map_err(|_| FormatFault::Value { field: "partitions" })
+    let partitioning =
+        Partitioning::new(partitions, groups).map_err(|_| FormatFault::Value { field: "partitions" })?;
+    Ok((partitioning, StorageFormat::from_number(version).ok_or(FormatFault::Value { field: "version" })?))
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@
 use super::committer::{Resume, new_salt, now_ms};
 use super::directory::{sync_directory, write_whole};
 use super::disk::Disk;
-use super::format::{Base, Layout, SegmentHeader, decode_partitioning, encode_partitioning};
+use super::format::{
+    Base, Layout, SegmentHeader, decode_partitioning, decode_partitioning_and_format, encode_partitioning,
+};
 use super::leaps::UNSYNCED_FILE;
 use super::metrics::EmbeddedMetrics;
 use super::recovery::{Rest, Scan, scan};
@@ -15,6 +17,7 @@ use crate::log::logs::{LogId, OpenLogError, StreamName};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, Partitioning};
 
 const PARTITIONING_FILE: &str = "partitioning";
@@ -155,7 +158,7 @@ pub(super) fn check_partitioning(
         Ok(bytes) => decode_partitioning(&bytes)
             .map_err(|fault| OpenStorageError::Damaged { path, reason: fault.to_string() })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return write_whole(&path, &encode_partitioning(partitioning))
+            return write_whole(&path, &encode_partitioning(partitioning, StorageFormat::V1))
                 .map_err(|source| OpenStorageError::Io { path, source });
         }
         Err(source) => return Err(OpenStorageError::Io { path, source }),
@@ -170,6 +173,21 @@ pub(super) fn check_partitioning(
         partitions: partitioning.partition_count(),
         groups: partitioning.group_count(),
     })
+}
+
+/// Records `wanted` as the storage format of the directory, unless it has a newer one. Returns the recorded format.
+pub(super) fn raise_format(
+    directory: &Path,
+    wanted: StorageFormat,
+) -> Result<StorageFormat, OpenStorageError> {
+    let path = directory.join(PARTITIONING_FILE);
+    let io = |source| OpenStorageError::Io { path: path.clone(), source };
+    let (partitioning, stored) = decode_partitioning_and_format(&std::fs::read(&path).map_err(io)?)
+        .map_err(|fault| OpenStorageError::Damaged { path: path.clone(), reason: fault.to_string() })?;
+    if stored < wanted {
+        write_whole(&path, &encode_partitioning(partitioning, wanted)).map_err(io)?;
+    }
+    Ok(stored.max(wanted))
 }
 
 /// Opens all segments in `directory`, or begins the first. Of the sealed ones only headers are read, so that it takes

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::{
     CONTAINER, DECLARED_DEAD, DecodeError, ENDPOINT, EPOCH, FORMAT, LOG, LeaseFields, MEMBER_EPOCH, MODE,
-    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STREAMS_REVISION, TIMINGS, TROUBLES, VERDICT,
-    VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
+    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STORAGE_FORMAT, STREAMS_REVISION, TIMINGS, TROUBLES,
+    VERDICT, VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
 };
+use crate::format::{FormatStatus, StorageFormat};
 use crate::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use crate::membership::lease::{
     GroupLease, Holder, MemberLease, MemberState, NamedMember, ProtocolRange, Verdict, View,
@@ -61,6 +62,7 @@ impl<'a> Reader<'a> {
         };
         let troubles = self.signed(TROUBLES, holder.as_ref()).to_owned();
         let streams_revision = self.signed(STREAMS_REVISION, holder.as_ref()).parse().unwrap_or_default();
+        let formats = formats_of(self.signed(STORAGE_FORMAT, holder.as_ref())).unwrap_or_default();
         Ok(MemberLease {
             holder,
             epoch,
@@ -76,6 +78,7 @@ impl<'a> Reader<'a> {
             log_access,
             troubles,
             streams_revision,
+            formats,
             declared_dead,
         })
     }
@@ -213,4 +216,14 @@ fn incarnation_of(text: &str, field: &'static str) -> Result<Incarnation, Decode
 
 fn parse<T: std::str::FromStr>(text: &str, field: &'static str) -> Result<T, DecodeError> {
     text.parse().map_err(|_| DecodeError::Field { field })
+}
+
+/// A format of a later release counts as the latest one of this release. The later release keeps this broker out.
+fn formats_of(text: &str) -> Option<FormatStatus> {
+    let mut numbers = text.split('/');
+    let mut next = || {
+        let number: u16 = numbers.next()?.parse().ok()?;
+        StorageFormat::from_number(number.min(StorageFormat::LATEST.number()))
+    };
+    Some(FormatStatus { active: next()?, accepted: next()?, supported: next()? })
 }

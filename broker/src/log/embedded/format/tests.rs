@@ -170,10 +170,19 @@ fn an_index_of_another_segment_is_not_believed() {
 #[test]
 fn version_1_of_the_partitioning_keeps_its_bytes() {
     let partitioning = Partitioning::new(32, 16).unwrap();
-    let bytes = encode_partitioning(partitioning);
+    let bytes = encode_partitioning(partitioning, StorageFormat::V1);
 
     assert_eq!(hex(&bytes), "544d504701002000100065c2becd");
     assert_eq!(decode_partitioning(&bytes), Ok(partitioning));
+}
+
+#[test]
+fn version_2_of_the_partitioning_keeps_its_bytes() {
+    let partitioning = Partitioning::new(32, 16).unwrap();
+    let bytes = encode_partitioning(partitioning, StorageFormat::V2);
+
+    assert_eq!(hex(&bytes), "544d5047020020001000bf0902f9");
+    assert_eq!(decode_partitioning_and_format(&bytes), Ok((partitioning, StorageFormat::V2)));
 }
 
 #[test]

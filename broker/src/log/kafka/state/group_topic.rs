@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::topics::TopicId;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_kafka::{
     Consumer, Fetch, Isolation, ReaderOptions, Stored, TransactionalProducer, assigned_consumer,
@@ -29,7 +30,7 @@ pub(super) struct GroupTopic {
     group: PartitionGroup,
     /// Each with the key of its stamped record.
     partitions: BTreeMap<Partition, Bytes>,
-    stamp: Stamp,
+    log: Option<TopicId>,
 }
 
 /// A producer that has fenced all others of its group, and what shows it in each partition.
@@ -58,21 +59,41 @@ impl GroupTopic {
         log: Option<TopicId>,
     ) -> Self {
         let name = state.settings.topics.state();
-        let stamp = Stamp { partitions: state.settings.partitioning.partition_count(), log };
         let partitions =
             partitions.into_iter().map(|partition| (partition, stamped_key(partition))).collect();
-        Self { state, name, group, partitions, stamp }
+        Self { state, name, group, partitions, log }
     }
 
     /// What this owner writes.
-    pub(super) fn stamp(&self) -> &Stamp {
-        &self.stamp
+    pub(super) fn stamp(&self) -> Stamp {
+        let settings = &self.state.settings;
+        Stamp {
+            format: settings.format.current().number(),
+            partitions: settings.partitioning.partition_count(),
+            log: self.log.clone(),
+        }
+    }
+
+    /// Continues in the storage format of a stored state. Ends the broker if this release does not support it.
+    pub(super) fn adopt_format(&self, stamp: &Stamp) -> Result<(), String> {
+        if let Some(format) = StorageFormat::from_number(stamp.format) {
+            self.state.settings.format.raise(format);
+            return Ok(());
+        }
+        let reason = format!(
+            "{} has storage format {}, and this release supports up to {}: run a newer release",
+            self.name,
+            stamp.format,
+            StorageFormat::LATEST
+        );
+        self.state.check.refuse(reason.clone());
+        Err(reason)
     }
 
     /// Ends the broker if a state with this stamp was written for another number of partitions: sessions would be looked for
     /// in the wrong ones. Releases that write no stamp use all that the topic has.
     pub(super) fn check_partitions(&self, stamp: Option<&Stamp>) -> Result<(), String> {
-        let (name, configured) = (&self.name, usize::from(self.stamp.partitions));
+        let (name, configured) = (&self.name, usize::from(self.stamp().partitions));
         let stored = match stamp {
             Some(stamp) => stamp.partitions.into(),
             None => {
@@ -134,7 +155,7 @@ impl GroupTopic {
     ) -> BaseRecord<'a, [u8], [u8]> {
         let mut record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
         if self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
-            record = record.headers(self.stamp.headers());
+            record = record.headers(self.stamp().headers());
         }
         match value {
             Some(value) => record.payload(value),

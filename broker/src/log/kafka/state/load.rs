@@ -78,8 +78,9 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
     }
     let mut of_other_log = Vec::new();
     for part in parts.iter().filter(|part| part.values.contains_key(&part.stamped_key[..])) {
+        part.stamp.as_ref().map_or(Ok(()), |stamp| topic.adopt_format(stamp))?;
         topic.check_partitions(part.stamp.as_ref())?;
-        if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(topic.stamp())) {
+        if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(&topic.stamp())) {
             of_other_log.push(part.partition);
         }
     }

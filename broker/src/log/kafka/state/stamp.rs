@@ -2,10 +2,14 @@
 //! record, which is part of every commit. Releases that do not know it neither read nor write it.
 //!
 //! Format 1, as text: `1 <partitions> <id of the log's topic>`; the id is empty if Kafka gives none.
+//!
+//! From storage format 2 on: `1 0 <storage format> <partitions> <id of the log's topic>`. Commit `d4fde9e` skips a stamp of
+//! another version, but exits when the number of partitions differs from its own. The zero makes it exit.
 
 use bytes::Bytes;
 use rdkafka::message::{BorrowedMessage, Header, Headers as _, Message as _, OwnedHeaders};
 use tidemill_contract::topics::TopicId;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_core::state::key::StateKey;
 
@@ -13,6 +17,8 @@ const HEADER: &str = "tidemill.stamp";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stamp {
+    /// The number of a [`StorageFormat`], which may be of a later release.
+    pub(super) format: u16,
     pub(super) partitions: u16,
     pub(super) log: Option<TopicId>,
 }
@@ -38,12 +44,23 @@ impl Stamp {
     }
 
     fn encode(&self) -> String {
-        format!("1 {} {}", self.partitions, self.log.as_ref().map_or("", |id| &id.0))
+        let Self { format, partitions, log } = self;
+        let log = log.as_ref().map_or("", |id| &id.0);
+        if *format == StorageFormat::V1.number() {
+            format!("1 {partitions} {log}")
+        } else {
+            format!("1 0 {format} {partitions} {log}")
+        }
     }
 
     fn decode(text: &str) -> Option<Self> {
-        let (partitions, log) = text.strip_prefix("1 ")?.split_once(' ')?;
+        let (format, rest) = match text.strip_prefix("1 0 ") {
+            Some(rest) => rest.split_once(' ')?,
+            None => ("1", text.strip_prefix("1 ")?),
+        };
+        let (partitions, log) = rest.split_once(' ')?;
         Some(Self {
+            format: format.parse().ok()?,
             partitions: partitions.parse().ok()?,
             log: (!log.is_empty()).then(|| TopicId(log.to_owned())),
         })
@@ -58,7 +75,17 @@ mod tests {
     fn format_1_keeps_its_bytes() {
         for (log, text) in [(Some("7Tm1bqXqTVmJv0u6oUQ2sA"), "1 32 7Tm1bqXqTVmJv0u6oUQ2sA"), (None, "1 32 ")]
         {
-            let stamp = Stamp { partitions: 32, log: log.map(|id| TopicId(id.to_owned())) };
+            let stamp = Stamp { format: 1, partitions: 32, log: log.map(|id| TopicId(id.to_owned())) };
+
+            assert_eq!(stamp.encode(), text);
+            assert_eq!(Stamp::decode(text), Some(stamp));
+        }
+    }
+
+    #[test]
+    fn storage_format_2_keeps_its_bytes() {
+        for (log, text) in [(Some("7Tm1bq"), "1 0 2 32 7Tm1bq"), (None, "1 0 2 32 ")] {
+            let stamp = Stamp { format: 2, partitions: 32, log: log.map(|id| TopicId(id.to_owned())) };
 
             assert_eq!(stamp.encode(), text);
             assert_eq!(Stamp::decode(text), Some(stamp));

@@ -1,0 +1,66 @@
+//! The format gate: the storage format that this broker may write. See `docs/decisions/0020-format-gate.md`.
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tidemill_contract::admin::StorageFormatStatus;
+use tidemill_core::format::StorageFormat;
+use tokio::sync::watch;
+
+/// The storage format that this broker writes. It never decreases. Clones share it.
+///
+/// A broker reads every format that it supports. It writes bytes of a format only when [`Self::current`] has reached it.
+#[derive(Debug, Clone, Default)]
+pub struct FormatGate {
+    current: watch::Sender<StorageFormat>,
+    waiting_for: Arc<Mutex<Vec<String>>>,
+}
+
+impl FormatGate {
+    /// A gate that has reached `format`.
+    #[must_use]
+    pub fn at(format: StorageFormat) -> Self {
+        Self { current: watch::Sender::new(format), waiting_for: Arc::default() }
+    }
+
+    #[must_use]
+    pub fn current(&self) -> StorageFormat {
+        *self.current.borrow()
+    }
+
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<StorageFormat> {
+        self.current.subscribe()
+    }
+
+    /// Switches to `format` if it is newer than the current one.
+    pub fn raise(&self, format: StorageFormat) {
+        let is_raised = self.current.send_if_modified(|current| {
+            let is_newer = format > *current;
+            *current = format.max(*current);
+            is_newer
+        });
+        if is_raised {
+            tracing::info!(
+                format = format.number(),
+                "storage format is active; older releases cannot open the store"
+            );
+        }
+    }
+
+    /// Sets the reasons why the gate has not reached the latest format, for the status.
+    pub fn set_waiting_for(&self, reasons: Vec<String>) {
+        *self.waiting_for.lock() = reasons;
+    }
+
+    #[must_use]
+    pub fn status(&self) -> StorageFormatStatus {
+        let active = self.current();
+        let waiting_for =
+            if active < StorageFormat::LATEST { self.waiting_for.lock().clone() } else { Vec::new() };
+        StorageFormatStatus {
+            active: active.number(),
+            supported: StorageFormat::LATEST.number(),
+            waiting_for,
+        }
+    }
+}
