@@ -89,6 +89,8 @@ pub struct Membership {
     desired: Desired,
     ready: bool,
     container_id: Option<String>,
+    /// The container that the lease named before this process. The status of the pod may still show it as running.
+    former_container_id: Option<String>,
     reachable: BTreeSet<MemberId>,
     route_digest: u128,
     cut_off: CutOff,
@@ -119,6 +121,7 @@ impl Membership {
             desired: Desired::Serve,
             ready: false,
             container_id: None,
+            former_container_id: None,
             reachable: BTreeSet::new(),
             route_digest: 0,
             cut_off: CutOff::default(),
@@ -324,8 +327,8 @@ impl Membership {
         }
     }
 
-    /// All members whose lease has a holder, including this one. A lease that was deleted and created again counts as
-    /// held until its last holder is dead.
+    /// All members whose lease has a holder, including this one. A lease that was deleted counts as held until its last
+    /// holder is dead, whether it was created again or not.
     #[must_use]
     pub fn members(&self, now: BootTime) -> BTreeMap<MemberId, KnownMember> {
         let mut members = BTreeMap::new();
@@ -337,6 +340,11 @@ impl Membership {
             let Some(member) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { continue };
             let renewed = if known.is_renewed(now) { Renewed::Lately } else { Renewed::NotLately };
             members.insert(id.clone(), KnownMember { member, epoch: lease.epoch, renewed, lease });
+        }
+        for (lease, _) in self.deleted_leases(now) {
+            let Some(member) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { continue };
+            let (epoch, renewed, lease) = (lease.epoch, Renewed::NotLately, lease.clone());
+            members.insert(member.id.clone(), KnownMember { member, epoch, renewed, lease });
         }
         members
     }

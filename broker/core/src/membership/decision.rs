@@ -85,6 +85,10 @@ impl Membership {
                 flips_at = flips_at.min(known.since + known.content.timings.duration);
             }
         }
+        for (lease, until) in self.deleted_leases(now) {
+            unrenewed.extend(lease.holder.as_ref().map(|holder| holder.member.id.clone()));
+            flips_at = flips_at.min(until);
+        }
         self.wake_at(flips_at);
         if self.knowledge.take_changed() || unrenewed != self.unrenewed {
             self.unrenewed = unrenewed;

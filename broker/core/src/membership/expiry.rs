@@ -108,6 +108,22 @@ impl Membership {
         [remembered, named].into_iter().flatten().find(|lost| !self.knowledge.is_dead(member, lost.epoch))
     }
 
+    /// The last content of each deleted member lease whose holder may still be valid, and the time at which that ends.
+    ///
+    /// The holder cannot renew a deleted lease. It can renew one that was created again, and this broker can miss that
+    /// for one lease duration before it stops renewing itself. So the holder counts for one more duration.
+    pub(super) fn deleted_leases(&self, now: BootTime) -> impl Iterator<Item = (&MemberLease, BootTime)> {
+        self.knowledge.deleted.iter().filter_map(move |(member, deleted_at)| {
+            let lease = self.knowledge.last_held.get(member)?;
+            let validity = match lease.mode {
+                Mode::Disconnect => lease.timings.duration,
+                Mode::Hold => lease.timings.hold_limit + HOLD_MARGIN,
+            };
+            let until = *deleted_at + validity + self.timings().duration;
+            (now < until && !self.knowledge.is_dead(member, lease.epoch)).then_some((lease, until))
+        })
+    }
+
     fn is_proved_dead(&self, member: &MemberId, lease: &MemberLease) -> bool {
         let Some(holder) = &lease.holder else { return false };
         if lease.declared_dead.as_ref() == Some(&holder.pod_uid) {

@@ -36,6 +36,10 @@ impl Membership {
             Judgement::NeedsConsent(at) => return self.wake_at(at),
             Judgement::NoHolder => return,
         }
+        if self.boots == 0 {
+            let former = self.knowledge.last_held.get(&self.config.member);
+            self.former_container_id = former.and_then(|lease| lease.holder.as_ref()?.container_id.clone());
+        }
         let named = NamedMember {
             member: Member { id: self.config.member.clone(), incarnation: self.next_incarnation() },
             epoch: self.next_epoch(version, stored_epoch),
@@ -129,7 +133,10 @@ impl Membership {
             holder: Some(Holder {
                 member: named.member.clone(),
                 pod_uid: self.config.pod_uid.clone(),
-                container_id: self.container_id.clone(),
+                container_id: self
+                    .container_id
+                    .clone()
+                    .filter(|_| self.container_id != self.former_container_id),
             }),
             epoch: named.epoch,
             renewal,

@@ -44,6 +44,8 @@ pub(super) struct Knowledge {
     pub(super) pods: BTreeMap<MemberId, PodStatus>,
     /// The last content of each member lease with a holder. Stays when the lease is deleted.
     pub(super) last_held: BTreeMap<MemberId, MemberLease>,
+    /// Member leases that were deleted and not created again, with the time at which that became known.
+    pub(super) deleted: BTreeMap<MemberId, BootTime>,
     /// The last holder of each member lease, and the first version that names it.
     holders: BTreeMap<MemberId, (Incarnation, ResourceVersion)>,
     /// The highest epochs of each member, in rising order, with the times at which they became known.
@@ -82,7 +84,7 @@ impl Knowledge {
             .map(|(key, _)| key.clone())
             .collect();
         for key in gone {
-            self.remove(&key);
+            self.remove(&key, now);
         }
         for object in objects {
             let newest = self.seen.get(&object.key).copied();
@@ -97,7 +99,7 @@ impl Knowledge {
     /// Takes a deletion from the watch.
     pub(super) fn forget(&mut self, key: &LeaseKey, version: ResourceVersion, now: BootTime) {
         if self.seen.get(key).is_none_or(|seen| seen.version <= version) {
-            self.remove(key);
+            self.remove(key, now);
             self.seen.insert(key.clone(), Seen { version, at: now });
         }
     }
@@ -168,10 +170,14 @@ impl Knowledge {
         std::mem::take(&mut self.changed)
     }
 
-    fn remove(&mut self, key: &LeaseKey) {
+    fn remove(&mut self, key: &LeaseKey, now: BootTime) {
         self.changed = true;
         match key {
-            LeaseKey::Member(member) => drop(self.members.remove(member)),
+            LeaseKey::Member(member) => {
+                if self.members.remove(member).is_some() {
+                    self.deleted.insert(member.clone(), now);
+                }
+            }
             LeaseKey::Group(group) => drop(self.groups.remove(group)),
             LeaseKey::View => self.views.newest = None,
         }
@@ -182,6 +188,7 @@ impl Knowledge {
         self.seen.insert(key.clone(), Seen { version, at: now });
         match (key, content) {
             (LeaseKey::Member(member), LeaseContent::Member(lease)) => {
+                self.deleted.remove(&member);
                 self.raise_epoch(&member, lease.epoch, now);
                 if let Some(incarnation) = lease.incarnation() {
                     if self.holders.get(&member).is_none_or(|(known, _)| *known != incarnation) {
@@ -208,7 +215,7 @@ impl Knowledge {
             }
             // The content is of another kind than the key, which is a bug of the caller. The object counts as missing.
             (key, LeaseContent::Member(_) | LeaseContent::Group(_) | LeaseContent::View(_)) => {
-                self.remove(&key)
+                self.remove(&key, now)
             }
         }
     }

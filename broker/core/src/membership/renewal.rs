@@ -96,7 +96,12 @@ impl Membership {
         if self.desired != Desired::Leave || owns || !self.outbox.may_write(&key, now) {
             return;
         }
-        let Some(known) = self.knowledge.members.get(&self.config.member) else { return };
+        let Some(known) = self.knowledge.members.get(&self.config.member) else {
+            // The lease was deleted, for example with its cluster, so there is nothing to release.
+            self.outbox.cancel_unsent();
+            self.phase = Phase::Left;
+            return self.outbox.emit(MembershipEvent::Left);
+        };
         let version = known.version;
         let epoch = MemberEpoch(self.knowledge.epoch_max(&named.member.id).0 + 1);
         self.write(key, version, LeaseContent::Member(MemberLease::vacant(epoch)), Purpose::Leave, now);

@@ -293,7 +293,7 @@ fn f17_a_member_whose_lease_was_recreated_joins_above_every_epoch_that_others_re
 
         world.expect_settled_within(14);
         assert!(world.process(2).own.as_ref().unwrap().epoch > before.epoch);
-        world.run_safely(12);
+        world.run_safely(14);
         world.expect_balance().unwrap();
     });
 }

@@ -7,6 +7,7 @@
 mod aftermath;
 mod api;
 mod checker;
+mod deaths;
 mod deliver;
 mod earlier_faults;
 mod failure_schedules;
