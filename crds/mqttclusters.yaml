@@ -837,7 +837,7 @@ spec:
                     minimum: 1
                     type: integer
                   mailboxBytes:
-                    description: "Maximum size of the messages that wait for one connection, in bytes. Default: 1 MiB."
+                    description: "Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
@@ -847,7 +847,7 @@ spec:
                     minimum: 1
                     type: integer
                   maximumPacketBytes:
-                    description: "Maximum size of an MQTT packet from a client, in bytes. Default: 1 MiB."
+                    description: "Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with `kafka`."
                     maximum: 268435455
                     minimum: 128
                     type: integer

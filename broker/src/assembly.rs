@@ -208,7 +208,7 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
     LinkTerms {
         cluster: config.cluster.0.clone(),
         partitioning,
-        packet_bytes_max: usize::try_from(config.limits.maximum_packet_bytes).unwrap_or(usize::MAX),
+        packet_bytes_max: usize::try_from(config.maximum_packet_bytes()).unwrap_or(usize::MAX),
     }
 }
 

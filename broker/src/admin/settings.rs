@@ -6,6 +6,8 @@ const HIDDEN: &str = "(hidden)";
 
 pub(super) fn without_secrets(config: &Config) -> Config {
     let mut config = config.clone();
+    config.limits.maximum_packet_bytes = Some(config.maximum_packet_bytes());
+    config.limits.mailbox_bytes = Some(config.mailbox_bytes());
     let (mut values, mut urls) = (Vec::new(), Vec::new());
     for call in config.auth.http.iter_mut().flat_map(|http| http.login.iter_mut().chain(&mut http.rights)) {
         values.extend(call.headers.values_mut().chain(call.body.values_mut()));

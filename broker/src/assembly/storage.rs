@@ -125,7 +125,7 @@ async fn connect(
 ) -> Result<Arc<KafkaStorage>, StorageError> {
     let topics = Topics::new(topic_prefix(config, kafka, environment));
     let member = config.member.as_deref();
-    let settings = KafkaSettings::new(kafka, member, topics, config.limits.maximum_packet_bytes)?;
+    let settings = KafkaSettings::new(kafka, member, topics, config.maximum_packet_bytes())?;
     let settings = KafkaSettings { format, ..settings };
     if kafka.replication_factor == 1 {
         tracing::warn!(

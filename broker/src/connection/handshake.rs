@@ -129,7 +129,7 @@ impl Handshake<'_> {
     /// Reads CONNECT, logs in, attaches at the owner and queues CONNACK, also for a refusal. Not cancel-safe, but nothing is
     /// left behind when it is dropped.
     pub(super) async fn run(mut self) -> Result<Connected, HandshakeError> {
-        let packet_bytes_max = self.services.limits.maximum_packet_bytes;
+        let packet_bytes_max = self.services.packet_bytes_max;
         let mut codec = Codec::new(DecodeLimits {
             connect_bytes_max: CONNECT_BYTES_MAX.min(packet_bytes_max),
             packet_bytes_max,

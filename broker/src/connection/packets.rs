@@ -122,9 +122,8 @@ impl Connection {
     /// Whether the record of a message is larger than a log takes: with a topic by alias and a long client id it can be
     /// much larger than its packet.
     fn is_too_large(&self, message: &Message) -> bool {
-        let limits = &self.services.limits;
         let record_bytes = message.bytes() + message.publisher.len() + RECORD_FIELDS_BYTES;
-        record_bytes as u64 > u64::from(limits.maximum_packet_bytes) + u64::from(RECORD_OVERHEAD_BYTES)
+        record_bytes as u64 > u64::from(self.services.packet_bytes_max) + u64::from(RECORD_OVERHEAD_BYTES)
     }
 
     /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those

@@ -24,6 +24,8 @@ pub struct Services {
     pub own: Member,
 
     pub limits: Limits,
+    /// `limits.maximumPacketBytes` or its default.
+    pub packet_bytes_max: u32,
     pub shared_subscriptions: SharedSubscriptions,
     pub mqtt: Mqtt,
     pub payload_format: PayloadFormat,
@@ -87,6 +89,7 @@ impl Services {
             own,
 
             limits: config.limits.clone(),
+            packet_bytes_max: config.maximum_packet_bytes(),
             shared_subscriptions: config.shared_subscriptions.clone(),
             mqtt: config.mqtt.clone(),
             payload_format: if config.mqtt.check_payload_format {
@@ -113,7 +116,7 @@ impl Services {
     pub fn mailbox_limits(config: &Config) -> MailboxLimits {
         MailboxLimits {
             messages: usize::try_from(config.limits.mailbox_messages).unwrap_or(usize::MAX),
-            bytes: usize::try_from(config.limits.mailbox_bytes).unwrap_or(usize::MAX),
+            bytes: usize::try_from(config.mailbox_bytes()).unwrap_or(usize::MAX),
         }
     }
 

@@ -77,7 +77,7 @@ pub(super) async fn answer(
         return Err(Failure::unavailable("limits.memoryBytes is reached"));
     }
     let key = request.headers().get("idempotency-key").cloned();
-    let bytes_max = (2 * services.limits.maximum_packet_bytes as usize).clamp(BODY_BYTES, TOTAL_BYTES_MAX);
+    let bytes_max = (2 * services.packet_bytes_max as usize).clamp(BODY_BYTES, TOTAL_BYTES_MAX);
     // It keeps its room until the messages are stored.
     let body = api.bodies.read(request, bytes_max).await?;
     let (drafts, is_batch) = match trimmed(&body) {
@@ -156,7 +156,7 @@ impl Envelope<'_> {
             publish_time_ms: self.now_ms,
             skips_group_queues: false,
         };
-        let (bytes, bytes_max) = (frame_bytes + message.bytes(), self.services.limits.maximum_packet_bytes);
+        let (bytes, bytes_max) = (frame_bytes + message.bytes(), self.services.packet_bytes_max);
         if bytes > bytes_max as usize {
             let detail = format!("the message takes {bytes} bytes, limits.maximumPacketBytes is {bytes_max}");
             return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, detail));

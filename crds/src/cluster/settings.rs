@@ -35,7 +35,7 @@ pub struct Mqtt {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
-    /// Maximum size of an MQTT packet from a client, in bytes. Default: 1 MiB.
+    /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with `kafka`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 128, max = 268_435_455))]
     pub maximum_packet_bytes: Option<u32>,
@@ -55,7 +55,7 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_messages: Option<u32>,
-    /// Maximum size of the messages that wait for one connection, in bytes. Default: 1 MiB.
+    /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_bytes: Option<u32>,

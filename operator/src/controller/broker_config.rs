@@ -2,8 +2,11 @@
 //!
 //! Only what differs from the defaults is written: a newer operator that knows more keys writes the same file for the
 //! same spec, so that upgrading it restarts no broker, and an older broker never meets a key it does not know.
+//! `limits.maximumPacketBytes` and `limits.mailboxBytes` are written whenever the spec sets them, because their defaults
+//! differ between broker images.
 
 pub(crate) mod access;
+pub(crate) mod hash;
 pub(crate) mod kafka;
 mod settings;
 pub(crate) mod streams;
@@ -13,7 +16,6 @@ use std::path::PathBuf;
 use tidemill_contract::config::{self, Config, Coordination, Kafka, Membership, PeerTls, Peers};
 use tidemill_contract::{names, ports};
 use tidemill_crds::MqttClusterSpec;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// Mount path of the ConfigMap.
 pub(crate) const CONFIG_DIRECTORY: &str = "/etc/tidemill";
@@ -153,12 +155,6 @@ fn without_equal(value: &mut Value, default: &Value) {
         let emptied = entry.is_object() && entry.as_object().is_some_and(serde_json::Map::is_empty);
         entry != default && !emptied
     });
-}
-
-/// A hash of the config file's content; another one means that the brokers must be restarted. It does not depend on how
-/// YAML is printed.
-pub(crate) fn config_hash(config: &Config) -> String {
-    format!("{:032x}", xxh3_128(config_document(config).to_string().as_bytes()))
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
-use crate::controller::broker_config::config_hash;
+use crate::controller::broker_config::hash::{ConfigHash, template_hash};
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
-use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::streams::StreamPlan;
 use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
 use crate::controller::users::files::read_files;
@@ -54,6 +53,7 @@ pub struct Plan {
     /// Replicas of the StatefulSet after this pass. A cluster that shrinks reaches the number of its spec step by step.
     pub replicas: i32,
     pub image: String,
+    pub config_hash: ConfigHash,
     /// Existing leases are not in it: only brokers write them.
     pub missing_leases: Vec<LeaseToCreate>,
     /// Names of the leases that brokers may write.
@@ -82,9 +82,11 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         .or_else(|| current.and_then(current_image))
         .unwrap_or_else(|| default_image.to_owned());
     let replicas = next_replicas(cluster, observed, &membership);
+    let with_same_image = current.filter(|current| current_image(current).as_ref() == Some(&image));
+    let config_hash = ConfigHash::new(&cluster.config, with_same_image);
     let operation = match current {
         None => Operation::Create,
-        Some(current) => operation(cluster, current, &image),
+        Some(current) => operation(cluster, current, &image, &config_hash),
     };
     let lease_names = lease_names(cluster);
     let granted_leases = lease_names
@@ -96,6 +98,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         operation,
         replicas,
         image,
+        config_hash,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
         certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
@@ -178,7 +181,7 @@ fn next_replicas(cluster: &ValidatedCluster, observed: &Observed, membership: &M
     if pods_gone && (groups_moved || nobody_ready) { present - 1 } else { present }
 }
 
-fn operation(cluster: &ValidatedCluster, current: &StatefulSet, image: &str) -> Operation {
+fn operation(cluster: &ValidatedCluster, current: &StatefulSet, image: &str, hash: &ConfigHash) -> Operation {
     let present = current_replicas(current);
     if cluster.replicas > present {
         return Operation::Expand;
@@ -186,13 +189,7 @@ fn operation(cluster: &ValidatedCluster, current: &StatefulSet, image: &str) -> 
     if cluster.replicas < present {
         return Operation::Shrink;
     }
-    let template = current.spec.as_ref().map(|spec| &spec.template);
-    let hash = template
-        .and_then(|template| template.metadata.as_ref())
-        .and_then(|metadata| metadata.annotations.as_ref())
-        .and_then(|annotations| annotations.get(ANNOTATION_CONFIG));
-    let same =
-        hash == Some(&config_hash(&cluster.config)) && current_image(current).as_deref() == Some(image);
+    let same = template_hash(current) == Some(&hash.text) && current_image(current).as_deref() == Some(image);
     if same && is_settled(current) { Operation::Steady } else { Operation::Roll }
 }
 

@@ -52,7 +52,7 @@ fn numbers(cluster: &ValidatedCluster) -> Option<(&Topics, TopicNumbers)> {
         partitions: kafka.partitions,
         replication_factor: kafka.replication_factor,
         min_in_sync_replicas: kafka.min_in_sync_replicas,
-        maximum_packet_bytes: cluster.config.limits.maximum_packet_bytes,
+        maximum_packet_bytes: cluster.config.maximum_packet_bytes(),
     };
     Some((names, numbers))
 }

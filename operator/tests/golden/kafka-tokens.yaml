@@ -57,6 +57,8 @@ metadata:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    tidemill.dev/config-hash-version: "2"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo

@@ -139,6 +139,18 @@ impl Config {
         given.unwrap_or_else(|| default_partition_groups(self.partition_count()))
     }
 
+    /// `limits.maximumPacketBytes` or its default. Kafka rejects records above about 1 MiB unless it is configured otherwise.
+    #[must_use]
+    pub fn maximum_packet_bytes(&self) -> u32 {
+        self.limits.maximum_packet_bytes.unwrap_or(if self.kafka.is_some() { 1 << 20 } else { 16 << 20 })
+    }
+
+    /// `limits.mailboxBytes` or its default, which has room for a 16 MiB message and for the messages around it.
+    #[must_use]
+    pub fn mailbox_bytes(&self) -> u32 {
+        self.limits.mailbox_bytes.unwrap_or(32 << 20)
+    }
+
     fn check_partitioning(&self) -> Result<(), ConfigError> {
         let (partitions, groups) = (self.partition_count(), self.group_count());
         let (partitions_key, groups_key, groups_allowed) = match &self.kafka {
@@ -164,7 +176,7 @@ impl Config {
 
     fn check_limits(&self) -> Result<(), ConfigError> {
         let limits = &self.limits;
-        let packet = u64::from(limits.maximum_packet_bytes);
+        let packet = u64::from(self.maximum_packet_bytes());
         range("limits.maximumPacketBytes", packet, 128..=268_435_455, "128 to 268435455")?;
         if self.kafka.is_some() {
             let allowed = "128 to 103809024 with kafka, which refuses requests above 100 MiB";
@@ -178,7 +190,7 @@ impl Config {
         for (key, value) in [
             ("limits.connections", limits.connections),
             ("limits.mailboxMessages", limits.mailbox_messages),
-            ("limits.mailboxBytes", limits.mailbox_bytes),
+            ("limits.mailboxBytes", self.mailbox_bytes()),
             ("limits.subscriptions", limits.subscriptions),
             ("limits.pendingConnections", limits.pending_connections),
             ("limits.connectionsPerSecond", limits.connections_per_second.unwrap_or(1)),

@@ -221,8 +221,10 @@ impl Default for Mqtt {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Limits {
-    /// Maximum size of an MQTT packet from a client, in bytes.
-    pub maximum_packet_bytes: u32,
+    /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with `kafka`. Read it with
+    /// [`Config::maximum_packet_bytes`](super::Config::maximum_packet_bytes).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maximum_packet_bytes: Option<u32>,
     /// Maximum number of connections.
     pub connections: u32,
     /// Maximum number of QoS 1 and 2 messages from a client that are not acknowledged yet. 5.0 clients get it as
@@ -232,8 +234,9 @@ pub struct Limits {
     pub in_flight: u16,
     /// Maximum number of messages in memory that wait for one connection.
     pub mailbox_messages: u32,
-    /// Maximum size of the messages that wait for one connection, in bytes.
-    pub mailbox_bytes: u32,
+    /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mailbox_bytes: Option<u32>,
     /// Maximum number of subscriptions of one session.
     pub subscriptions: u32,
     /// Maximum memory for retained messages, in bytes.
@@ -260,12 +263,12 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            maximum_packet_bytes: 1 << 20,
+            maximum_packet_bytes: None,
             connections: 1_000_000,
             receive_maximum: 1_000,
             in_flight: 100,
             mailbox_messages: 1_000,
-            mailbox_bytes: 1 << 20,
+            mailbox_bytes: None,
             subscriptions: 10_000,
             retained_bytes: 256 << 20,
             pending_connections: 20_000,

@@ -90,7 +90,7 @@ pub(super) fn acceptance(services: &Services, connect: &Connect, client_id: &Byt
         session_expiry_secs: (asked_secs > services.max_expiry_secs).then_some(services.max_expiry_secs),
         receive_maximum: NonZeroU16::new(services.limits.receive_maximum),
 
-        maximum_packet_bytes: Some(services.limits.maximum_packet_bytes),
+        maximum_packet_bytes: Some(services.packet_bytes_max),
         topic_alias_maximum: TOPIC_ALIAS_MAXIMUM,
 
         server_keep_alive_secs: server_keep_alive(services.mqtt.maximum_keep_alive_secs, connect),

@@ -93,12 +93,12 @@ pub(super) fn limits(spec: &MqttClusterSpec) -> Limits {
     let wanted = spec.limits.clone().unwrap_or_default();
     let default = Limits::default();
     Limits {
-        maximum_packet_bytes: wanted.maximum_packet_bytes.unwrap_or(default.maximum_packet_bytes),
+        maximum_packet_bytes: wanted.maximum_packet_bytes,
         connections: wanted.connections.unwrap_or(default.connections),
         receive_maximum: wanted.receive_maximum.unwrap_or(default.receive_maximum),
         in_flight: wanted.in_flight.unwrap_or(default.in_flight),
         mailbox_messages: wanted.mailbox_messages.unwrap_or(default.mailbox_messages),
-        mailbox_bytes: wanted.mailbox_bytes.unwrap_or(default.mailbox_bytes),
+        mailbox_bytes: wanted.mailbox_bytes,
         subscriptions: wanted.subscriptions.unwrap_or(default.subscriptions),
         retained_bytes: wanted.retained_bytes.unwrap_or(default.retained_bytes),
         pending_connections: wanted.pending_connections.unwrap_or(default.pending_connections),

@@ -1,5 +1,6 @@
 mod keys;
 
+use super::hash::config_hash;
 use super::*;
 use crate::controller::fixtures::{
     chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster, chosen_streams_cluster,

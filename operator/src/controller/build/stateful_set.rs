@@ -5,7 +5,7 @@ use super::files::build_file_volumes;
 use super::metadata;
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
 use crate::controller::broker_config::{
-    ADMIN_TLS_DIRECTORY, CONFIG_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY, config_hash,
+    ADMIN_TLS_DIRECTORY, CONFIG_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY,
 };
 use crate::controller::certificates::ClusterIdentity;
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_CONFIG};
@@ -38,7 +38,10 @@ pub(crate) fn build_stateful_set(
     identity: Option<&ClusterIdentity>,
 ) -> StatefulSet {
     StatefulSet {
-        metadata: metadata(cluster, cluster.name.clone()),
+        metadata: ObjectMeta {
+            annotations: plan.config_hash.annotations(),
+            ..metadata(cluster, cluster.name.clone())
+        },
         spec: Some(StatefulSetSpec {
             replicas: Some(plan.replicas),
             service_name: Some(cluster.peer_service()),
@@ -62,7 +65,7 @@ fn pod_template(
     plan: &Plan,
     identity: Option<&ClusterIdentity>,
 ) -> PodTemplateSpec {
-    let mut annotations = BTreeMap::from([(ANNOTATION_CONFIG.to_owned(), config_hash(&cluster.config))]);
+    let mut annotations = BTreeMap::from([(ANNOTATION_CONFIG.to_owned(), plan.config_hash.text.clone())]);
     if let Some(identity) = identity {
         annotations.insert(ANNOTATION_AUTHORITY.to_owned(), identity.authority_hash());
     }

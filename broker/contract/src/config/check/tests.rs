@@ -230,3 +230,12 @@ fn lease_timings_that_could_overlap_are_refused() {
 
     assert!(config.check().unwrap_err().to_string().starts_with("membership: membership.stopAfterSecs "));
 }
+
+#[test]
+fn the_default_packet_limit_depends_on_the_log() {
+    let limit = |yaml: &str| serde_saphyr::from_str::<Config>(yaml).unwrap().maximum_packet_bytes();
+
+    assert_eq!(limit("threads: 1"), 16 << 20);
+    assert_eq!(limit("kafka: {bootstrapServers: 'k:9092'}"), 1 << 20);
+    assert_eq!(limit("limits: {maximumPacketBytes: 1048576}"), 1 << 20);
+}
