@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_core::attach::call::OwnerCall;
 use tidemill_core::attach::{
-    ConnectionEpoch, Deliver, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
+    ConnectionEpoch, Deliver, LinkNumber, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
 };
 use tidemill_core::member::Member;
 use tidemill_core::message::Message;
@@ -56,12 +56,15 @@ impl<O: OwnerSide + ?Sized> OwnerSideExt for O {}
 
 /// What owners tell hosts.
 pub trait HostSide: Send + Sync + 'static {
-    /// Messages for a session on `host`. Never waits: bounded by the window of the attachment. What cannot be handed
-    /// over is redelivered after the next attach.
-    fn deliver(&self, host: &Member, deliver: Deliver);
+    /// The current link to `host`; `None` while there is none.
+    fn link(&self, host: &Member) -> Option<LinkNumber>;
+
+    /// Messages for a session on `host`. Never waits: bounded by the window of the attachment. They are dropped unless
+    /// `link` is still the current one, and redelivered after the next attach or re-attach.
+    fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver);
 
     /// Tells `host` that PUBRECs it reported are stored. Never waits; if this is lost, the next grant says it.
-    fn release(&self, host: &Member, release: Release);
+    fn release(&self, host: &Member, link: LinkNumber, release: Release);
 
     /// Closes the connection that a newer one replaced (0x8E). Completes when it is closed, when `host` is dead, or
     /// after 6 s.

@@ -6,6 +6,7 @@
 
 pub mod auditor;
 pub mod cluster;
+mod links;
 pub mod plan;
 mod publisher;
 mod receiver;

@@ -6,7 +6,7 @@
 
 use tidemill_e2e::crash::cluster::expect_no_violation;
 use tidemill_e2e::crash::plan::Loss::{
-    Frozen, Replaced, Restarted, SecondDuringReconnects, SecondDuringRecovery,
+    Frozen, LinksCut, LinksSlow, Replaced, Restarted, SecondDuringReconnects, SecondDuringRecovery,
 };
 use tidemill_e2e::crash::streams;
 use tidemill_e2e::environment::is_soak;
@@ -19,11 +19,20 @@ static MACHINE: Mutex<()> = Mutex::const_new(());
 async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_brokers_are_lost_at_random() {
     let _turn = MACHINE.lock().await;
     let audited = if is_soak() {
-        expect_no_violation(50, &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery, Frozen])
+        expect_no_violation(
+            50,
+            &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery, Frozen, LinksCut, LinksSlow],
+        )
     } else {
         expect_no_violation(5, &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery])
     };
     audited.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_links_are_cut_or_slow() {
+    let _turn = MACHINE.lock().await;
+    expect_no_violation(if is_soak() { 30 } else { 3 }, &[LinksCut, LinksSlow, LinksCut]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,6 +35,15 @@ pub struct ConnectionEpoch {
     pub counter: u32,
 }
 
+/// Identifies one link between an owner and a host. The frames of one link arrive in order, until it breaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LinkNumber(pub u64);
+
+impl LinkNumber {
+    /// The owner and the host are the same broker.
+    pub const LOCAL: Self = Self(0);
+}
+
 /// One queue per persistent session, durable shared group or stream consumer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId {

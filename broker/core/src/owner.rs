@@ -23,8 +23,10 @@ pub mod subscribe;
 pub mod wills;
 
 mod clients;
+mod discards;
 mod exchanges;
 mod groups;
+mod host_links;
 mod join;
 #[cfg(test)]
 mod model_tests;
@@ -44,8 +46,10 @@ use attach::WaitingAttach;
 use bytes::Bytes;
 use bytestring::ByteString;
 use clients::Clients;
+use discards::Discards;
 use effect::{AfterCommit, Effect, Outbox, Ticket};
 use groups::Groups;
+use host_links::HostLinks;
 use numbering::Numbering;
 use partition::OwnedPartition;
 use partition::store::Counts;
@@ -129,6 +133,8 @@ pub struct Owner<S> {
     /// Attaches that wait for the state, or for hosts to re-attach.
     waiting: VecDeque<WaitingAttach>,
     reattachment: Reattachment,
+    links: HostLinks,
+    discards: Discards,
     changes: Changes<S>,
     wills: Wills,
     groups: Groups,
@@ -156,6 +162,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
             clients: Clients::new(hasher.clone()),
             waiting: VecDeque::new(),
             reattachment: Reattachment::new(now),
+            links: HostLinks::default(),
+            discards: Discards::default(),
             changes: Changes::new(hasher.clone()),
             wills: Wills::new(partitioning, limits.has_peers, hasher.hash_one(epoch)),
             groups: Groups::default(),
@@ -223,6 +231,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
             }
             AfterCommit::Wills(marked) => self.wills.handle_marked(&marked, &mut self.outbox),
             AfterCommit::Join(ticket) => self.handle_join_committed(ticket),
+            AfterCommit::Restart(host) => self.links.end_restart(&host),
+            AfterCommit::SessionEnd(client_id) => self.handle_end_stored(&client_id),
         }
     }
 
@@ -237,6 +247,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         self.queues = Queues::Loaded(partitions);
         self.announce_routes();
         self.discard_replaced_sessions();
+        self.discard_remembered_sessions();
         self.bind_unbound(now);
         for left in wills {
             let is_back = self.clients.attached(&left.session.name).is_some();
@@ -360,20 +371,6 @@ impl<S: BuildHasher + Clone> Owner<S> {
             let (partition, epoch) = (*partition, self.numbering.epoch);
             let filters = queues.queues.routes();
             self.outbox.push(Effect::SetRoutes { partition, epoch, filters });
-        }
-    }
-
-    /// A clean connection has ended the stored session, also if it was let in before the state was there, or by an owner
-    /// that did not live to store that end.
-    fn discard_replaced_sessions(&mut self) {
-        for client_id in self.clients.select(|_, attached| !attached.is_persistent) {
-            let partition = self.partition_of(&client_id);
-            let number = self.clients.attached(&client_id).map(|attached| attached.session);
-            let Some(queues) = self.queues.served(partition) else { continue };
-            let stored = queues.sessions.get(&client_id).map(|stored| stored.id.number);
-            if stored.is_some() && stored != number {
-                queues.delete_session(&client_id, &mut self.outbox);
-            }
         }
     }
 

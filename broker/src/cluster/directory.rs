@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_core::attach::{
-    ConnectionEpoch, Deliver, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
+    ConnectionEpoch, Deliver, LinkNumber, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
 };
 use tidemill_core::member::Member;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
@@ -124,6 +124,13 @@ impl Inner {
         }
     }
 
+    /// If the frame is lost with the link, the host re-attaches over the next one, and the owner repeats it.
+    fn send_over(&self, host: &Member, number: LinkNumber, body: Body) {
+        if let Some(link) = self.links.to(host).filter(|link| link.number() == number.0) {
+            let _ = link.send(body, Crowding::Waits);
+        }
+    }
+
     /// Notes that this broker was granted `connection`.
     fn note_granted(&self, group: PartitionGroup, connection: ConnectionEpoch) {
         let mut granted = self.granted.lock();
@@ -164,25 +171,26 @@ impl OwnerSide for Directory {
 }
 
 impl HostSide for Directory {
-    fn deliver(&self, host: &Member, deliver: Deliver) {
+    fn link(&self, host: &Member) -> Option<LinkNumber> {
         if *host == self.inner.view().own {
-            if let Some(local) = self.inner.local.get() {
-                local.broker.deliver(deliver);
-            }
-        } else if let Some(link) = self.inner.links.to(host) {
-            // If it is lost with the link, the host re-attaches over the next one, with what it has in flight.
-            let _ = link.send(Body::Deliver((&deliver).into()), Crowding::Waits);
+            return Some(LinkNumber::LOCAL);
+        }
+        self.inner.links.to(host).map(|link| LinkNumber(link.number()))
+    }
+
+    fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver) {
+        if link != LinkNumber::LOCAL {
+            self.inner.send_over(host, link, Body::Deliver((&deliver).into()));
+        } else if let Some(local) = self.inner.local.get() {
+            local.broker.deliver(deliver);
         }
     }
 
-    fn release(&self, host: &Member, release: Release) {
-        if *host == self.inner.view().own {
-            if let Some(local) = self.inner.local.get() {
-                local.broker.release(release);
-            }
-        } else if let Some(link) = self.inner.links.to(host) {
-            // If it is lost with the link, the host re-attaches over the next one, and is told again.
-            let _ = link.send(Body::Release((&release).into()), Crowding::Waits);
+    fn release(&self, host: &Member, link: LinkNumber, release: Release) {
+        if link != LinkNumber::LOCAL {
+            self.inner.send_over(host, link, Body::Release((&release).into()));
+        } else if let Some(local) = self.inner.local.get() {
+            local.broker.release(release);
         }
     }
 

@@ -194,6 +194,9 @@ impl Group {
             // A connection that is gone must not take over the one that its client may have now.
             Request::OfHost(OwnerRequest::Attach(_), answer) if answer.is_closed() => {}
             Request::OfHost(request, answer) => {
+                if let OwnerRequest::Reattach { host, .. } = &request {
+                    self.owner.handle_link(host, self.parts.hosts.link(host));
+                }
                 let ticket = Ticket(self.jobs.next_ticket());
                 self.answers.insert(ticket, answer);
                 self.owner.handle_request(ticket, request, now);

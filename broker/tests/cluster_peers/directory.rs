@@ -192,7 +192,8 @@ async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers
     let detach = detach_in_flight();
 
     for offset in 0..50 {
-        nodes[1].node.directory().deliver(&nodes[0].member, deliver(offset));
+        let (directory, host) = (nodes[1].node.directory(), &nodes[0].member);
+        directory.deliver(host, directory.link(host).unwrap(), deliver(offset));
         nodes[0].node.directory().tell(GROUP, OwnerNotice::Acked(acked(offset)));
     }
     nodes[0].node.directory().tell(GROUP, OwnerNotice::Detach(detach.clone()));
@@ -322,7 +323,8 @@ async fn steps_of_qos_2_are_stored_by_an_owner_elsewhere_and_released_at_the_hos
     let release = Release { receiver: receiver(), packet_ids: vec![id(0x8001), id(0x8000)] };
 
     let stored = nodes[0].node.directory().call(GROUP, request.clone()).await;
-    nodes[1].node.directory().release(&nodes[0].member, release.clone());
+    let (directory, host) = (nodes[1].node.directory(), &nodes[0].member);
+    directory.release(host, directory.link(host).unwrap(), release.clone());
 
     assert_eq!(stored, Ok([].into()));
     assert_eq!(nodes[1].seen().stored, [request]);

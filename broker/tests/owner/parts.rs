@@ -12,6 +12,7 @@ use tidemill_broker::cluster::wire::{Body, Frame};
 use tidemill_broker::cluster::{GateClosed, RouteExchange};
 use tidemill_broker::owner::parts::Surroundings;
 use tidemill_broker::owner::{DeadLetterError, DeadLetters, HostSide};
+use tidemill_core::attach::LinkNumber;
 use tidemill_core::attach::group::GroupPath;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, Delivery, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
@@ -91,7 +92,11 @@ impl Hosts {
 }
 
 impl HostSide for Hosts {
-    fn deliver(&self, _host: &Member, deliver: Deliver) {
+    fn link(&self, _host: &Member) -> Option<LinkNumber> {
+        Some(LinkNumber::LOCAL)
+    }
+
+    fn deliver(&self, _host: &Member, _link: LinkNumber, deliver: Deliver) {
         self.frames.lock().push((deliver.queue.name.clone(), deliver.deliveries.len()));
         let body = Some(Body::Deliver((&deliver).into()));
         let frame = Frame { sender_epoch: u64::MAX, data_sequence: u64::MAX, body };
@@ -101,7 +106,7 @@ impl HostSide for Hosts {
         self.arrived.send_modify(|arrived| *arrived += 1);
     }
 
-    fn release(&self, _host: &Member, release: Release) {
+    fn release(&self, _host: &Member, _link: LinkNumber, release: Release) {
         let key = (release.receiver.client_id, release.receiver.connection);
         self.released.lock().entry(key).or_default().extend(release.packet_ids);
         self.arrived.send_modify(|arrived| *arrived += 1);

@@ -1,18 +1,25 @@
 //! The crash harness on three broker processes.
 
+use super::links::{LinkProxy, LinkState};
 use super::plan::{BROKERS, Disaster, Event, Loss, Moment, ROUNDS_PER_LOSS};
 use super::stream::{self, Stream};
 use super::world::World;
 use super::{audit, drain, wait_for};
 use crate::broker::{Broker, READY_LIMIT};
+use crate::environment::kafka;
 use crate::mosquitto::Endpoint;
-use crate::processes::{Processes, unique};
+use crate::processes::{Processes, Surroundings, unique};
 use crate::raw_client::RawClient;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tidemill_contract::config::Config;
+
+/// Long enough for new messages to reach an owner between the start of a link and the first frames of its host.
+const SLOW: LinkState = LinkState::Open(Duration::from_millis(200));
 
 /// Starts a cluster that loses brokers `losses` times, in these `ways`. The seed is that of
 /// [`super::expect_no_violation`].
@@ -21,19 +28,40 @@ use std::collections::BTreeMap;
 ///
 /// When a broker did anything that it must not do, ends by itself or does not start again.
 pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<()> {
-    let mut cluster = Processes::start(&unique("crash"), BROKERS).await?;
+    let proxies = try_join_all((0..BROKERS).map(|_| LinkProxy::open())).await?;
+    let behind_proxy = |number: usize, config: &mut Config| {
+        if let Some(peers) = &mut config.peers {
+            peers.address = proxies[number].target.to_string();
+            peers.advertised = Some(proxies[number].address.to_string());
+        }
+    };
+    let surroundings = Surroundings::on(vec![kafka()?; BROKERS])?;
+    let mut cluster = Processes::start_with(&unique("crash"), surroundings, behind_proxy).await?;
     cluster.wait_for_balance().await?;
     let endpoints = cluster.endpoints();
-    let disasters = async |world: &World| run(&mut cluster, world, losses, ways).await;
+    let disasters = async |world: &World| run(&mut cluster, &proxies, world, losses, ways).await;
     let audited = audit(endpoints, losses * ROUNDS_PER_LOSS, Disaster::BrokersLost(ways), disasters).await;
     audited.inspect_err(|_| println!("the last warnings, newest first:\n{}", cluster.warnings()))
 }
 
-async fn run(cluster: &mut Processes, world: &World, losses: u32, ways: &[Loss]) -> Result<()> {
+async fn run(
+    cluster: &mut Processes,
+    proxies: &[LinkProxy],
+    world: &World,
+    losses: u32,
+    ways: &[Loss],
+) -> Result<()> {
     for number in 0..losses {
         let (loss, victims) = (world.plan.loss(ways, number), world.plan.victims(number));
         wait_for(world, world.plan.moment(number * ROUNDS_PER_LOSS)).await;
         println!("loss {number}: {loss:?}, victims {victims:?}, after {} packets", world.progress());
+        if matches!(loss, Loss::LinksCut | Loss::LinksSlow) {
+            // Nobody dials the first broker.
+            let victim = victims[0].max(victims[1]);
+            let disturbed = disturb_links(&cluster.brokers[victim], &proxies[victim], world, loss).await;
+            disturbed.with_context(|| format!("loss {number}"))?;
+            continue;
+        }
         strike(cluster, world, loss, victims).await.with_context(|| format!("loss {number}"))?;
         recover(cluster, world).await.with_context(|| format!("after loss {number}"))?;
     }
@@ -48,6 +76,30 @@ async fn run(cluster: &mut Processes, world: &World, losses: u32, ways: &[Loss])
     audit_retained(world).await?;
     world.begin_next_round();
     settle(world).await.map(drop)
+}
+
+/// Plays two rounds while the links that other brokers have dialled to `victim` are disturbed.
+async fn disturb_links(victim: &Broker, proxy: &LinkProxy, world: &World, loss: Loss) -> Result<()> {
+    proxy.set(if loss == Loss::LinksCut { LinkState::Cut } else { SLOW });
+    let round = world.begin_next_round();
+    wait_for(world, world.plan.moment(round)).await;
+    if loss == Loss::LinksCut {
+        wait_for_link(victim, false).await?;
+        proxy.set(SLOW);
+        wait_for_link(victim, true).await?;
+    }
+    let round = world.begin_next_round();
+    wait_for(world, world.plan.moment(round)).await;
+    proxy.set(LinkState::HEALTHY);
+    Ok(())
+}
+
+/// Waits until the link between `broker` and the first broker is up, or down.
+async fn wait_for_link(broker: &Broker, is_up: bool) -> Result<()> {
+    until("a change of the link", READY_LIMIT, || async {
+        Ok(broker.status().await?.members.first().filter(|first| first.reachable == is_up).map(drop))
+    })
+    .await
 }
 
 /// Ends a round with `loss`, and starts the lost brokers again.
@@ -65,7 +117,7 @@ async fn strike(
     }
     let round = world.begin_next_round();
     match loss {
-        Loss::Restarted => {}
+        Loss::Restarted | Loss::LinksCut | Loss::LinksSlow => {}
         Loss::Replaced => cluster.wait_until_replaced(first).await?,
         Loss::SecondDuringReconnects => {
             wait_for(world, Moment::At { event: Event::Connected, count: 3 }).await;

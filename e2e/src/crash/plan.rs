@@ -52,6 +52,10 @@ pub enum Loss {
     SecondDuringRecovery,
     /// One stands still until its lease has expired, then goes on with what it was doing.
     Frozen,
+    /// The links to one broker lose their frames until they time out. The next ones are slow at first.
+    LinksCut,
+    /// The links to one broker are slow for a round.
+    LinksSlow,
 }
 
 /// How Kafka is away.

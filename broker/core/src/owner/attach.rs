@@ -202,10 +202,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let mut was_stored = false;
         let granted = match self.queues.served(partition) {
             Some(queues) => {
-                was_stored = queues.sessions.get(client_id).is_some();
+                was_stored = queues.sessions.may_be_stored(client_id);
                 queues.open_session(request, &mut self.numbering, now.unix_ms, &mut self.outbox)
             }
             None if request.lifetime == SessionLifetime::Clean && request.clean_start => {
+                self.discards.remember(request);
                 Granted::new_session(&mut self.numbering, false)
             }
             None => {

@@ -6,7 +6,8 @@ use super::Queues;
 use super::clients::Clients;
 use super::effect::{AfterCommit, Effect, Outbox};
 use super::groups::Groups;
-use crate::attach::{Acked, Deliver, DeliveriesDone, Delivery, QueueId, Release};
+use crate::attach::{Acked, Deliver, DeliveriesDone, Delivery, LinkNumber, QueueId, Release};
+use crate::member::Member;
 use crate::packet::PacketId;
 use crate::partition::QueueKind;
 use crate::time::Now;
@@ -42,9 +43,22 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
+    /// Whether an [`Effect::Deliver`] or an [`Effect::Release`] may go to `host` over `link`, which is its current link. If
+    /// not, the frame must be dropped. The next re-attach of the host repeats it.
+    pub fn may_send(&mut self, host: &Member, link: Option<LinkNumber>) -> bool {
+        self.links.admits(host, link)
+    }
+
+    fn is_restarting(&self, client_id: &str) -> bool {
+        self.clients.attached(client_id).is_some_and(|attached| self.links.is_restarting(&attached.host))
+    }
+
     /// The packet ids of deliveries are stored: they leave if their connection still exists. Otherwise the next one
     /// gets them.
     pub(super) fn hand_over_stored(&mut self, deliver: Deliver) {
+        if self.is_restarting(&deliver.queue.name) {
+            return;
+        }
         let Some(queues) = self.queues.served(deliver.partition) else { return };
         let session = queues.sessions.get_mut(&deliver.queue.name);
         let Some(session) = session.filter(|session| session.id == deliver.queue) else { return };
@@ -53,8 +67,13 @@ impl<S: BuildHasher + Clone> Owner<S> {
     }
 
     /// PUBRECs are stored: the host, wherever the client is now, sends PUBREL.
-    pub(super) fn release(&mut self, session: QueueId, packet_ids: Vec<PacketId>) {
-        let attached = self.clients.attached(&session.name);
+    pub(super) fn release(&mut self, session: QueueId, mut packet_ids: Vec<PacketId>) {
+        // A re-attach repeats releases, and the first PUBREL may have been completed since.
+        let partition = self.partition_of(&session.name);
+        let stored = self.queues.served(partition).and_then(|queues| queues.sessions.get(&session.name));
+        let Some(exchanges) = stored.and_then(|stored| stored.exactly_once.as_ref()) else { return };
+        packet_ids.retain(|packet_id| exchanges.is_released(*packet_id));
+        let attached = self.clients.attached(&session.name).filter(|_| !self.is_restarting(&session.name));
         if let Some(attached) = attached.filter(|attached| attached.session == session.number) {
             let release = Release { receiver: attached.receiver(&session.name), packet_ids };
             self.outbox.push(Effect::Release { host: attached.host.clone(), release });

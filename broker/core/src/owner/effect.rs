@@ -34,9 +34,9 @@ pub enum Effect {
     /// Close a connection that a newer one replaces. `attach` names the request that waits until
     /// [`Owner::handle_taken_over`](super::Owner::handle_taken_over) is called.
     TakeOver { host: Member, client_id: ByteString, connection: ConnectionEpoch, attach: Option<Ticket> },
-    /// Hand messages to the host of a session.
+    /// Hand messages to the host of a session, if [`Owner::may_send`](super::Owner::may_send) allows it.
     Deliver { host: Member, deliver: Deliver },
-    /// Tell a host that PUBRECs are stored.
+    /// Tell a host that PUBRECs are stored, under the same condition.
     Release { host: Member, release: Release },
     /// Write or delete a key of the state with the next commit. Of several writes of one key the last one counts.
     Write { partition: Partition, key: StateKey, value: Option<Bytes> },
@@ -95,6 +95,10 @@ pub enum AfterCommit {
     Wills(Vec<ReceiverId>),
     /// The queue that a member joins is stored.
     Join(Ticket),
+    /// Every frame that waited for a commit when the receivers of this host were restarted has been dropped.
+    Restart(Member),
+    /// The deletion of a session is stored.
+    SessionEnd(ByteString),
 }
 
 /// Effects for which memory is kept. A restart or a mass disconnect makes some for every client.

@@ -263,6 +263,16 @@ impl<S: BuildHasher + Clone> Owner<S> {
         names.iter().for_each(|name| self.serve_group(name, now.unix_ms));
     }
 
+    /// Delivers again to the members that joined or changed after the host had made its list.
+    pub(super) fn restart_unlisted_members(&mut self, host: &Member, members: &HostMembers, now: Now) {
+        let newer = self.groups.members().map(|(_, member)| member);
+        let newer = newer.filter(|member| member.host == *host && member.version > members.version);
+        for member in newer.cloned().collect::<Vec<_>>() {
+            let name = self.note_member(member, true);
+            self.serve_group(&name, now.unix_ms);
+        }
+    }
+
     /// Takes the stored groups. Members that they had may have left at this moment.
     pub(super) fn restore_groups(&mut self, stored: Vec<(QueueId, GroupLifetime)>, now: Now) {
         for (queue, mut lifetime) in stored {

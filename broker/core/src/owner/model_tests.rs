@@ -2,6 +2,7 @@
 //! tests play the hosts and a state: commits may have an unknown outcome, and answers may come late.
 
 pub(super) mod checks;
+mod link;
 
 use super::attach::OldConnection;
 use super::effect::{AfterCommit, Effect, Ticket};
@@ -22,6 +23,7 @@ use crate::state::value::SessionOut;
 use crate::topic::{SubscriptionTarget, TopicFilter, TopicName};
 use bytes::Bytes;
 use checks::{new_owner, target};
+use link::{Link, LinkStep};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -67,6 +69,7 @@ enum Step {
     },
     BeginCommit,
     EndCommit,
+    Link(LinkStep),
     /// The owner dies; the commit under way is durable or not. The hosts re-attach, or die as well.
     Crash {
         is_committed: bool,
@@ -94,6 +97,7 @@ fn step(clients: usize) -> impl Strategy<Value = Step> {
         5 => (0_usize..3, 0_u8..4).prop_map(|(nth, gate)| Step::Route { nth, is_passed: gate > 0 }),
         6 => Just(Step::BeginCommit),
         6 => Just(Step::EndCommit),
+        3 => link::step().prop_map(Step::Link),
         1 => any::<(bool, bool)>()
             .prop_map(|(is_committed, is_host_alive)| Step::Crash { is_committed, is_host_alive }),
     ]
@@ -126,8 +130,11 @@ struct Asked {
 struct Connected {
     request: AttachRequest,
     session: SessionNumber,
+    first: ConnectionEpoch,
     connection: ConnectionEpoch,
     has: Vec<Delivery>,
+    /// Every message that has arrived on this connection.
+    seen: BTreeMap<Offset, QoS>,
 }
 
 type State = BTreeMap<(Partition, Bytes), Option<Bytes>>;
@@ -153,6 +160,7 @@ struct Model {
     /// Number, user and subscriptions of each persistent session.
     sessions: BTreeMap<ByteString, (SessionNumber, Option<ByteString>, BTreeSet<String>)>,
     ended: BTreeSet<SessionNumber>,
+    link: Link,
 }
 
 impl Model {
@@ -175,6 +183,7 @@ impl Model {
             connected: BTreeMap::new(),
             sessions: BTreeMap::new(),
             ended: BTreeSet::new(),
+            link: Link::default(),
         };
         model.load();
         assert_eq!(model.owner.handle_members(&[], model.now), Some(0));
@@ -226,6 +235,7 @@ impl Model {
             }
             Step::BeginCommit => self.begin_commit(),
             Step::EndCommit => self.end_commit(),
+            Step::Link(step) => self.change_link(step),
             Step::Crash { is_committed, is_host_alive } => self.crash(is_committed, is_host_alive),
         }
         self.read_behind();

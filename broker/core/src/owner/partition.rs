@@ -203,12 +203,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         Granted { grant, is_persistent: true }
     }
 
-    /// Ends a session: its state goes with the next commit, its routes at once.
+    /// Ends a session: its routes go at once, and its state with a commit that begins at once.
     pub(super) fn delete_session(&mut self, client_id: &ByteString, outbox: &mut Outbox) {
         let Some(session) = self.sessions.remove(client_id) else { return };
         let mut keys = session.exchange_keys();
         keys.push(StateKey::Meta { queue: session.id.clone() });
         self.delete_queue(&session.id, keys, outbox);
+        self.sessions.note_end_unstored(client_id);
+        outbox.push(Effect::AwaitCommit(AfterCommit::SessionEnd(client_id.clone())));
     }
 
     /// Deletes a queue, and `keys` with it.

@@ -120,6 +120,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Abandons what brokers had under way that died before they told this owner of their connections.
     pub fn handle_living(&mut self, is_alive: impl Fn(Incarnation) -> bool) {
+        self.links.retain(&is_alive);
         let dead: Vec<_> = self.left_publishers.keys().copied().filter(|host| !is_alive(*host)).collect();
         for host in dead {
             for client_id in self.left_publishers.remove(&host).unwrap_or_default() {

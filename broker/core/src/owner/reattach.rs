@@ -3,11 +3,11 @@
 
 use super::attach::OldConnection;
 use super::clients::Attached;
-use super::effect::{Effect, Ticket};
+use super::effect::{AfterCommit, Effect, Ticket};
 use super::{Owner, Queues};
 use crate::attach::{
-    Attachment, ConnectionEpoch, Detach, HostAttachments, OwnerError, OwnerReply, SessionLifetime,
-    SessionNumber, WillOutcome,
+    Attachment, ConnectionEpoch, Detach, HostAttachments, LinkNumber, OwnerError, OwnerReply,
+    SessionLifetime, SessionNumber, WillOutcome,
 };
 use crate::member::{Member, MemberId, OwnerEpoch};
 use crate::partition::Offset;
@@ -83,6 +83,11 @@ impl Reattachment {
 }
 
 impl<S: BuildHasher + Clone> Owner<S> {
+    /// Takes the current link to `host`. Must be called right before each re-attach of the host is handed in.
+    pub fn handle_link(&mut self, host: &Member, link: Option<LinkNumber>) {
+        self.links.note_reattach(host, link);
+    }
+
     /// Handles the report of all connections of a host in the group.
     pub(super) fn handle_reattach(
         &mut self,
@@ -93,6 +98,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
     ) {
         self.reattachment.heard.insert(host.id.clone());
         self.detach_missing(host, &attachments, now);
+        if self.links.begin_restart(host) {
+            self.outbox.push(Effect::AwaitCommit(AfterCommit::Restart(host.clone())));
+            self.restart_unlisted(host, &attachments, now);
+            self.restart_unlisted_members(host, &attachments.members, now);
+        }
         self.handle_host_members(host, attachments.members, now);
         let attached = attachments.attached;
         if let Some(highest) = attached.iter().map(|attachment| attachment.connection.owner).max()
@@ -129,6 +139,25 @@ impl<S: BuildHasher + Clone> Owner<S> {
         });
         // What was granted to them still holds, because their host has reported nothing in flight.
         missing.into_iter().for_each(|client_id| self.detach_lost(client_id, OldConnection::Closed, now));
+    }
+
+    /// Delivers again to the connections that were attaching while the host made its list. Their first messages may be
+    /// lost, and the host skips those that it has.
+    fn restart_unlisted(&mut self, host: &Member, attachments: &HostAttachments, now: Now) {
+        let listed: BTreeSet<_> = attachments.attached.iter().map(|attachment| attachment.first).collect();
+        let unlisted = self
+            .clients
+            .select(|_, one| one.host == *host && one.is_persistent && !listed.contains(&one.first));
+        for client_id in unlisted {
+            let partition = self.partition_of(&client_id);
+            let Some(attached) = self.clients.attached(&client_id) else { continue };
+            let Some(queues) = self.queues.served(partition) else { continue };
+            if queues.continue_connection(&client_id, attached.session, attached.first, &mut self.outbox) {
+                let id = attached.receiver(&client_id);
+                let receiver = ReceiverStart { id: &id, window: attached.window, done: &[], in_flight: &[] };
+                queues.start_delivery(attached.session, receiver, now.unix_ms, &mut self.outbox);
+            }
+        }
     }
 
     /// Ends connections whose host is dead.

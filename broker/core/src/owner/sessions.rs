@@ -8,7 +8,7 @@ use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
 use bytes::Bytes;
 use bytestring::ByteString;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher;
 
 /// One persistent session.
@@ -53,11 +53,17 @@ impl Session {
 pub(super) struct Sessions<S> {
     by_client: HashMap<ByteString, Session, S>,
     deadlines: BTreeSet<(u64, ByteString)>,
+    /// The number of deletions of each client id that wait for their commit.
+    unstored_ends: BTreeMap<ByteString, u32>,
 }
 
 impl<S: BuildHasher> Sessions<S> {
     pub(super) fn new(hasher: S) -> Self {
-        Self { by_client: HashMap::with_hasher(hasher), deadlines: BTreeSet::new() }
+        Self {
+            by_client: HashMap::with_hasher(hasher),
+            deadlines: BTreeSet::new(),
+            unstored_ends: BTreeMap::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -86,6 +92,21 @@ impl<S: BuildHasher> Sessions<S> {
             self.deadlines.remove(&(at, client_id.clone()));
         }
         Some(session)
+    }
+
+    /// Whether the next owner could find a session of this client id.
+    pub(super) fn may_be_stored(&self, client_id: &str) -> bool {
+        self.by_client.contains_key(client_id) || self.unstored_ends.contains_key(client_id)
+    }
+
+    pub(super) fn note_end_unstored(&mut self, client_id: &ByteString) {
+        *self.unstored_ends.entry(client_id.clone()).or_default() += 1;
+    }
+
+    pub(super) fn note_end_stored(&mut self, client_id: &ByteString) {
+        if let Some(count) = self.unstored_ends.remove(client_id).filter(|count| *count > 1) {
+            self.unstored_ends.insert(client_id.clone(), count - 1);
+        }
     }
 
     /// Changes what is stored of a session; returns what to write.

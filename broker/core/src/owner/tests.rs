@@ -1,5 +1,6 @@
 //! Single paths through the owner, effect by effect.
 
+mod discards;
 mod groups;
 mod publishes;
 mod stage;

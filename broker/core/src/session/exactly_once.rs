@@ -182,6 +182,12 @@ impl ExactlyOnce {
         self.incoming.get(&packet_id).copied()
     }
 
+    /// Whether the delivery with this packet id waits for PUBCOMP.
+    #[must_use]
+    pub fn is_released(&self, packet_id: PacketId) -> bool {
+        self.outgoing.get(&packet_id).is_some_and(|one| matches!(one.step, Step::Released(_)))
+    }
+
     /// Packet ids that wait for PUBCOMP, in the order of their PUBRECs.
     #[must_use]
     pub fn released(&self) -> Vec<PacketId> {

@@ -5,7 +5,7 @@ use super::job::Job;
 use super::{End, Group};
 use bytestring::ByteString;
 use std::time::Duration;
-use tidemill_core::attach::{ConnectionEpoch, Deliver, OwnerReply};
+use tidemill_core::attach::{ConnectionEpoch, Deliver, LinkNumber, OwnerReply};
 use tidemill_core::member::Member;
 use tidemill_core::message::Message;
 use tidemill_core::owner::effect::{Effect, Ticket};
@@ -56,10 +56,16 @@ impl Group {
                 self.take_over(host, client_id, connection, attach);
             }
             Effect::Deliver { host, deliver } => {
-                self.count_deliveries(&deliver);
-                self.parts.hosts.deliver(&host, deliver);
+                if let Some(link) = self.usable_link(&host) {
+                    self.count_deliveries(&deliver);
+                    self.parts.hosts.deliver(&host, link, deliver);
+                }
             }
-            Effect::Release { host, release } => self.parts.hosts.release(&host, release),
+            Effect::Release { host, release } => {
+                if let Some(link) = self.usable_link(&host) {
+                    self.parts.hosts.release(&host, link, release);
+                }
+            }
             Effect::Write { partition, key, value } => self.ledger.write(partition, &key, value),
             Effect::AwaitCommit(after) => self.ledger.wait(CommitWaiter::Owner(after)),
             Effect::StoreSoon => self.ledger.store_soon(),
@@ -93,6 +99,11 @@ impl Group {
                 self.parts.metrics.expired_sessions.inc();
             }
         }
+    }
+
+    fn usable_link(&mut self, host: &Member) -> Option<LinkNumber> {
+        let link = self.parts.hosts.link(host);
+        self.owner.may_send(host, link).then_some(link).flatten()
     }
 
     fn confirm(&mut self, client_id: &ByteString, ticket: Ticket, reply: OwnerReply) {

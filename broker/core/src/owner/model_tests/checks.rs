@@ -83,7 +83,14 @@ impl Model {
                     self.end_if_clean(client_id, &request);
                 } else {
                     let (session, connection) = (grant.session, grant.connection);
-                    let connected = Connected { request: *request, session, connection, has: Vec::new() };
+                    let connected = Connected {
+                        request: *request,
+                        session,
+                        first: connection,
+                        connection,
+                        has: Vec::new(),
+                        seen: BTreeMap::new(),
+                    };
                     self.connected.insert(client_id.clone(), connected);
                 }
             }
@@ -151,9 +158,9 @@ impl Model {
             }
         }
         let ReceiverId { client_id, connection } = &deliver.receiver;
-        let connected = self.connected.get_mut(client_id).expect("it goes to a connected client");
+        let connected = self.connected.get(client_id).expect("it goes to a connected client");
         assert_eq!(connected.connection, *connection);
-        connected.has.extend(deliver.deliveries);
+        self.send(deliver);
     }
 
     fn session_out(&self, queue: &QueueId, packet_id: PacketId) -> Option<SessionOut> {
@@ -246,17 +253,8 @@ impl Model {
                 self.end_if_clean(&client_id, &ended.request);
             }
         }
-        let attached = self.connected.values_mut().map(|connected| Attachment {
-            request: connected.request.clone(),
-            session: connected.session,
-            first: connected.connection,
-            connection: connected.connection,
-            done: Vec::new(),
-            in_flight: connected.has.iter().map(|delivery| delivery.offset).collect(),
-        });
-        let attached = attached.collect();
-        let attachments = HostAttachments { attached, ..HostAttachments::default() };
-        self.ask(OwnerRequest::Reattach { host: host(), attachments });
+        self.link = Link::default();
+        self.reattach();
         self.end_fleeting();
         assert_eq!(self.owner.handle_members(&[host().id], self.now), Some(0));
     }
