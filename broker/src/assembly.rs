@@ -5,6 +5,7 @@
 mod absent_owners;
 mod bridges;
 mod counts;
+mod gap_closer;
 mod health;
 pub mod membership;
 mod partitions;
@@ -27,6 +28,7 @@ use crate::owner::parts::{OwnerParts, Surroundings};
 use crate::owner::service::OwnerService;
 use bridges::{BrokerSurroundings, ClusterBridge};
 use futures::future::BoxFuture;
+use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
 use membership::{Joined, MembershipError};
 use partitions::OwnedPartitions;
@@ -144,7 +146,9 @@ fn wire(
     };
     tasks.spawn(serve_streams(&data_path.streams, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
-    let broker = Arc::new(ClusterBridge::new(data_path));
+    let gaps = Arc::new(GapCloser::default());
+    tasks.spawn(Arc::clone(&gaps).run());
+    let broker = Arc::new(ClusterBridge::new(data_path, gaps));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
     counts::register(registry, &node)?;
 

@@ -278,7 +278,8 @@ pub trait LocalBroker: Send + Sync + 'static {
     /// `taken` (QoS > 0) is called when they are there; the link is broken if that takes longer than 2 s.
     fn deliver_forwarded(&self, peer: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>);
 
-    /// QoS > 0 messages that a peer forwarded may have been lost: closes the clean sessions, which may have missed one.
+    /// QoS > 0 messages that a peer forwarded may have been lost: closes the clean sessions that subscribe above
+    /// QoS 0.
     fn handle_lost_forwards(&self, peer: &MemberId);
 
     /// A peer learns these live routes only now, although it could publish before: closes the clean sessions that may have

@@ -132,15 +132,6 @@ impl Registry {
         }
     }
 
-    /// Asks every clean session to end, because messages for it may have been lost. Returns how many there were.
-    pub fn close_clean_sessions(&self) -> usize {
-        let clean: Vec<_> = self.all().into_iter().filter(|registered| !registered.is_persistent()).collect();
-        for registered in &clean {
-            registered.mailbox.close(CloseReason::Broker(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR));
-        }
-        clean.len()
-    }
-
     /// The client ids in `group` whose attach is under way.
     #[must_use]
     pub fn attaching(&self, group: PartitionGroup) -> Vec<ByteString> {

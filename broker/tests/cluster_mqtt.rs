@@ -6,6 +6,8 @@
 mod client;
 #[path = "cluster_mqtt/exactly_once.rs"]
 mod exactly_once;
+#[path = "cluster_mqtt/gaps.rs"]
+mod gaps;
 #[path = "cluster_mqtt/groups.rs"]
 mod groups;
 #[path = "cluster_mqtt/push.rs"]

@@ -1,5 +1,6 @@
 //! Connects the owner and the cluster, which do not know router and registry, to them.
 
+use super::gap_closer::GapCloser;
 use super::queues;
 use crate::app::DataPath;
 use crate::cluster::node::ClusterNode;
@@ -32,17 +33,19 @@ pub(super) struct ClusterBridge {
     router: Arc<Router>,
     registry: Arc<Registry>,
     metrics: Metrics,
+    gaps: Arc<GapCloser>,
     /// Cached matches of the topics that each peer forwarded lately. The messages of one peer arrive one after the
     /// other.
     caches: Mutex<BTreeMap<MemberId, Arc<Mutex<RouteCache>>>>,
 }
 
 impl ClusterBridge {
-    pub(super) fn new(data_path: &DataPath) -> Self {
+    pub(super) fn new(data_path: &DataPath, gaps: Arc<GapCloser>) -> Self {
         Self {
             router: Arc::clone(&data_path.router),
             registry: Arc::clone(&data_path.registry),
             metrics: data_path.metrics.clone(),
+            gaps,
             caches: Mutex::default(),
         }
     }
@@ -92,12 +95,16 @@ impl LocalBroker for ClusterBridge {
     }
 
     fn handle_lost_forwards(&self, peer: &MemberId) {
-        let closed = self.registry.close_clean_sessions();
-        tracing::warn!(member = %peer, closed, "messages of a peer may be lost; closed the clean sessions");
+        let receivers = self.router.reliable_receivers(&self.router.announced_live());
+        self.gaps.add(&receivers);
+        let closed = receivers.len();
+        tracing::warn!(member = %peer, closed, "messages of a peer may be lost; closing clean sessions with QoS 1 or 2 subscriptions");
     }
 
     fn handle_late_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
-        let closed = self.router.close_receivers(routes);
+        let receivers = self.router.reliable_receivers(routes);
+        self.gaps.add(&receivers);
+        let closed = receivers.len();
         if closed > 0 {
             tracing::warn!(member = %peer, closed, "a peer did not know new subscriptions; closed their clean sessions");
         }

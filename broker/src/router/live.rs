@@ -2,13 +2,13 @@
 
 use super::tables::{Entry, Receiver};
 use super::{Links, Router};
-use crate::mailbox::{CloseReason, Mailbox};
+use crate::mailbox::Mailbox;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
+use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 
@@ -132,9 +132,9 @@ impl Router {
         announcement.send()
     }
 
-    /// Closes clean sessions that have subscribed to `routes` above QoS 0, because messages for them may have been lost.
-    /// Returns how many there were.
-    pub fn close_receivers(&self, routes: &[LiveRoute]) -> usize {
+    /// The clean sessions that have subscribed to one of `routes` above QoS 0, each once.
+    #[must_use]
+    pub fn reliable_receivers(&self, routes: &[LiveRoute]) -> Vec<Arc<Mailbox>> {
         let mut mailboxes = BTreeMap::new();
         for route in routes.iter().filter(|route| route.class == LiveClass::AnyQos) {
             self.tables.for_each_entry(&route.filter, |entry| {
@@ -146,9 +146,7 @@ impl Router {
                 }
             });
         }
-        let reason = CloseReason::Broker(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR);
-        mailboxes.values().for_each(|mailbox| mailbox.close(reason));
-        mailboxes.len()
+        mailboxes.into_values().collect()
     }
 
     /// Adds a receiver of the broker itself, which is not announced to peers.
