@@ -25,6 +25,7 @@ const WARNINGS_MAX: usize = 20;
 /// A broker process of one test. It is killed when dropped; its log stays in its folder.
 pub struct Broker {
     child: Child,
+    program: PathBuf,
     config_file: PathBuf,
     log_file: PathBuf,
     environment: Vec<(String, String)>,
@@ -66,7 +67,21 @@ impl Broker {
     /// # Errors
     ///
     /// When the process cannot be started.
-    pub fn spawn(folder: &Path, mut config: Config, environment: &[(&str, &str)]) -> Result<Self> {
+    pub fn spawn(folder: &Path, config: Config, environment: &[(&str, &str)]) -> Result<Self> {
+        Self::spawn_program(&binary("tidemill-broker")?, folder, config, environment)
+    }
+
+    /// Like [`Self::spawn`], with another build of the broker.
+    ///
+    /// # Errors
+    ///
+    /// When the process cannot be started.
+    pub fn spawn_program(
+        program: &Path,
+        folder: &Path,
+        mut config: Config,
+        environment: &[(&str, &str)],
+    ) -> Result<Self> {
         let (mqtt, admin) = (free_port()?, free_port()?);
         config.listeners.0.retain(|listener| !listener.is_optional());
         config.listeners.0[0].address = format!("127.0.0.1:{mqtt}");
@@ -79,7 +94,8 @@ impl Broker {
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let log_file = folder.join("broker.log");
         Ok(Self {
-            child: run(&config_file, &log_file, &environment)?,
+            child: run(program, &config_file, &log_file, &environment)?,
+            program: program.to_owned(),
             config_file,
             log_file,
             environment,
@@ -248,6 +264,11 @@ impl Broker {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Sets the build of the broker for the next starts.
+    pub fn set_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
+    }
+
     /// Starts the process again on the same data and ports and waits until it is ready.
     ///
     /// # Errors
@@ -264,14 +285,19 @@ impl Broker {
     ///
     /// When the process cannot be started.
     pub fn relaunch(&mut self) -> Result<()> {
-        self.child = run(&self.config_file, &self.log_file, &self.environment)?;
+        self.child = run(&self.program, &self.config_file, &self.log_file, &self.environment)?;
         Ok(())
     }
 }
 
-fn run(config_file: &Path, log_file: &Path, environment: &[(String, String)]) -> Result<Child> {
+fn run(
+    program: &Path,
+    config_file: &Path,
+    log_file: &Path,
+    environment: &[(String, String)],
+) -> Result<Child> {
     let log = std::fs::OpenOptions::new().create(true).append(true).open(log_file)?;
-    Command::new(binary("tidemill-broker")?)
+    Command::new(program)
         .args(["serve", "--config"])
         .arg(config_file)
         .envs(environment.iter().map(|(name, value)| (name, value)))

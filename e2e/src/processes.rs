@@ -112,6 +112,20 @@ impl Processes {
         surroundings: Surroundings,
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
+        Self::start_program(&binary("tidemill-broker")?, cluster, surroundings, change).await
+    }
+
+    /// Like [`Self::start_with`], with another build of the broker.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub async fn start_program(
+        program: &Path,
+        cluster: &str,
+        surroundings: Surroundings,
+        change: impl Fn(usize, &mut Config),
+    ) -> Result<Self> {
         let Surroundings { kafkas, kubeconfig, membership } = surroundings;
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
@@ -128,7 +142,12 @@ impl Processes {
         let mut brokers = Vec::new();
         for (member, mut config) in members.iter().zip(configs) {
             change(brokers.len(), &mut config);
-            brokers.push(Broker::spawn(&folder.path().join(member), config, &[("KUBECONFIG", kubeconfig)])?);
+            brokers.push(Broker::spawn_program(
+                program,
+                &folder.path().join(member),
+                config,
+                &[("KUBECONFIG", kubeconfig)],
+            )?);
         }
         for broker in &mut brokers {
             broker.wait_until_ready().await?;
