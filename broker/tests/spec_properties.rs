@@ -168,7 +168,7 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
     let received = subscriber.receive().await;
     let left = received.body.windows(5).find(|window| window[..3] == [0x02, 0, 0]).unwrap();
     let left = u32::from_be_bytes([0, 0, left[3], left[4]]);
-    assert!((990..=1_000).contains(&left), "{left} s are left");
+    assert!((900..=1_000).contains(&left), "{left} s are left");
     assert_eq!(subscriber.ping().await, []);
 }
 

@@ -91,6 +91,12 @@ fn unix_ms() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
+/// The publish time of a message that has waited `age_secs` and half a second. The broker's clock can be a millisecond
+/// behind the system clock, so a whole number of seconds could count as one second less.
+fn published_ago(age_secs: i64) -> u64 {
+    unix_ms().saturating_add_signed(-age_secs * 1_000 - 500)
+}
+
 /// MQTT-3.3.1-5, MQTT-3.3.1-8: the message is kept even if nobody is subscribed, until the next one replaces it.
 /// MQTT-3.3.1-12, -13: new subscriptions get it with the retain flag; existing ones get the flag only with "retain as
 /// published".
@@ -175,8 +181,8 @@ async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone(
     message.properties = Some(Box::new(properties));
     let mut reader = Client::connect(broker.address(), Version::V5, "r").await;
     let mut old = Client::connect(broker.address(), Version::V3_1_1, "old").await;
-    let publish = |age_secs: u64| {
-        message.publish_time_ms = unix_ms() - age_secs * 1_000;
+    let publish = |age_secs: i64| {
+        message.publish_time_ms = published_ago(age_secs);
         let mut batch = WriteBatch::begin(router.metrics());
         let message = std::sync::Arc::new(message.clone());
         let done = tidemill_broker::router::PublishDone::Nobody;
@@ -185,7 +191,8 @@ async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone(
     };
     let mut publish = publish;
 
-    for (age_secs, most) in [(0, 1_000), (600, 400), (999, 1)] {
+    // The first message is from a broker whose clock is ahead. That must not extend its expiry.
+    for (age_secs, most) in [(-60, 1_000), (0, 1_000), (600, 400), (999, 1)] {
         publish(age_secs);
         for _ in 0..2 {
             let found = subscribe(&mut reader, "t", QoS::AtMostOnce).await;

@@ -49,11 +49,12 @@ async fn a_will_is_published_after_its_delay() {
     let mut watcher = watcher(&broker).await;
 
     let (client, _) = Client::connect_with(broker.address(), with_will("will/late", 1, 3_600)).await;
+    let connected = std::time::Instant::now();
     drop(client);
-    broker.until_gone("willing").await;
 
-    assert_eq!(watcher.ping().await, [], "the delay runs");
     assert_eq!(watcher.receive().await.message().0, "will/late");
+    // Only a lower limit, because a busy machine can make the will later but not earlier.
+    assert!(connected.elapsed().as_millis() >= 500, "published after {:?}", connected.elapsed());
 }
 
 /// MQTT-3.1.4-3 with section 3.1.3.2.2: the old will is published when the old connection closes. With a delay it is

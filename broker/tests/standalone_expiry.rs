@@ -69,8 +69,9 @@ async fn a_message_that_expires_while_it_is_stored_is_not_delivered_and_of_a_lon
 async fn a_session_ends_at_its_expiry_also_when_the_broker_was_killed_meanwhile() {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
-    subscribe_and_leave(address, session("short", 1)).await;
     subscribe_and_leave(address, session("long", 3_600)).await;
+    // It must not expire before the kill, also on a busy machine.
+    subscribe_and_leave(address, session("short", 5)).await;
     publish_stored(address, b"kept", None).await;
 
     broker.end(Signal::KILL).await;

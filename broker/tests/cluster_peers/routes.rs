@@ -44,7 +44,8 @@ async fn a_durable_gate_opens_when_every_member_has_the_route() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_durable_gate_closes_when_a_member_is_cut_off_and_names_it() {
-    let nodes = three(Duration::from_secs(1)).await;
+    // Member b must answer within the gate, also on a busy machine.
+    let nodes = three(Duration::from_secs(4)).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
     nodes[2].proxy.set(Wire::Cut);
     nodes[0].linked_to(&["b"]).await;
@@ -94,7 +95,7 @@ async fn a_durable_gate_does_not_wait_for_a_member_that_expires() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_route_that_all_members_have_needs_no_peer_again() {
-    let nodes = three(Duration::from_secs(1)).await;
+    let nodes = three(LONG).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
     nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
     nodes[2].proxy.set(Wire::Cut);

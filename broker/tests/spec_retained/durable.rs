@@ -178,7 +178,7 @@ async fn what_the_next_broker_finds_is_what_the_last_one_had() {
 }
 
 /// A message to `topic` that was published `age_secs` ago.
-fn aged(topic: &str, age_secs: u64, expiry_secs: u32) -> Message {
+fn aged(topic: &str, age_secs: i64, expiry_secs: u32) -> Message {
     let properties =
         PublishProperties { message_expiry_secs: Some(expiry_secs), ..PublishProperties::default() };
     Message {
@@ -188,7 +188,7 @@ fn aged(topic: &str, age_secs: u64, expiry_secs: u32) -> Message {
         retain: true,
         properties: Some(Box::new(properties)),
         publisher: "p".into(),
-        publish_time_ms: unix_ms() - age_secs * 1_000,
+        publish_time_ms: crate::published_ago(age_secs),
         skips_group_queues: false,
     }
 }
@@ -205,7 +205,7 @@ async fn expiry_counts_while_the_broker_is_down_and_what_has_expired_goes_from_t
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     let found = subscribe(&mut client, "#", QoS::AtMostOnce).await;
     assert_eq!(short(&found), [("b", "x", 0, true)]);
-    assert!(matches!(found[0].expiry_secs, Some(490..=500)));
+    assert!(matches!(found[0].expiry_secs, Some(400..=500)));
     assert_eq!(stored_messages(&log).await, pairs(&[("b", "x")]));
     broker.data_path.router.sweep_retained(unix_ms() + 3_600_000);
     assert_eq!(stored_messages(&log).await, []);

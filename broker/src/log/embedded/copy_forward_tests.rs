@@ -1,7 +1,7 @@
 //! A slow queue does not pin the disk, and copying loses and repeats nothing, whenever the broker is killed or the power
 //! fails.
 
-use super::fixture::{PARTITION, Scene, append, cases, partitioning, read_all, start};
+use super::fixture::{PARTITION, Scene, append, cases, partitioning, read_all, start, until};
 use super::*;
 use crate::log::{Bounds, StoredRecord};
 use bytes::Bytes;
@@ -23,9 +23,7 @@ async fn fill_and_trim(log: &EmbeddedLog, records: u32) {
 }
 
 async fn until_segments(scene: &Scene, most: usize) {
-    while scene.segments().len() > most {
-        tokio::task::yield_now().await;
-    }
+    until(|| scene.segments().len() <= most).await;
 }
 
 #[tokio::test]

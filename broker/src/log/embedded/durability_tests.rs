@@ -1,6 +1,6 @@
 //! What each durability keeps, when a broker is killed and when the power fails.
 
-use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts};
+use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts, until};
 use super::*;
 use crate::log::state::{CommitOutcome, StateWrite};
 use crate::log::{AppendError, Bounds, Loss};
@@ -71,9 +71,7 @@ async fn with_interval_a_sync_follows_although_nothing_else_happens() {
     append(&*log, PARTITION, b"x");
 
     // Nothing else wakes the committer: it must do it by itself.
-    while synced(&scene) < std::fs::metadata(scene.segment(1)).unwrap().len() {
-        tokio::task::yield_now().await;
-    }
+    until(|| synced(&scene) >= std::fs::metadata(scene.segment(1)).unwrap().len()).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! A disk that is full, or whose sync fails.
 
-use super::fixture::{OpenScene, PARTITION, Plan, Scene, append, start, texts};
+use super::fixture::{OpenScene, PARTITION, Plan, Scene, append, start, texts, until};
 use super::*;
 use crate::log::queue_index::IndexWrite;
 use crate::log::state::{Commit, CommitOutcome, State, StateWrite};
@@ -84,9 +84,7 @@ async fn the_state_waits_below_its_reserve_and_goes_on_when_there_is_space() {
     let write = StateWrite { partition: Partition(0), key: Bytes::from_static(b"k"), value: None };
 
     let committing = tokio::spawn(async move { opened.writer.commit(vec![write].into()).await });
-    while log.storage.metrics().state_waits_for_space.get() == 0 {
-        tokio::task::yield_now().await;
-    }
+    until(|| log.storage.metrics().state_waits_for_space.get() != 0).await;
     assert!(!committing.is_finished());
     scene.disk.plan.lock().available = None;
 
@@ -115,20 +113,16 @@ async fn below_the_reserve_appends_wait_and_nothing_is_copied() {
 }
 
 async fn until_congested(log: &dyn Log) {
-    while !log.is_congested() {
-        tokio::task::yield_now().await;
-    }
+    until(|| log.is_congested()).await;
 }
 
-#[test]
-fn many_appends_share_one_sync() {
+#[tokio::test]
+async fn many_appends_share_one_sync() {
     let scene = Scene::new();
     let log = scene.open();
     scene.disk.plan.lock().full = true;
     let first = start(&*log, PARTITION, b"holds the committer");
-    while !log.is_congested() {
-        std::thread::yield_now();
-    }
+    until_congested(&*log).await;
     let syncs = scene.disk.plan.lock().syncs;
     let waiting: Vec<_> = (0..1_000).map(|_| start(&*log, PARTITION, b"x")).collect();
     scene.disk.plan.lock().full = false;

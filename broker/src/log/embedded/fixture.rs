@@ -20,6 +20,15 @@ pub(super) fn partitioning() -> Partitioning {
     Partitioning::new(3, 2).unwrap()
 }
 
+/// Waits until `condition` holds. The test fails if that takes a minute.
+pub(super) async fn until(mut condition: impl FnMut() -> bool) {
+    let started = std::time::Instant::now();
+    while !condition() {
+        assert!(started.elapsed().as_secs() < 60, "the condition did not hold within a minute");
+        tokio::task::yield_now().await;
+    }
+}
+
 /// A disk that fails as told.
 #[derive(Default)]
 pub(super) struct FaultyDisk {

@@ -334,7 +334,7 @@ fn decode_last_version(bytes: Bytes) -> Result<RetainedVersion, FormatError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::embedded::fixture::Scene;
+    use crate::log::embedded::fixture::{Scene, until};
     use crate::log::logs::Logs;
     use crate::log::state::{CommitOutcome, State, StateWrite};
     use std::sync::mpsc;
@@ -395,9 +395,7 @@ mod tests {
         scene.disk.plan.lock().available = Some(RESERVED_BYTES_MAX - 1);
 
         let waiting = start(&*retained, "t", b"waiting");
-        while !retained.is_congested() {
-            tokio::task::yield_now().await;
-        }
+        until(|| retained.is_congested()).await;
         let mut opened = State::open(&*log.storage, PartitionGroup(0), vec![Partition(0)]).await.unwrap();
         let value = Some(Bytes::from_static(b"v"));
         let write = StateWrite { partition: Partition(0), key: Bytes::from_static(b"k"), value };

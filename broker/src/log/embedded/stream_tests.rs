@@ -1,6 +1,6 @@
 //! What only the log of a stream does: it leaps, spares the disk, and is deleted.
 
-use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts};
+use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts, until};
 use super::inspect::Inspection;
 use super::*;
 use crate::log::{AppendError, Bounds, LEAP, ReadEvent};
@@ -89,9 +89,7 @@ async fn on_a_disk_that_runs_short_a_stream_waits_and_is_trimmed_while_sessions_
     scene.disk.plan.lock().available = Some(255 << 20);
 
     let waiting = start(&*stream, PARTITION, b"new");
-    while !stream.is_congested() {
-        tokio::task::yield_now().await;
-    }
+    until(|| stream.is_congested()).await;
     stream.trim(PARTITION, 1).await.unwrap();
     append(&*cluster, PARTITION, b"of a session");
 

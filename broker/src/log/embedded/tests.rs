@@ -1,4 +1,4 @@
-use super::fixture::{PARTITION, Scene, append, partitioning, read_all, texts};
+use super::fixture::{PARTITION, Scene, append, partitioning, read_all, texts, until};
 use super::*;
 use crate::log::state::{CommitOutcome, StateWrite};
 use crate::log::{Bounds, ReadError, ReadEvent};
@@ -216,9 +216,7 @@ async fn many_segments_are_removed_over_several_turns_while_appends_go_on() {
     log.trim(PARTITION, 400).await.unwrap();
     assert_eq!(append(&*log, PARTITION, b"next"), 400);
 
-    while scene.segments().len() > 1 {
-        tokio::task::yield_now().await;
-    }
+    until(|| scene.segments().len() <= 1).await;
     assert_eq!(texts_from(&*log, 400).await, ["next"]);
     drop(log);
     assert_eq!(scene.open().bounds(PARTITION).await, Ok(Bounds { start: 400, end: 401 }));

@@ -134,7 +134,9 @@ fn what_is_away_or_held_is_in_trouble_until_it_works_again() {
     log.release_appends();
     answered.recv().unwrap().unwrap();
 
+    let started = std::time::Instant::now();
     while !affected().is_empty() {
+        assert!(started.elapsed().as_secs() < 60, "still affected after a minute");
         std::thread::yield_now();
     }
 }
