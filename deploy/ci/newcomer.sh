@@ -4,6 +4,7 @@
 #
 #   newcomer.sh            both: `make run`, then `make demo`     (root)
 #   newcomer.sh run | demo
+#   newcomer.sh compile    only clones and compiles; the next call uses that clone
 set -euo pipefail
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
@@ -21,7 +22,6 @@ finish() {
   [ "$status" -eq 0 ] || tail -n 40 "$work"/*.log 2>/dev/null || true
   rm -rf "$work"
 }
-trap finish EXIT
 
 # In the clone, with an empty home. Toolchains and package caches are where they were.
 as_newcomer() {
@@ -128,9 +128,21 @@ check_demo() {
 }
 
 [ "$(id -u)" -eq 0 ] || die "the demo needs root"
-rm -rf "$work"
-mkdir -p "$work/home"
-git clone --quiet --no-local "$repo" "$clone"
+# A new clone has new modification times, so cargo would compile the workspace crates again.
+head=$(git -C "$repo" rev-parse HEAD)
+if [ "$(cat "$work/cloned" 2>/dev/null)" != "$head" ]; then
+  rm -rf "$work"
+  mkdir -p "$work/home"
+  git clone --quiet --no-local "$repo" "$clone"
+fi
+rm -f "$work/cloned"
+if [ "${1:-}" = compile ]; then
+  echo "$head" > "$work/cloned"
+  # The same build as in `make run` and deploy/images/build.sh.
+  as_newcomer cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator
+  exit
+fi
+trap finish EXIT
 case ${1:-both} in
   run) check_run ;;
   demo) check_demo ;;
@@ -138,5 +150,5 @@ case ${1:-both} in
     check_run
     check_demo
     ;;
-  *) die "takes run, demo, or nothing" ;;
+  *) die "takes run, demo, compile, or nothing" ;;
 esac

@@ -6,7 +6,8 @@
 #   steps.sh check services        both; services only if check passed
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/NAME.rs, with the services that they need; those stay for the next time
 #
-# A failed step does not hide the next ones, unless those need its result. TIDEMILL_STEPS='unit kafka' runs only these.
+# A failed step does not hide the next ones, unless those need its result.
+# TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.
 # A local cluster that runs already is removed first.
 set -euo pipefail
 shopt -s extglob
@@ -72,6 +73,8 @@ bound_target() {
 
 # --- services ---
 
+# All system packages in one call, before anything else runs, because apt can replace libraries that are in use.
+step_packages() { deploy/local/packages.sh build check mosquitto doors hdfs clocks cluster; }
 step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
@@ -193,6 +196,14 @@ declare -A TESTS=(
   [kubernetes]='pods*'
 )
 
+# The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
+WAITING=(
+  api_server_rules processes_admin processes_api_server processes_clock released_kafka
+  kafka_losses log_kafka operator_kafka
+)
+# The test files that keep every core busy or have the shortest leases. No other file runs beside them.
+EXCLUSIVE=(kafka_crash kafka_topics processes_crash leases)
+
 # test_files STEP: the names of its test files.
 test_files() {
   local pattern file
@@ -205,10 +216,30 @@ test_files() {
 
 # Runs the test files of STEP with the services that are running. A test that misses one fails and names it.
 e2e() {
-  local name targets=()
-  for name in $(test_files "$1"); do targets+=(--test "$name"); done
-  [ ${#targets[@]} -gt 0 ] || { echo "no test file matches ${TESTS[$1]}"; return 0; }
-  test_targets "${targets[@]}"
+  local name waiting=() exclusive=() others=() status=0 output job
+  for name in $(test_files "$1"); do
+    if [[ " ${WAITING[*]} " == *" $name "* ]]; then waiting+=("--test=$name")
+    elif [[ " ${EXCLUSIVE[*]} " == *" $name "* ]]; then exclusive+=("--test=$name")
+    else others+=("--test=$name"); fi
+  done
+  [ ${#others[@]} -gt 0 ] || { echo "no test file matches ${TESTS[$1]}"; return 0; }
+  # Compiles all files first, so that no compiler competes with a test.
+  test_targets --no-run "${others[@]}" "${waiting[@]}" "${exclusive[@]}"
+  if [ ${#waiting[@]} -gt 0 ]; then
+    output=$(mktemp)
+    # A background command would ignore Ctrl-C.
+    (trap - INT; test_targets "${waiting[@]}") > "$output" 2>&1 &
+    job=$!
+  fi
+  test_targets "${others[@]}" || status=1
+  if [ ${#waiting[@]} -gt 0 ]; then
+    printf '\n--- these files ran beside the previous ones: %s\n' "${waiting[*]#--test=}"
+    tail --lines=+1 --follow --pid="$job" "$output"
+    wait "$job" || status=1
+    rm "$output"
+  fi
+  [ ${#exclusive[@]} -eq 0 ] || test_targets "${exclusive[@]}" || status=1
+  return $status
 }
 
 # test_targets ARGUMENTS...: `cargo test` with what the tests read from the environment.
@@ -245,11 +276,60 @@ every_test_has_a_step() {
   done
 }
 
+# --- background jobs ---
+# A job fills a cache that a later step uses. That step does the work itself if the job has failed, so a job never fails a run.
+
+declare -A job_ids=()
+
+# start_job NAME COMMAND...: starts COMMAND in its own process group, unless the job is running.
+start_job() {
+  local name=$1
+  shift
+  [ -z "${TIDEMILL_STEPS:-}" ] && [ -z "${job_ids[$name]:-}" ] || return 0
+  mkdir -p "$TIDEMILL_CACHE/run"
+  set -m
+  "$@" > "$TIDEMILL_CACHE/run/$name.log" 2>&1 < /dev/null &
+  job_ids[$name]=$!
+  set +m
+}
+
+# With the scheduling policy SCHED_IDLE, a job gets only the CPU time that the tests leave unused.
+start_idle_job() { start_job "$1" chrt --idle 0 "${@:2}"; }
+start_quick_build() { start_idle_job quick-build deploy/ci/newcomer.sh compile; }
+
+# await_job NAME: gives the job the normal scheduling policy and waits for it. The table of steps shows how long that took.
+await_job() {
+  local name=$1 started=$SECONDS result=waited pid
+  [ -n "${job_ids[$name]:-}" ] || return 0
+  printf '\n=== %s (background job, output in %s) ===\n' "$name" "$TIDEMILL_CACHE/run/$name.log"
+  for pid in $(pgrep --pgroup "${job_ids[$name]}"); do chrt --all-tasks --other --pid 0 "$pid" 2>/dev/null || true; done
+  if ! wait "${job_ids[$name]}"; then
+    result='left to a later step'
+    tail -n 20 "$TIDEMILL_CACHE/run/$name.log"
+  fi
+  unset "job_ids[$name]"
+  record "$name" $((SECONDS - started)) "$result"
+}
+
+stop_jobs() {
+  local id
+  for id in "${job_ids[@]}"; do
+    kill -- "-$id" 2>/dev/null || true
+    wait "$id" 2>/dev/null || true
+  done
+}
+
 # --- running them ---
 
 names=()
 seconds=()
 results=()
+
+record() { # NAME SECONDS RESULT
+  names+=("$1")
+  seconds+=("$2")
+  results+=("$3")
+}
 
 # Each step is a process of its own, so that `set -e` holds inside of it and nothing leaks into the next.
 run_step() {
@@ -257,16 +337,18 @@ run_step() {
   if [ -n "${TIDEMILL_STEPS:-}" ] && [[ " $TIDEMILL_STEPS " != *" $name "* ]]; then return 0; fi
   printf '\n=== %s ===\n' "$name"
   "$repo/deploy/ci/steps.sh" --step "$name" || result=FAILED
-  names+=("$name")
-  seconds+=($((SECONDS - started)))
-  results+=("$result")
+  record "$name" $((SECONDS - started)) "$result"
   [ "$result" = passed ]
 }
 
 run_check() {
   local name failed=0
   run_step setup || return 1
-  for name in format scripts dependencies charts lints unit; do run_step "$name" || failed=1; done
+  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff seaweedfs hadoop azurite duckdb
+  for name in format scripts dependencies charts lints; do run_step "$name" || failed=1; done
+  await_job downloads
+  [ "$with_services" = no ] || start_quick_build
+  run_step unit || failed=1
   return $failed
 }
 
@@ -277,11 +359,18 @@ run_services() {
   services_started=yes
   $cluster down
   run_step binaries || return 1
-  for name in standalone interop archives; do run_step "$name" || failed=1; done
-  [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step fuzz || failed=1
+  start_idle_job go-builds deploy/local/tools.sh cluster
+  start_quick_build
+  for name in standalone interop archives kafka; do run_step "$name" || failed=1; done
+  await_job go-builds
   run_step tools || return 1
-  for name in recipe kafka processes; do run_step "$name" || failed=1; done
-  [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step released || failed=1
+  run_step processes || failed=1
+  await_job quick-build
+  if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
+    for name in released fuzz; do run_step "$name" || failed=1; done
+  fi
+  $cluster down
+  run_step recipe || failed=1
   $cluster down
   if run_step newcomer; then
     for name in release kubernetes; do run_step "$name" || failed=1; done
@@ -295,6 +384,7 @@ run_services() {
 finish() {
   local status=$? i
   trap - EXIT INT TERM
+  stop_jobs
   if [ "$services_started" = yes ]; then
     if [ "$status" -ne 0 ] && [ -d "$TIDEMILL_CACHE/run/local/logs" ]; then
       rm -rf "$TIDEMILL_CACHE/failed-logs"
@@ -336,4 +426,5 @@ if [ "$with_services" = yes ] && [ "$(id -u)" -ne 0 ]; then
 fi
 trap finish EXIT
 trap 'exit 130' INT TERM
+[ "$with_services" = no ] || run_step packages
 for group in "$@"; do "run_$group"; done

@@ -4,11 +4,12 @@ use crate::environment::binary;
 use crate::mosquitto::Endpoint;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::config::Config;
@@ -40,14 +41,23 @@ pub struct Broker {
 ///
 /// When there is none.
 pub fn free_port() -> Result<u16> {
-    const FIRST: u32 = 20_000;
-    const COUNT: u32 = 10_000;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Processes that run at the same time begin far from each other.
-    let start = std::process::id() % COUNT * 3_821;
-    let ports = (0..COUNT).map(|_| FIRST + (start + GIVEN.fetch_add(1, Ordering::Relaxed)) % COUNT);
-    let mut ports = ports.filter_map(|port| u16::try_from(port).ok());
-    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).context("no port is free")
+    const PORTS: Range<u16> = 20_000..30_000;
+    const BLOCK: u16 = 50;
+    // A port is unbound while its server starts or restarts. So that no other test process takes it then, a process
+    // reserves a block of ports by listening on the first one until it exits.
+    static RESERVED: Mutex<(Vec<TcpListener>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+    let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
+    let (reservations, unused) = &mut *RESERVED.lock();
+    loop {
+        if let Some(port) = unused.find(|port| bind(*port).is_some()) {
+            return Ok(port);
+        }
+        let mut blocks = PORTS.step_by(BLOCK.into());
+        let (first, listener) =
+            blocks.find_map(|first| Some((first, bind(first)?))).context("no port is free")?;
+        reservations.push(listener);
+        *unused = first + 1..first + BLOCK;
+    }
 }
 
 impl Broker {
