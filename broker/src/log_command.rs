@@ -74,6 +74,7 @@ fn print_report(directory: &Path, report: &Report, output: &mut dyn Write) -> io
         let path = file.path.strip_prefix(directory).unwrap_or(&file.path);
         let condition = match file.condition {
             Condition::Whole => "whole",
+            Condition::Foreign => "foreign",
             Condition::Unfinished => "unfinished",
             Condition::Damaged => "DAMAGED",
         };

@@ -11,6 +11,8 @@ mod client;
 mod commands;
 #[path = "doors/devices.rs"]
 mod devices;
+#[path = "doors/foreign_files.rs"]
+mod foreign_files;
 #[path = "doors/hostile.rs"]
 mod hostile;
 #[path = "fixture/http.rs"]

@@ -10,6 +10,7 @@ mod copy_forward;
 mod directory;
 mod disk;
 mod durability;
+mod foreign;
 mod format;
 mod health;
 pub mod inspect;

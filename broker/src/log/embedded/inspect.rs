@@ -120,11 +120,10 @@ impl LogFiles {
         let mut listing = Listing::default();
         for entry in std::fs::read_dir(&self.directory).map_err(io)? {
             let path = entry.map_err(io)?.path();
-            let number = path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse().ok());
-            match (number, path.extension().and_then(|extension| extension.to_str())) {
-                (Some(number), Some("segment")) => listing.segments.push(number),
-                (Some(number), Some("index")) => listing.indexes.push(number),
-                (Some(_), Some("new")) => listing.unfinished.push(path),
+            match super::foreign::numbered(&path) {
+                Some((number, "segment")) => listing.segments.push(number),
+                Some((number, "index")) => listing.indexes.push(number),
+                Some((_, "new")) => listing.unfinished.push(path),
                 _ if path.ends_with(UNSYNCED_FILE) => {}
                 _ => listing.foreign.push(path),
             }

@@ -125,8 +125,9 @@ pub(super) fn list_logs(data: &Path) -> io::Result<Vec<LogId>> {
     };
     for stream in streams {
         // What has another name is being deleted, or was not made by a broker.
-        let name = stream?.file_name();
-        logs.extend(name.to_str().and_then(|name| StreamName::parse(name).ok()).map(LogId::Stream));
+        let path = stream?.path();
+        let name = path.file_name().filter(|_| path.is_dir()).and_then(|name| name.to_str());
+        logs.extend(name.and_then(|name| StreamName::parse(name).ok()).map(LogId::Stream));
     }
     logs.sort_unstable();
     Ok(logs)
@@ -243,17 +244,12 @@ fn list_segments(directory: &Path) -> Result<Vec<u64>, OpenStorageError> {
     let mut indexes = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(io)? {
         let path = entry.map_err(io)?.path();
-        let number =
-            path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse::<u64>().ok());
-        match (number, path.extension().and_then(|extension| extension.to_str())) {
-            (Some(number), Some("segment")) => numbers.push(number),
-            (Some(number), Some("index")) => indexes.push((number, path)),
-            (Some(_), Some("new")) => std::fs::remove_file(&path).map_err(io)?,
+        match super::foreign::numbered(&path) {
+            Some((number, "segment")) => numbers.push(number),
+            Some((number, "index")) => indexes.push((number, path)),
+            Some((_, "new")) => std::fs::remove_file(&path).map_err(io)?,
             _ if path.ends_with(UNSYNCED_FILE) => {}
-            _ => {
-                let reason = "it does not belong to the log".to_owned();
-                return Err(OpenStorageError::Damaged { path, reason });
-            }
+            _ => tracing::warn!(path = %path.display(), "ignoring a foreign file in the message log"),
         }
     }
     numbers.sort_unstable();

@@ -65,6 +65,7 @@ impl StateStore {
             path: directory.clone(),
             reason: error.to_string(),
         };
+        super::foreign::move_out_of_state(&directory)?;
         let database = Database::builder(&directory)
             .worker_threads(1)
             .cache_size(CACHE_BYTES)

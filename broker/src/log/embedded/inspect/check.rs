@@ -41,6 +41,8 @@ pub struct FileReport {
 pub enum Condition {
     /// As it must be.
     Whole,
+    /// Created by another program.
+    Foreign,
     /// Not finished, as a crash leaves it; the broker puts it right at its next start.
     Unfinished,
     /// The broker cannot put it right, or should not have to.
@@ -156,10 +158,6 @@ fn report_others(listing: &Listing, log: &Path, report: &mut Report) {
         report.add(path, Condition::Unfinished, "left by a crash; removed at the next start");
     }
     for path in &listing.foreign {
-        report.add(
-            path,
-            Condition::Damaged,
-            "it does not belong to the log; the broker does not start with it",
-        );
+        report.add(path, Condition::Foreign, "it does not belong to the log; the broker ignores it");
     }
 }

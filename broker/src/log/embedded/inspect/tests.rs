@@ -212,7 +212,7 @@ fn indexes_segments_and_other_files_that_are_missing_wrong_or_foreign_are_told()
     std::fs::remove_file(scene.data().join("partitioning")).unwrap();
     std::fs::remove_dir_all(scene.data().join("state")).unwrap();
     let report = check(&scene);
-    assert_eq!(condition(&report, &foreign).0, Condition::Damaged);
+    assert_eq!(condition(&report, &foreign).0, Condition::Foreign);
     assert_eq!(condition(&report, &scene.data().join("partitioning")).0, Condition::Damaged);
     assert_eq!(condition(&report, &scene.data().join("state")).0, Condition::Damaged);
     assert!(condition(&report, &scene.data().join("log")).1.contains("segment 2 is missing"));
