@@ -7,7 +7,7 @@ pub mod admission;
 pub mod app;
 pub mod assembly;
 mod background;
-mod clock;
+pub mod clock;
 pub mod cluster;
 pub mod config_file;
 pub mod connection;

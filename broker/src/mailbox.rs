@@ -14,9 +14,10 @@ mod overtaken;
 mod rights;
 mod shared;
 mod streams;
+mod undecided;
 mod write_batch;
 
-pub(crate) use crate::clock::unix_ms;
+pub(crate) use crate::clock::{calendar_ms, unix_ms};
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};

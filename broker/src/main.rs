@@ -6,11 +6,12 @@ use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
+use tidemill_broker::clock::ExpiryClock;
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log::logs::{LogId, StreamName};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_broker::{app, assembly};
-use tidemill_contract::config::Config;
+use tidemill_contract::config::{Config, Coordination};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -240,6 +241,8 @@ async fn serve_until_signal(config: &Config, environment: &Environment) -> anyho
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
     let mut hangups = signal(SignalKind::hangup()).context("signals cannot be received")?;
+    let clock =
+        (config.coordination == Coordination::Local).then(|| ExpiryClock::start(&config.data.directory));
     let mut running = tokio::select! {
         started = assembly::start(config, environment) => started?,
         () = signals.received() => {
@@ -247,6 +250,8 @@ async fn serve_until_signal(config: &Config, environment: &Environment) -> anyho
             return Ok(());
         }
     };
+    // It is aborted when the set is dropped.
+    let _clock_task: tokio::task::JoinSet<_> = clock.map(ExpiryClock::record_steps).into_iter().collect();
     let outcome = loop {
         tokio::select! {
             _ = hangups.recv() => running.data_path().reloads.ask(),

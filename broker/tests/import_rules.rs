@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// Which modules of the broker each module may import, from the top layer down. `contract`, `codec` and `core` are
 /// separate crates.
 const MODULES: &[(&str, &[&str])] = &[
-    ("main", &["access_command", "app", "assembly", "config_file", "log_command", "memory"]),
+    ("main", &["access_command", "app", "assembly", "clock", "config_file", "log_command", "memory"]),
     (
         "assembly",
         &[
@@ -96,7 +96,7 @@ const MODULES: &[(&str, &[&str])] = &[
     // These two may import each other, but only as CONTRACTS allows.
     ("owner", &["cluster", "format", "log", "tick"]),
     ("cluster", &["admission", "clock", "format", "owner", "tick"]),
-    ("log", &["format"]),
+    ("log", &["clock", "format"]),
     ("format", &[]),
     ("metrics", &[]),
     ("admission", &[]),

@@ -1,7 +1,7 @@
-//! Wrong clocks: one of three brokers is ahead, and the only broker of a stream goes back.
+//! Wrong clocks: one of three brokers is ahead, and the clock of a single broker is stepped.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::trouble::Affected;
@@ -65,14 +65,7 @@ async fn the_timestamps_of_a_stream_rise_and_stay_when_the_clock_goes_an_hour_ba
     let mut sent = Vec::new();
     let mut last = send_and_check(&broker, "earliest", &mut sent).await;
 
-    set_clock(&clock, "-1h");
-    let client = StreamClient::new(broker.admin(), "s");
-    let is_back = || async {
-        let answer: Value = serde_json::from_slice(&client.call("POST", "/receive", "{}").await?)?;
-        let first = &answer["messages"][0];
-        Ok((first["deliveredAt"].as_str() < first["sentAt"].as_str()).then_some(()))
-    };
-    until("a delivery before its message was sent", READY_LIMIT, is_back).await.unwrap();
+    step_clock(&broker, &clock, "-1h").await;
     last = send_and_check(&broker, &last, &mut sent).await;
 
     for offset in ["-1h", "+0"] {
@@ -82,6 +75,56 @@ async fn the_timestamps_of_a_stream_rise_and_stay_when_the_clock_goes_an_hour_ba
         last = send_and_check(&broker, &last, &mut sent).await;
     }
     broker.terminate().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_single_broker_only_elapsed_time_counts_for_expiry() {
+    let folder = tempfile::tempdir().unwrap();
+    let clock = folder.path().join("clock");
+    let config = json!({
+        "streams": [{"name": "s", "filters": ["t"], "retention": {"time": "1h"}}],
+        "sessions": {"queue": {"ageSecs": 600}},
+    });
+    let mut broker =
+        Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
+    set_clock(&clock, "+0");
+    restart_with_clock(&mut broker, &clock).await;
+    let expiring = |secs| ["-V", "5", "-r", "-D", "publish", "message-expiry-interval", secs];
+    let (mut away, _) = RawClient::connect(broker.mqtt(), 5, "away", false).await.unwrap();
+    away.subscribe("t", 1).await.unwrap();
+    away.disconnect().await.unwrap();
+
+    // What was stored before a step stays, and a short expiry that began before it still ends.
+    let offsets = ["-14d", "+14d"];
+    for offset in offsets {
+        publish(broker.mqtt(), "t", offset, 1, &expiring("600")).await.unwrap();
+        publish(broker.mqtt(), "short", "x", 1, &expiring("5")).await.unwrap();
+        step_clock(&broker, &clock, offset).await;
+        let is_gone =
+            || async { Ok((get(broker.admin(), "/v1/retained/short").await?.0 == 404).then_some(())) };
+        until("the expiry of a retained message", READY_LIMIT, is_gone).await.unwrap();
+        assert_eq!(get(broker.admin(), "/v1/retained/t").await.unwrap().0, 200, "{offset}");
+    }
+    broker.terminate().await.unwrap();
+    broker.restart().await.unwrap();
+
+    let (mut away, is_present) = RawClient::connect(broker.mqtt(), 5, "away", false).await.unwrap();
+    assert!(is_present);
+    for offset in offsets {
+        assert_eq!(away.next_delivery().await.unwrap().payload, offset.as_bytes());
+    }
+    assert_eq!(StreamClient::new(broker.admin(), "s").read("earliest", 2).await.unwrap().messages.len(), 2);
+    broker.terminate().await.unwrap();
+}
+
+/// Returns when the broker has noticed the step.
+async fn step_clock(broker: &Broker, clock: &Path, offset: &str) {
+    let steps = || broker.log().unwrap().matches("the system clock was stepped").count();
+    let before = steps();
+    set_clock(clock, offset);
+    until("the step in the log", READY_LIMIT, || async { Ok((steps() > before).then_some(())) })
+        .await
+        .unwrap();
 }
 
 /// Adds three timestamps to `sent`, and reads from the start, from each timestamp and from `last`. Returns the next `last`.

@@ -2,7 +2,7 @@
 
 use super::web::Web;
 use super::{Credentials, Finding, Login, LoginError};
-use crate::clock::unix_ms;
+use crate::clock::calendar_ms;
 use crate::reload::{Current, FileError, Reloads, read_secret};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Service {
             ]);
         }
         match self.call(&values).await? {
-            Answer::Allow(grant) if grant.ends_ms.is_some_and(|ends_ms| ends_ms <= unix_ms()) => {
+            Answer::Allow(grant) if grant.ends_ms.is_some_and(|ends_ms| ends_ms <= calendar_ms()) => {
                 Err(LoginError::Denied("expire_at of the answer of auth.http.login has passed".to_owned()))
             }
             Answer::Allow(grant) => {

@@ -2,8 +2,8 @@
 
 use super::web::Web;
 use super::{Credentials, Finding, Login, LoginError};
-use crate::clock::unix_ms;
-use crate::reload::{Current, FileError, Reloads, read_secret, read_text};
+use crate::clock::calendar_ms;
+use crate::reload::{Current, FileError, Reloads, read, read_secret, read_text};
 use parking_lot::RwLock;
 use std::path::Path;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl Tokens {
             (claims, _) => claims,
         };
         let Some(claims) = claims else { return Ok(Finding::Unknown("no known key has signed its token")) };
-        let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, unix_ms());
+        let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
         Ok(Finding::Known(Login { source: "jwt", grant, withdrawal: None }))
     }

@@ -2,7 +2,7 @@
 
 use super::absent_owners::AbsentOwners;
 use crate::admin::moment::rfc_3339;
-use crate::clock::unix_ms;
+use crate::clock::calendar_ms;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::{Coordination, boot_time_nanos};
 use crate::log::health::{Affected, Trouble, Troubles};
@@ -76,7 +76,7 @@ impl HealthWatch {
                 [self.observed.logs.troubles(), self.observed.reported.all(), absent, clock.all()].concat();
             self.observed.report_reach(&troubles, &mut reach, now);
             self.observed.send_publishers_away(&troubles, now);
-            let told = memory.tell(&troubles, now, unix_ms());
+            let told = memory.tell(&troubles, now, calendar_ms());
             self.metrics.set(&told);
             self.told.send_if_modified(|before| {
                 let is_new = *before != told;

@@ -2,7 +2,7 @@
 
 use super::{Services, stall};
 use crate::cluster::Validity;
-use crate::mailbox::{CloseReason, Mailbox, monotonic_us, unix_ms};
+use crate::mailbox::{CloseReason, Mailbox, calendar_ms, monotonic_us, unix_ms};
 use crate::tick::next_tick;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -79,7 +79,7 @@ pub(super) async fn sweep_thread(services: Arc<Services>, mut rounds: watch::Rec
     while rounds.changed().await.is_ok() {
         give_memory_back();
         let is_valid = services.validity.is_valid();
-        let (now_us, unix_ms) = (monotonic_us(), unix_ms());
+        let (now_us, unix_ms) = (monotonic_us(), calendar_ms());
         stall::note_running(now_us);
         WATCHED.with_borrow(|watched| {
             for mailbox in watched.values() {

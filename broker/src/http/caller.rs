@@ -2,7 +2,7 @@
 
 use super::Failure;
 use crate::access::{Decision, Gate, Guard};
-use crate::clock::unix_ms;
+use crate::clock::calendar_ms;
 use crate::connection::Services;
 use crate::mailbox::monotonic_us;
 use axum::http::StatusCode;
@@ -28,7 +28,7 @@ impl Caller {
     ///
     /// [`Failure`] if the login has expired or was withdrawn.
     pub fn check_login(&mut self) -> Result<(), Failure> {
-        let end = self.guard.as_mut().and_then(|guard| guard.check_end(unix_ms()));
+        let end = self.guard.as_mut().and_then(|guard| guard.check_end(calendar_ms()));
         end.map_or(Ok(()), |end| Err(Failure::new(StatusCode::UNAUTHORIZED, end)))
     }
 

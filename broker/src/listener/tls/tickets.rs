@@ -1,7 +1,7 @@
 //! Session tickets that every broker with the same secret opens: version, time of issue in milliseconds, random bytes, the
 //! sealed session. Each has a key of its own, derived from its head, so that brokers need not share a counter for nonces.
 
-use crate::clock::unix_ms;
+use crate::clock::calendar_ms;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SystemRandom, generate};
@@ -47,14 +47,14 @@ impl ProducesTickets for SharedTickets {
 
     fn encrypt(&self, session: &[u8]) -> Option<Vec<u8>> {
         let random: [u8; RANDOM_BYTES] = generate(&SystemRandom::new()).ok()?.expose();
-        let head = [&[VERSION][..], &unix_ms().to_be_bytes(), &random].concat();
+        let head = [&[VERSION][..], &calendar_ms().to_be_bytes(), &random].concat();
         let ((key, nonce), mut sealed) = (self.key_of(&head)?, session.to_vec());
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut sealed).ok()?;
         Some([head, sealed].concat())
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        self.open(ticket, unix_ms())
+        self.open(ticket, calendar_ms())
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
         let same = SharedTickets::new(b"secret", b"terms");
 
         assert_eq!(same.decrypt(&ticket).unwrap(), b"session");
-        assert_eq!(same.open(&ticket, unix_ms() + 13 * 3_600_000), None);
+        assert_eq!(same.open(&ticket, calendar_ms() + 13 * 3_600_000), None);
         assert_eq!(SharedTickets::new(b"other", b"terms").decrypt(&ticket), None);
         assert_eq!(SharedTickets::new(b"secret", b"other").decrypt(&ticket), None);
         for place in 0..ticket.len() {

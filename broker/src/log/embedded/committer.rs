@@ -16,7 +16,7 @@ use crate::log::intake::{BatchLimit, PendingAppend, Phase};
 use crate::log::{AppendDone, AppendError, ReadError, StoredRecord};
 use copying::Copying;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 use tidemill_core::partition::{Offset, Partition};
 
 /// Most that one write and one sync carry, beside at most one piece of copied records.
@@ -340,9 +340,9 @@ fn refuse_losses(losses: Vec<LossRequest>) {
     }
 }
 
+/// The system clock, but never earlier than the expiry clock: after a backward step, new records must not look old.
 pub(super) fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    crate::clock::system_ms().max(crate::clock::unix_ms())
 }
 
 /// A salt that no publisher can know.
