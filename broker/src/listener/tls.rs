@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use verifier::{Serial, Verifier, parse};
+use x509_parser::certificate::Validity;
 use x509_parser::time::ASN1Time;
 
 const EXPIRY_EVERY: Duration = Duration::from_secs(2);
@@ -44,7 +45,9 @@ struct Loaded {
     /// For each kind of file, when its first part expires.
     ends: Vec<(&'static str, ASN1Time)>,
     /// Of the broker's own certificate.
-    own_end: ASN1Time,
+    own_validity: Validity,
+    /// Subject and validity of each certificate in `caFile`.
+    authorities: Vec<(String, Validity)>,
 }
 
 impl Tls {
@@ -62,14 +65,20 @@ impl Tls {
             paths,
             move |former: Option<&Loaded>| {
                 let loaded = load(&name, &files)?;
-                if loaded.has_expired() && former.is_some_and(|former| !former.has_expired()) {
-                    return Err(FileError::new(&files.certificate_file, "the certificate has expired"));
+                if let Some(fault) = loaded.date_fault()
+                    && former.is_some_and(|former| former.date_fault().is_none())
+                {
+                    return Err(FileError::new(
+                        &files.certificate_file,
+                        format_args!("the certificate {fault}"),
+                    ));
                 }
+                loaded.warn_of_authorities(&name, ASN1Time::now(), None);
                 Ok(loaded)
             },
         )?;
-        if loaded.get().has_expired() {
-            tracing::warn!(listener, "the certificate has expired");
+        if let Some(fault) = loaded.get().date_fault() {
+            tracing::warn!(listener, "the certificate {fault}");
         }
         let (reloads, metrics) = (Arc::clone(reloads), metrics.clone());
         Ok(Self { listener: listener.to_owned(), user_name: config.user_name, loaded, reloads, metrics })
@@ -78,14 +87,15 @@ impl Tls {
     /// Keeps metric and status up to date, until it is dropped.
     pub(super) async fn watch_expiry(&self) {
         let key = format!("listener '{}'", self.listener);
+        let mut checked = ASN1Time::now();
         loop {
-            let loaded = self.loaded.get();
+            let (loaded, now) = (self.loaded.get(), ASN1Time::now());
+            loaded.warn_of_authorities(&self.listener, now, Some(std::mem::replace(&mut checked, now)));
             for (file, end) in &loaded.ends {
                 let days = (end.timestamp() as f64 - system_ms() as f64 / 1_000.0) / DAY_SECS;
                 self.metrics.doors().expiry_days.with_label_values(&[self.listener.as_str(), file]).set(days);
             }
-            self.reloads
-                .complain(&key, loaded.has_expired().then(|| "its certificate has expired".to_owned()));
+            self.reloads.complain(&key, loaded.date_fault().map(|fault| format!("its certificate {fault}")));
             tokio::time::sleep(EXPIRY_EVERY).await;
         }
     }
@@ -131,9 +141,33 @@ impl Tls {
 }
 
 impl Loaded {
-    fn has_expired(&self) -> bool {
-        self.own_end < ASN1Time::now()
+    /// Why clients that verify the broker's certificate reject it now.
+    fn date_fault(&self) -> Option<String> {
+        date_fault(&self.own_validity, ASN1Time::now())
     }
+
+    /// Logs the CA certificates that are not valid at `now`, except those that were not valid at the previous check either.
+    /// They stay trusted (RFC 5280 section 6.1.1), because rejecting them would disconnect all their devices at once.
+    fn warn_of_authorities(&self, listener: &str, now: ASN1Time, checked: Option<ASN1Time>) {
+        for (subject, validity) in &self.authorities {
+            if let Some(fault) = date_fault(validity, now)
+                && checked.is_none_or(|checked| validity.is_valid_at(checked))
+            {
+                tracing::warn!(
+                    listener,
+                    subject,
+                    "a CA certificate in caFile {fault}; its clients are accepted until you remove it from the file"
+                );
+            }
+        }
+    }
+}
+
+fn date_fault(validity: &Validity, now: ASN1Time) -> Option<String> {
+    if validity.not_after < now {
+        return Some("has expired".to_owned());
+    }
+    (now < validity.not_before).then(|| format!("is not valid before {}", validity.not_before))
 }
 
 fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
@@ -146,13 +180,15 @@ fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
     let own = own.filter(|own| key.public_key().is_some_and(|public| *public == *own.public_key().raw));
     let own =
         own.ok_or_else(|| FileError::new(&files.key_file, "it is not the key of the first certificate"))?;
-    let own_end = own.validity().not_after;
-    let mut verifier = None;
+    let own_validity = own.validity().clone();
+    let (mut verifier, mut validities) = (None, Vec::new());
     let builder = match &files.ca_file {
         None => ServerConfig::builder().with_no_client_auth(),
         Some(path) => {
             let authorities = pem::certificates(path)?;
             ends.push(("ca", first_end(&authorities, path)?));
+            let parsed = authorities.iter().filter_map(|one| parse(one).ok());
+            validities.extend(parsed.map(|one| (one.subject().to_string(), one.validity().clone())));
             let verifier = verifier.insert(Arc::new(Verifier::new(authorities, path, files)?));
             ends.extend(verifier.next_update.map(|time| ("crl", time)));
             ServerConfig::builder().with_client_cert_verifier(Arc::clone(verifier) as _)
@@ -171,7 +207,7 @@ fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
             Arc::new(SharedTickets::new(&read_secret(path, TICKET_KEY_BYTES_MIN)?, &terms))
         }
     };
-    Ok(Loaded { server: Arc::new(server), verifier, ends, own_end })
+    Ok(Loaded { server: Arc::new(server), verifier, ends, own_validity, authorities: validities })
 }
 
 fn first_end(certificates: &[CertificateDer<'_>], path: &Path) -> Result<ASN1Time, FileError> {

@@ -13,7 +13,12 @@ pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
     pub(crate) fn new() -> Self {
+        Self::until(4_096)
+    }
+
+    pub(crate) fn until(year: i32) -> Self {
         let mut params = CertificateParams::default();
+        params.not_after = date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
@@ -37,12 +42,17 @@ impl Authority {
     }
 
     pub(crate) fn issue_until(&self, name: &str, year: i32) -> String {
+        self.issue_between(name, 1_975, year)
+    }
+
+    pub(crate) fn issue_between(&self, name: &str, first_year: i32, year: i32) -> String {
         let (mut params, key) =
             (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "Mill, Inc");
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(name.as_bytes().to_vec().into());
+        params.not_before = date_time_ymd(first_year, 1, 1);
         params.not_after = date_time_ymd(year, 1, 1);
         params.signed_by(&key, &self.0).unwrap().pem() + &key.serialize_pem()
     }

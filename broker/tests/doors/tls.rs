@@ -160,6 +160,7 @@ async fn a_certificate_in_a_mounted_secret_is_renewed_under_load_and_a_broken_on
         (cut, "and whole"),
         (old.pem() + &old.issue("localhost"), "not the key"),
         (old.issue_until("localhost", 2_001), "has expired"),
+        (old.issue_between("localhost", 2_199, 2_200), "is not valid before"),
     ] {
         site.replace("2/own", &broken).await;
         site.line_with(told).await;
@@ -182,4 +183,16 @@ async fn a_revoked_intermediate_authority_takes_its_clients_along_also_if_it_is_
 
     assert_eq!(open.receive().unwrap().body[0], 0x87);
     assert!(enter(&site, &client, "p").is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_expired_ca_certificate_is_logged_and_its_clients_are_accepted() {
+    let authority = Authority::until(2_001);
+    let site = folder(&authority).serve(&listener("caFile: ca")).await;
+
+    let (status, output) = site.folder.run("check-config config", "").await;
+
+    assert!(status == 0 && output.contains("a CA certificate in caFile has expired"), "{output}");
+    site.line_with("a CA certificate in caFile has expired").await;
+    assert!(enter(&site, &authority.client(&TLS13, Some(&authority.issue("pump"))), "p").is_some());
 }
