@@ -65,7 +65,9 @@ impl Passwd {
             return Err(FileError::new(&self.file, format_args!("there is no user {:?}", self.user)).into());
         }
         password_file::parse(&text).map_err(|error| FileError::new(&self.file, error))?;
-        Ok(replace(&path, &text).and_then(|()| folder.sync_all()).map_err(failed)?)
+        // A running broker rejects an empty file.
+        let text = if text.trim().is_empty() { "# No users.\n" } else { &text };
+        Ok(replace(&path, text).and_then(|()| folder.sync_all()).map_err(failed)?)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::reload::{Current, FileError, Reloads, read_text};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tidemill_access::hash::PasswordHash;
 use tidemill_access::password_file;
@@ -38,8 +38,17 @@ impl Passwords {
         let watch = |(index, path): (usize, PathBuf)| {
             let key = if paths.len() > 1 { format!("{key}[{index}]") } else { key.to_owned() };
             reloads.watch(&key, vec![path.clone()], move |former| {
-                let hashes =
-                    password_file::parse(&read_text(&path)?).map_err(|error| FileError::new(&path, error))?;
+                let text = read_text(&path)?;
+                if text.trim().is_empty()
+                    && former.is_some_and(|users: &Users| !users.is_empty())
+                    && !is_mounted_by_kubernetes(&path)
+                {
+                    return Err(FileError::new(
+                        &path,
+                        "it is empty; to remove all users, leave a comment in it",
+                    ));
+                }
+                let hashes = password_file::parse(&text).map_err(|error| FileError::new(&path, error))?;
                 Ok(users_of(hashes, former))
             })
         };
@@ -94,6 +103,11 @@ impl Passwords {
         });
         verified.await.unwrap_or(false)
     }
+}
+
+/// The kubelet replaces such a file atomically, and the operator writes an empty one when the last user is deleted.
+fn is_mounted_by_kubernetes(path: &Path) -> bool {
+    path.ancestors().skip(1).any(|directory| directory.join("..data").is_symlink())
 }
 
 /// Users whose hash is the same keep what they have proved.

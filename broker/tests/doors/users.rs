@@ -91,3 +91,32 @@ async fn a_session_from_before_there_were_users_goes_to_the_first_and_stays_with
     anna.vanish().await;
     assert_eq!(site.stop().await.serve(CONFIG).await.answer(lasting(thief)).await, 0x87);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_emptied_password_file_is_rejected_but_the_last_user_can_be_deleted() {
+    let site = Folder::with(&[("users", &users(&["anna"]))]).serve(CONFIG).await;
+    let mut anna = site.enter(user("anna")).await;
+
+    site.replace("users", "").await;
+    assert_eq!(site.answer(Connect { client_id: "second".into(), ..user("anna") }).await, 0);
+    assert_eq!(anna.put("t").await, 0);
+    site.until_shown("/v1/status", "it is empty").await;
+
+    site.replace("users", &users(&["anna"])).await;
+    assert_eq!(site.folder.run("passwd users anna --delete", "").await.0, 0);
+    assert_eq!(anna.farewell().await, 0x87);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_empty_password_file_in_a_mounted_secret_removes_the_last_user() {
+    let folder = Folder::with(&[("secret/1/users", &users(&["anna"])), ("secret/2/users", "")]);
+    for (to, link) in [("1", "secret/..data"), ("2", "secret/..next"), ("..data/users", "secret/users")] {
+        std::os::unix::fs::symlink(to, folder.path(link)).unwrap();
+    }
+    let site = folder.serve("auth: {passwordFiles: secret/users}").await;
+    let mut anna = site.enter(user("anna")).await;
+
+    std::fs::rename(site.folder.path("secret/..next"), site.folder.path("secret/..data")).unwrap();
+
+    assert_eq!(anna.farewell().await, 0x87);
+}
