@@ -141,10 +141,10 @@ impl Issuer {
 
 fn shared_secret(path: &Path) -> Result<Key, FileError> {
     let secret = read_secret(path, 1)?;
-    if secret.starts_with(b"-----BEGIN") {
+    if keys::has_public_key(&secret) || keys::has_public_key(&read(path)?) {
         return Err(FileError::new(
             path,
-            "PEM belongs in keysFile: as a secret, whoever has it could sign tokens",
+            "it contains a public key or PEM, so anyone could sign tokens; put public keys in auth.jwt.keysFile, as PEM or JWKS",
         ));
     }
     if secret.len() < SECRET_BYTES_MIN {

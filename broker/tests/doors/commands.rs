@@ -75,7 +75,7 @@ async fn check_config_names_the_key_the_file_and_the_line() {
         ("auth: {http: {login: {url: 'http://${username}/'}}}", "", "auth.http.login.url"),
         ("acl: {files: f}", "rules: [{deny: all, topics: a/%u}]", "placeholders are written"),
         ("acl: {files: f}", "topic a", "belongs in auth.mosquitto.aclFile"),
-        ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "PEM belongs in keysFile"),
+        ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "put public keys in auth.jwt.keysFile"),
         ("admin: {tokenFile: f}", "short", "fewer than 16 bytes"),
         (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss need"),
         (&listener("protocol: mqtt, proxyProtocol: true"), "", "open to anybody"),

@@ -1,15 +1,21 @@
 //! The keys that sign tokens. The kind of a key says which algorithms it is for, whatever a token claims.
 
 use super::decode;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::hmac;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
 const RSA_BYTES_MIN: usize = 256;
+const PUBLIC_KEY_MARKS: [&str; 7] =
+    ["-----BEGIN", "BEGIN SSH2", "ssh-rsa", "ssh-ed25519", "ecdsa-sha2-", "<RSAKeyValue", "X509Certificate>"];
+/// Nested encodings that are decoded, such as base64 DER in a Kubernetes Secret.
+const ENCODINGS_MAX: u8 = 2;
 
 pub struct Key {
     id: Option<String>,
@@ -45,6 +51,38 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Key>, NoKeys> {
             .collect(),
     };
     if keys.is_empty() { Err(NoKeys) } else { Ok(keys) }
+}
+
+/// Whether `bytes` contain a public key or a certificate: PEM, DER, JWK, OpenSSH or XML, also inside another document or
+/// encoded as base64 or hex. Anyone could sign tokens with such an HMAC secret.
+#[must_use]
+pub fn has_public_key(bytes: &[u8]) -> bool {
+    has_public_key_within(bytes, ENCODINGS_MAX)
+}
+
+fn has_public_key_within(bytes: &[u8], encodings: u8) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let is_base64 = |letter: char| letter.is_ascii_alphanumeric() || "+/-_".contains(letter);
+    let words: Vec<_> = text.split(|letter| !is_base64(letter)).filter(|word| !word.is_empty()).collect();
+    let has_word = |wanted| words.iter().any(|word| word.eq_ignore_ascii_case(wanted));
+    let is_jwk = has_word("kty") && ["RSA", "EC", "OKP"].into_iter().any(has_word);
+    let is_der = SubjectPublicKeyInfo::from_der(bytes).is_ok()
+        || X509Certificate::from_der(bytes).is_ok()
+        || RSAPublicKey::from_der(bytes).is_ok_and(|(_, key)| key.modulus.len() >= 64);
+    if is_jwk || is_der || PUBLIC_KEY_MARKS.iter().any(|mark| text.contains(mark)) {
+        return true;
+    }
+    // Encoded text is often wrapped into lines.
+    let joined = words.concat();
+    let mut decoded = words.iter().copied().chain([&*joined]).flat_map(decodings);
+    encodings > 0 && decoded.any(|bytes| has_public_key_within(&bytes, encodings - 1))
+}
+
+/// `word` as base64 and as hex, where it is valid.
+fn decodings(word: &str) -> impl Iterator<Item = Vec<u8>> {
+    let pairs = word.as_bytes().chunks(2);
+    let hex = pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect();
+    [STANDARD_NO_PAD.decode(word).ok().or_else(|| decode(word)), hex].into_iter().flatten()
 }
 
 fn of_jwk(jwk: &Value) -> Option<Key> {

@@ -147,3 +147,34 @@ proptest! {
         prop_assert!(Token::parse(&token).and_then(|token| token.verify(&keys)).is_none());
     }
 }
+
+#[test]
+fn a_public_key_is_recognized_in_any_encoding() {
+    let point = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap().public_key().as_ref().to_vec();
+    let der = [b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00", &point[..]].concat();
+    let text = STANDARD.encode(&der);
+    let pem = format!("Key of the issuer\n-----BEGIN PUBLIC KEY-----\n{text}\n-----END PUBLIC KEY-----");
+    let jwk = json!({"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(&point)});
+
+    assert!(keys::has_public_key(&der));
+    for form in [
+        json!({"keys": [&jwk]}).to_string(),
+        json!({"realm": "iot", "public_key": &text}).to_string(),
+        STANDARD.encode(jwk.to_string()),
+        STANDARD.encode(&pem),
+        STANDARD.encode(&text),
+        format!("{}\r\n{}", &text[..30], &text[30..]),
+        der.iter().map(|byte| format!("{byte:02x}:")).collect(),
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 anna@host".to_owned(),
+        pem,
+    ] {
+        assert!(keys::has_public_key(form.as_bytes()), "{form}");
+    }
+    for seed in 0..1_000_u32 {
+        let secret = ring::digest::digest(&ring::digest::SHA512, &seed.to_be_bytes());
+        assert!(
+            !keys::has_public_key(secret.as_ref())
+                && !keys::has_public_key(STANDARD.encode(secret).as_bytes())
+        );
+    }
+}
