@@ -18,9 +18,13 @@ use std::sync::Arc;
 use tidemill_access::call::Answer;
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::policy::{Act, Policy, Request};
+use tidemill_access::{expectation, warnings};
 use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
+use tidemill_contract::streams::Stream;
 use tidemill_core::packet::{ReasonCode, Will};
 use tokens::Tokens;
+
+const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The sources of users and the rules of one broker.
 #[derive(Debug)]
@@ -198,6 +202,30 @@ impl Gate {
             if let Source::Tokens(tokens) = source {
                 tokens.follow_issuer().await;
             }
+        }
+        std::future::pending().await
+    }
+
+    /// Warns when the ACL does not protect a stream that the API or `streamsFile` defines, until it is dropped. `list`
+    /// returns these streams. The rules stay in force: a broker that rejected them could not restart.
+    pub async fn watch_streams(self: Arc<Self>, list: impl Fn() -> Vec<Stream>) {
+        let mut checked = None;
+        while !self.policy.get().files.is_empty() {
+            let (generation, streams) = (self.generation(), list());
+            if !streams.is_empty() && checked.replace((generation, streams.clone())) != checked {
+                let policy = self.policy.get();
+                let checking = tokio::task::spawn_blocking(move || {
+                    let unmet = expectation::check_with_streams(&policy, &streams).err();
+                    for warning in
+                        unmet.iter().map(ToString::to_string).chain(warnings::of_streams(&policy, &streams))
+                    {
+                        tracing::warn!(warning, "suspicious ACL");
+                    }
+                });
+                // It only fails when the runtime shuts down.
+                let _ = checking.await;
+            }
+            tokio::time::sleep(STREAMS_EVERY).await;
         }
         std::future::pending().await
     }

@@ -176,7 +176,7 @@ impl CheckAcl {
         if !is_allowed && config.acl.mode == AclMode::Report {
             writeln!(output, "with acl.mode: report, the broker lets it through")?;
         }
-        expectation::check(&policy)
+        expectation::check_with_streams(&policy, &config.streams)
             .map_err(|unmet| FileError::new("a broker does not take these rules", unmet))?;
         Ok(is_allowed)
     }

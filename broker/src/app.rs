@@ -111,6 +111,7 @@ pub async fn start(
     tasks.spawn(admin.serve());
     tasks.spawn(Arc::clone(&data_path.reloads).run());
     tasks.spawn(Arc::clone(&data_path.gate).run());
+    tasks.spawn(watch_stream_access(&services, config));
     tasks.spawn(watermark::watch(Arc::clone(&services), Arc::clone(&data_path.troubles)));
     let following =
         Arc::clone(&data_path.router).follow_retained(wiring.view, Arc::clone(&data_path.validity));
@@ -281,4 +282,12 @@ impl std::fmt::Debug for Running {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Running").field("addresses", &self.addresses).finish_non_exhaustive()
     }
+}
+
+/// The streams of the config file were checked when the ACL was read.
+fn watch_stream_access(services: &Services, config: &Config) -> impl Future<Output = ()> + use<> {
+    let (streams, checked) = (Arc::clone(&services.streams), config.streams.clone());
+    Arc::clone(&services.gate).watch_streams(move || {
+        streams.definitions().into_iter().filter(|stream| !checked.contains(stream)).collect()
+    })
 }

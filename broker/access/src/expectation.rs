@@ -1,8 +1,12 @@
 //! The tests of rules: `USER [as CLIENT] [from ADDRESS] [on LISTENER] may [not] ACTION TOPIC`.
 
 use crate::client::{Client, Grant};
+use crate::filter::overlap;
 use crate::policy::{Act, Policy, Request, Rights, Verdict};
-use tidemill_core::topic::TopicFilter;
+use std::collections::BTreeSet;
+use tidemill_contract::streams::Stream;
+use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
+use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
 
 /// Stands for a client without a user.
 pub const ANONYMOUS: &str = "anonymous";
@@ -11,11 +15,16 @@ const FORM: &str =
 
 #[derive(Debug, Clone)]
 pub(crate) struct Expectation {
-    sentence: String,
-    client: Client,
-    may: bool,
+    pub(crate) sentence: String,
+    pub(crate) client: Client,
+    /// The sentence has `as CLIENT`.
+    pub(crate) names_client_id: bool,
+    pub(crate) may: bool,
     acts: &'static [Act],
-    topic: TopicFilter,
+    /// The filter that the broker checks: without `$share/GROUP/`, and only `$stream/NAME` of a stream.
+    pub(crate) topic: String,
+    /// A shared subscription or a stream, which needs the permission to receive all of `topic`.
+    needs_all: bool,
 }
 
 /// The rules do not do what one of their tests says.
@@ -44,10 +53,18 @@ pub fn acts_of(word: &str) -> Option<&'static [Act]> {
 ///
 /// The first that is [`Unmet`]: do not use these rules.
 pub fn check(policy: &Policy) -> Result<(), Unmet> {
+    check_with_streams(policy, &[])
+}
+
+/// Like [`check`]. In addition, `may not read` fails if the client can read the topic from one of `streams`.
+///
+/// # Errors
+///
+/// The first that is [`Unmet`]: do not use these rules.
+pub fn check_with_streams(policy: &Policy, streams: &[Stream]) -> Result<(), Unmet> {
     for expectation in policy.files.iter().flat_map(|file| &file.expectations) {
-        let rights = policy.rights_of(&expectation.client, &Grant::default());
-        if let Some(verdict) = expectation.contradiction(&rights) {
-            return Err(Unmet { sentence: expectation.sentence.clone(), verdict: verdict.to_string() });
+        if let Some(verdict) = expectation.failure(policy, &expectation.client, streams) {
+            return Err(Unmet { sentence: expectation.sentence.clone(), verdict });
         }
     }
     Ok(())
@@ -59,31 +76,127 @@ impl Expectation {
         let negated = what.trim().strip_prefix("not ");
         let (action, topic) = negated.unwrap_or(what).trim().split_once(' ').ok_or(FORM)?;
         let topic = topic.trim().strip_prefix("to ").unwrap_or(topic).trim();
+        let acts = acts_of(action).ok_or(FORM)?;
+        let mut topic = TopicFilter::parse(topic).map_err(|error| error.to_string())?.as_str().to_owned();
+        let mut needs_all = false;
+        if acts != [Act::Publish] {
+            let target =
+                SubscriptionTarget::parse(&topic.as_str().into()).map_err(|error| error.to_string())?;
+            let name = stream_of(target.filter().as_str()).filter(|name| !name.contains(['+', '#']));
+            needs_all = name.is_some() || matches!(target, SubscriptionTarget::Shared(_));
+            topic = name
+                .map_or_else(|| target.filter().as_str().to_owned(), |name| format!("{STREAM_PREFIX}{name}"));
+        }
+        let (client, names_client_id) = parse_client(who.trim())?;
         Ok(Self {
             sentence: sentence.to_owned(),
-            client: parse_client(who.trim())?,
+            client,
+            names_client_id,
             may: negated.is_none(),
-            acts: acts_of(action).ok_or(FORM)?,
-            topic: TopicFilter::parse(topic).map_err(|error| error.to_string())?,
+            acts,
+            topic,
+            needs_all,
         })
     }
 
-    /// "May" holds if all topics are allowed at some QoS; "may not" if no topic is allowed at any.
-    fn contradiction<'a>(&self, rights: &'a Rights) -> Option<Verdict<'a>> {
-        let requests = |act: &Act| Request::all(*act, self.topic.as_str());
+    /// The verdict that contradicts the sentence for `client`, in words.
+    pub(crate) fn failure(&self, policy: &Policy, client: &Client, streams: &[Stream]) -> Option<String> {
         if self.may {
-            let best = |act| {
-                requests(act).map(|request| rights.decide(request)).min_by_key(|verdict| !verdict.is_allowed)
-            };
-            return self.acts.iter().filter_map(best).find(|verdict| !verdict.is_allowed);
+            return self
+                .denial(&policy.rights_of(client, &Grant::default()))
+                .map(|verdict| verdict.to_string());
         }
-        let decide = if self.acts == [Act::Subscribe] { Rights::decide } else { Rights::decide_any };
-        requests(self.acts.last()?).map(|request| decide(rights, request)).find(|verdict| verdict.is_allowed)
+        let captures = |stream: &&Stream| {
+            self.acts.contains(&Act::Receive)
+                && stream.filters.iter().any(|filter| overlap(filter, &self.topic).is_some())
+        };
+        let streams: Vec<_> =
+            streams.iter().filter(captures).map(|one| format!("{STREAM_PREFIX}{}", one.name)).collect();
+        self.variants(policy, client, &streams).into_iter().find_map(|variant| {
+            let rights = policy.rights_of(&variant, &Grant::default());
+            let by_stream = |stream: &String| {
+                let verdict = subscriptions(&rights, stream, true).find(|verdict| verdict.is_allowed)?;
+                Some(format!("{verdict} through {stream}"))
+            };
+            let mut text = self
+                .grant(&rights)
+                .map(|one| one.to_string())
+                .or_else(|| streams.iter().find_map(by_stream))?;
+            text.extend(
+                variant
+                    .address
+                    .filter(|_| client.address.is_none())
+                    .map(|address| format!(" from {address}")),
+            );
+            text.extend((variant.listener != client.listener).then(|| format!(" on {}", variant.listener)));
+            Some(text)
+        })
+    }
+
+    /// Whether no rule applies at some QoS, so that a broker would ask the authorization service.
+    pub(crate) fn is_left_to_service(&self, policy: &Policy) -> bool {
+        let rights = policy.rights_of(&self.client, &Grant::default());
+        let mut requests = self.acts.last().into_iter().flat_map(|act| Request::all(*act, &self.topic));
+        policy.has_service && requests.any(|request| rights.decide_any(request).rule.is_none())
+    }
+
+    /// `client` with each address and listener that the sentence leaves open and that the rules distinguish.
+    fn variants(&self, policy: &Policy, client: &Client, streams: &[String]) -> Vec<Client> {
+        let (mut addresses, mut listeners) =
+            (BTreeSet::from([client.address]), BTreeSet::from([&*client.listener]));
+        let rules = policy.files.iter().flat_map(|file| file.of_user(client.user.as_deref()));
+        for rule in
+            rules.filter(|rule| streams.iter().chain([&self.topic]).any(|topic| rule.may_overlap(topic)))
+        {
+            if client.address.is_none() {
+                addresses.extend(rule.who.addresses.iter().flat_map(|network| network.edges().map(Some)));
+            }
+            if client.listener.is_empty() {
+                listeners.extend(rule.who.listeners.iter().map(String::as_str));
+            }
+        }
+        let pairs =
+            addresses.iter().flat_map(|address| listeners.iter().map(|listener| (*address, *listener)));
+        pairs
+            .map(|(address, listener)| Client { address, listener: listener.into(), ..client.clone() })
+            .collect()
+    }
+
+    /// `may` holds if all topics are allowed at some QoS.
+    fn denial<'a>(&self, rights: &'a Rights) -> Option<Verdict<'a>> {
+        let best = |act: &Act| match act {
+            Act::Subscribe => {
+                subscriptions(rights, &self.topic, self.needs_all).min_by_key(|one| !one.is_allowed)
+            }
+            Act::Publish | Act::Receive => Request::all(*act, &self.topic)
+                .map(|request| rights.decide(request))
+                .min_by_key(|one| !one.is_allowed),
+        };
+        self.acts.iter().filter_map(best).find(|verdict| !verdict.is_allowed)
+    }
+
+    /// `may not` holds if no topic is allowed at any QoS.
+    fn grant<'a>(&self, rights: &'a Rights) -> Option<Verdict<'a>> {
+        if self.acts == [Act::Subscribe] {
+            return subscriptions(rights, &self.topic, self.needs_all).find(|verdict| verdict.is_allowed);
+        }
+        let mut verdicts =
+            Request::all(*self.acts.last()?, &self.topic).map(|request| rights.decide_any(request));
+        verdicts.find(|verdict| verdict.is_allowed)
     }
 }
 
-/// From the end, because a user name may have spaces.
-fn parse_client(mut who: &str) -> Result<Client, String> {
+/// The verdict on a SUBSCRIBE at each QoS.
+fn subscriptions<'a>(rights: &'a Rights, filter: &str, needs_all: bool) -> impl Iterator<Item = Verdict<'a>> {
+    Request::all(Act::Subscribe, filter).filter(|request| !request.retain).map(move |request| {
+        let verdict = rights.decide(request);
+        let gap = (verdict.is_allowed && needs_all).then(|| rights.gaps(request.topic, request.qos).next());
+        gap.flatten().unwrap_or(verdict)
+    })
+}
+
+/// From the end, because a user name may have spaces. Also returns whether a client id is named.
+fn parse_client(mut who: &str) -> Result<(Client, bool), String> {
     let mut client = Client::default();
     while let Some((before, value)) = who.rsplit_once(' ')
         && let Some((user, word)) = before.trim_end().rsplit_once(' ')
@@ -98,8 +211,9 @@ fn parse_client(mut who: &str) -> Result<Client, String> {
         }
         who = user.trim_end();
     }
-    if client.client_id.is_empty() {
+    let names_client_id = !client.client_id.is_empty();
+    if !names_client_id {
         client.client_id = who.into();
     }
-    Ok(Client { user: (who != ANONYMOUS).then(|| who.into()), ..client })
+    Ok((Client { user: (who != ANONYMOUS).then(|| who.into()), ..client }, names_client_id))
 }

@@ -14,3 +14,4 @@ pub mod rules;
 mod template;
 pub mod text;
 pub mod token;
+pub mod warnings;

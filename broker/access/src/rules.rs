@@ -2,6 +2,7 @@
 
 use crate::client::{Client, NAMES};
 use crate::expectation::Expectation;
+use crate::filter::overlap;
 use crate::template::Template;
 use regex::{Regex, RegexBuilder};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +18,9 @@ const REGEX_BYTES_MAX: usize = 4 << 20;
 /// The rules of one file, token or answer, and their tests.
 #[derive(Debug, Clone, Default)]
 pub struct RuleSet {
-    rules: Vec<Arc<Rule>>,
+    pub(crate) rules: Vec<Arc<Rule>>,
     /// Positions of the rules that name users, so that a login does not look at those of all others.
-    by_user: BTreeMap<String, Vec<usize>>,
+    pub(crate) by_user: BTreeMap<String, Vec<usize>>,
     /// Positions of the other rules.
     general: Vec<usize>,
     pub(crate) expectations: Vec<Expectation>,
@@ -121,10 +122,15 @@ impl RuleSet {
 
     /// The rules that are about `client`, in their order.
     pub(crate) fn about(&self, client: &Client) -> impl Iterator<Item = &Arc<Rule>> {
-        let own = client.user.as_deref().and_then(|user| self.by_user.get(user));
+        self.of_user(client.user.as_deref()).filter(|rule| rule.who.includes(client))
+    }
+
+    /// The rules that name `user` or no user, in their order. Their other conditions are not checked.
+    pub(crate) fn of_user<'a>(&'a self, user: Option<&str>) -> impl Iterator<Item = &'a Arc<Rule>> + use<'a> {
+        let own = user.and_then(|user| self.by_user.get(user));
         let mut positions: Vec<_> = self.general.iter().chain(own.into_iter().flatten()).collect();
         positions.sort();
-        positions.into_iter().map(|position| &self.rules[*position]).filter(|rule| rule.who.includes(client))
+        positions.into_iter().map(|position| &self.rules[*position])
     }
 }
 
@@ -132,6 +138,13 @@ impl Rule {
     /// A rule about every client and topic.
     pub(crate) fn general(origin: String, permission: Permission, cases: Cases) -> Self {
         Self { origin, permission, cases, who: Who::default(), topics: Vec::new() }
+    }
+
+    /// Whether the rule can apply to a topic of `filter`, for some client.
+    pub(crate) fn may_overlap(&self, filter: &str) -> bool {
+        let overlaps =
+            |pattern: &Pattern| pattern.filter.plain().is_none_or(|own| overlap(own, filter).is_some());
+        self.topics.is_empty() || self.topics.iter().any(overlaps)
     }
 
     pub(crate) fn compile(rule: &rules::Rule, origin: String) -> Result<Self, String> {
@@ -183,6 +196,20 @@ fn regex(text: &str) -> Result<Regex, String> {
 }
 
 impl Who {
+    pub(crate) fn is_everybody(&self) -> bool {
+        self.is_same(&Self::default())
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let is_same = |one: &Option<Regex>, other: &Option<Regex>| {
+            one.as_ref().map(Regex::as_str) == other.as_ref().map(Regex::as_str)
+        };
+        (self.anonymous, &self.client_ids, &self.addresses, &self.listeners)
+            == (other.anonymous, &other.client_ids, &other.addresses, &other.listeners)
+            && is_same(&self.user_regex, &other.user_regex)
+            && is_same(&self.client_id_regex, &other.client_id_regex)
+    }
+
     fn includes(&self, client: &Client) -> bool {
         let (user, client_id) = (client.user.as_deref(), &*client.client_id);
         let has_wildcard =

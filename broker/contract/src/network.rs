@@ -20,6 +20,16 @@ impl Network {
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
+
+    /// The first address of the range, and the first address after it. Membership changes only at these two.
+    #[must_use]
+    pub fn edges(&self) -> [IpAddr; 2] {
+        let after = match self.0.broadcast() {
+            IpAddr::V4(last) => IpAddr::V4(last.to_bits().wrapping_add(1).into()),
+            IpAddr::V6(last) => IpAddr::V6(last.to_bits().wrapping_add(1).into()),
+        };
+        [self.0.network(), after]
+    }
 }
 
 impl TryFrom<String> for Network {

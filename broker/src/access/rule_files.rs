@@ -5,7 +5,7 @@ use crate::yaml;
 use std::path::PathBuf;
 use tidemill_access::policy::Policy;
 use tidemill_access::rules::RuleSet;
-use tidemill_access::{expectation, mosquitto};
+use tidemill_access::{expectation, mosquitto, warnings};
 use tidemill_contract::config::Config;
 
 pub(crate) fn paths(config: &Config) -> Vec<PathBuf> {
@@ -21,7 +21,8 @@ pub(super) fn load(config: &Config, former: Option<&Policy>) -> Result<Policy, F
         return Err(FileError::new(path, "it is empty; if nobody is to have rights, say so in a comment"));
     }
     let policy = read(config)?;
-    expectation::check(&policy).map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
+    expectation::check_with_streams(&policy, &config.streams)
+        .map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
     let is_unknown = |name: &&str| config.listeners.0.iter().all(|listener| listener.name != *name);
     if let Some(listener) = policy.files.iter().flat_map(RuleSet::listeners).find(is_unknown) {
         tracing::warn!(listener, "a rule names a listener that this broker does not have");
@@ -54,7 +55,13 @@ pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
         }
     }
     let has_service = config.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
-    Ok(Policy { files, otherwise: config.acl.otherwise, has_service })
+    let policy = Policy { files, otherwise: config.acl.otherwise, has_service };
+    for warning in
+        warnings::of_rules(&policy).into_iter().chain(warnings::of_streams(&policy, &config.streams))
+    {
+        tracing::warn!(warning, "suspicious ACL");
+    }
+    Ok(policy)
 }
 
 fn of_mosquitto(config: &Config) -> Option<&PathBuf> {

@@ -234,3 +234,41 @@ async fn a_file_of_mosquitto_that_was_emptied_is_not_taken() {
         assert_eq!(root.put("t").await, code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn check_config_fails_a_false_may_not_test_and_warns_about_a_deny_without_effect() {
+    let secret = "rules: [{deny: all, users: eve, topics: 'sec/#'}, {allow: all}]";
+    let folder = Folder::with(&[("config", "acl: {files: rules}\nstreams: [{name: all, filters: ['#']}]")]);
+    for (rules, is_valid, told) in [
+        (
+            "rules: [{allow: all, topics: 'b/#'}]\nexpect: anna may not subscribe $share/g/b/c",
+            false,
+            "rule 1",
+        ),
+        (
+            "rules: [{allow: all, addresses: 10.0.0.0/8}]\nexpect: anna may not publish b",
+            false,
+            "from 10.0.0.0",
+        ),
+        (&format!("{secret}\nexpect: eve may not read sec/x"), false, "rule 2 through $stream/all"),
+        (secret, true, "rule 1 denies topics that stream 'all' captures, but rules, rule 2 allows"),
+        ("rules: [{deny: publish, users: 'anna, bob'}, {allow: all}]", true, "looks like a list"),
+    ] {
+        folder.write("rules", rules);
+
+        let (status, output) = folder.run("check-config config", "").await;
+
+        assert!((status == 0) == is_valid && output.contains(told), "{rules}: {output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stream_that_is_created_later_and_exposes_a_denied_topic_is_logged() {
+    let (site, _root) = start(STRICT, CONFIG).await;
+
+    let created =
+        crate::http::request_with(site.admin, "PUT", "/v1/streams/late", r#"{"filters": ["t/#"]}"#).await;
+
+    assert_eq!(created.status, 201);
+    site.line_with("denies topics that stream 'late' captures").await;
+}

@@ -4,7 +4,7 @@ use crate::{client, may, policy};
 use tidemill_access::client::Grant;
 use tidemill_access::hash::{HashError, PasswordHash};
 use tidemill_access::policy::{Act, Policy};
-use tidemill_access::{expectation, mosquitto, password_file, text};
+use tidemill_access::{expectation, mosquitto, password_file, text, warnings};
 
 const PASSWORDS: &str = include_str!("passwords.txt");
 
@@ -91,8 +91,10 @@ fn each_test_of_rules_holds_and_its_opposite_fails() {
         "pump as $SYS may not read $SYS/x",
         "pump as a/b may not write plant/a/b/key",
         "u from 10.1.1.1 on inner may publish to lab",
-        "u from 10.1.1.1 may not publish lab",
-        "u on inner may not publish lab",
+        "u from 10.1.1.1 on outer may not publish lab",
+        "u from 11.0.0.0 on inner may not publish lab",
+        "pump may subscribe $share/g/plant/b/#",
+        "pump may not read $share/g/plant/secret/#",
         "anonymous as web1 may read news/+",
         "anonymous as web1 may not subscribe news/a",
         "u as web1 may not read news/a",
@@ -109,4 +111,89 @@ fn the_rules_in_the_manual_pass_their_tests() {
     let page = include_str!("../../../../docs/security/rights.md");
     let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
     assert_eq!(expectation::check(&policy(rules)), Ok(()));
+}
+
+#[test]
+fn may_not_holds_for_every_address_and_listener_that_it_leaves_open() {
+    for (rules, sentence, holds) in [
+        ("{allow: all, listeners: inner}", "u may not publish b", false),
+        ("{allow: all, listeners: inner}", "u on outer may not publish b", true),
+        ("{allow: all, addresses: 'fd00::/8', listeners: inner}", "u may not read b", false),
+        (
+            "{deny: all, addresses: 10.0.0.0/9}, {allow: all, addresses: 10.0.0.0/8}",
+            "u may not publish b",
+            false,
+        ),
+        (
+            "{deny: all, addresses: 10.0.0.0/8}, {allow: all, addresses: 10.0.0.0/9}",
+            "u may not publish b",
+            true,
+        ),
+        ("{allow: all, topics: $stream/s}", "u may not subscribe $share/g/$stream/s/@earliest/b", false),
+        ("{deny: receive, topics: b/x}, {allow: all}", "u may not subscribe $share/g/b/#", true),
+    ] {
+        let policy = policy(&format!("rules: [{rules}]\nexpect: '{sentence}'"));
+        assert_eq!(expectation::check(&policy).is_ok(), holds, "{rules}: {sentence}");
+    }
+}
+
+#[test]
+fn names_and_topics_that_look_like_lists_globs_or_placeholders_get_a_warning() {
+    let warned =
+        |keys: &str| warnings::of_rules(&policy(&format!("rules: [{{deny: all, {keys}}}]"))).concat();
+    for (keys, told) in [
+        ("users: 'anna, bob'", "a list"),
+        ("users: anna bob", "a list"),
+        ("clientIds: 'a;b'", "a list"),
+        ("users: 'guest-*'", "a pattern"),
+        ("users: anonymous", "anonymous: true"),
+        ("clientIds: '${username}'", "a placeholder"),
+        ("topics: 'sec/{clientId}'", "a placeholder"),
+        ("topics: 'sec/dev-%u/#'", "a placeholder"),
+        ("topics: 'sec/*'", "a glob"),
+        ("topics: sec/", "a prefix"),
+        ("topics: 'a/b, c/d'", "a list"),
+        ("topics: '$stream/all/sec/#'", "a part of a stream"),
+    ] {
+        assert!(warned(keys).contains(told), "{keys}: {}", warned(keys));
+    }
+    assert_eq!(
+        warned("users: 'CN=pump,O=Mill', topics: ['a/${username}/#', 'living room/+', '$stream/s/#']"),
+        ""
+    );
+    let files = vec![mosquitto::parse("user anna\ntopic deny sec/%u\npattern deny x/%u", "f").unwrap()];
+    let of_mosquitto = warnings::of_rules(&Policy { files, ..Policy::default() });
+    assert!(matches!(&of_mosquitto[..], [one] if one.contains("line 2")), "{of_mosquitto:?}");
+}
+
+#[test]
+fn a_may_not_test_that_proves_less_than_it_says_gets_a_warning() {
+    let with = |sentence| {
+        policy(&format!("rules: [{{allow: all, topics: 'd/${{clientid}}'}}]\nexpect: '{sentence}'"))
+    };
+    let warned = |policy: Policy| warnings::of_rules(&policy).concat();
+
+    assert!(warned(with("a may not read d/b")).contains(r#"as "b" it is allowed"#));
+    assert!(warned(with("a may not read sec/*")).contains("a glob"));
+    assert!(warned(Policy { has_service: true, ..with("a may not read x") }).contains("cannot fail"));
+    assert_eq!(warned(with("a as a may not read d/b")), "");
+}
+
+#[test]
+fn a_stream_is_reported_only_if_a_general_allow_exposes_a_denied_topic() {
+    let streams = [serde_saphyr::from_str("{name: s, filters: ['sec/#']}").unwrap()];
+    for (rules, count) in [
+        ("{deny: all, users: eve, topics: sec/x}, {allow: all}", 1),
+        ("{deny: all, userRegex: ^e, topics: sec/x}, {allow: all, users: eve}", 1),
+        ("{deny: all, userRegex: ^e, topics: [sec/x, $stream/s]}, {allow: all}", 0),
+        ("{deny: all, topics: sec/x}, {deny: all, topics: '$stream/#'}, {allow: all}", 0),
+        ("{deny: all, topics: sec/x}, {allow: all, topics: ['#', $stream/s]}", 0),
+        ("{deny: publish, topics: sec/x}, {deny: all, topics: other}, {allow: all}", 0),
+    ] {
+        assert_eq!(
+            warnings::of_streams(&policy(&format!("rules: [{rules}]")), &streams).len(),
+            count,
+            "{rules}"
+        );
+    }
 }

@@ -2,11 +2,12 @@
 //! single user may make a test fail there.
 
 use super::files::NamedFiles;
+use crate::controller::validate::ValidatedCluster;
 use tidemill_access::expectation::{self, Unmet};
 use tidemill_access::policy::Policy;
 use tidemill_access::rules::{RuleError, RuleSet};
-use tidemill_contract::config::Config;
 use tidemill_contract::rules::{Rule, RulesFile};
+use tidemill_contract::streams::Stream;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TestError {
@@ -19,13 +20,15 @@ pub enum TestError {
 /// All rules of a cluster, with a place for those of users.
 pub(super) struct Expectations {
     policy: Policy,
+    streams: Vec<Stream>,
     users_at: usize,
     /// The sentences that hold without the rules of any user.
     standing: Vec<String>,
 }
 
 impl Expectations {
-    pub(super) fn new(config: &Config, inline: &RulesFile, files: &NamedFiles) -> Self {
+    pub(super) fn new(cluster: &ValidatedCluster, inline: &RulesFile, files: &NamedFiles) -> Self {
+        let config = &cluster.config;
         let rules = RulesFile { rules: inline.rules.clone(), expect: Vec::new() };
         let mut sets: Vec<_> =
             RuleSet::compile(&rules, "acl.rules").into_iter().chain(files.rules.clone()).collect();
@@ -34,7 +37,8 @@ impl Expectations {
         sets.extend(files.mosquitto_rules.clone());
         let has_service = config.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
         let policy = Policy { files: sets, otherwise: config.acl.otherwise, has_service };
-        let mut this = Self { policy, users_at, standing: Vec::new() };
+        let mut this =
+            Self { policy, streams: cluster.streams.definitions.clone(), users_at, standing: Vec::new() };
         for sentence in inline.expect.iter().chain(&files.expect) {
             if this.check(&[], vec![sentence.clone()]).is_ok() {
                 this.standing.push(sentence.clone());
@@ -60,6 +64,6 @@ impl Expectations {
         }
         self.policy.files[self.users_at] =
             RuleSet::compile(&RulesFile { rules: of_users.to_vec(), expect }, "MqttUser")?;
-        Ok(expectation::check(&self.policy)?)
+        Ok(expectation::check_with_streams(&self.policy, &self.streams)?)
     }
 }

@@ -49,7 +49,7 @@ impl Roster {
         let mut admission = Admission {
             inputs,
             hashes: Hashes::new(inputs.salt_key, inputs.stored_passwords),
-            expectations: Expectations::new(&inputs.cluster.config, &cluster_rules, inputs.files),
+            expectations: Expectations::new(inputs.cluster, &cluster_rules, inputs.files),
             entries: BTreeMap::new(),
             bytes: print(&cluster_rules).len(),
         };

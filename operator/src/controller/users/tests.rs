@@ -229,6 +229,15 @@ fn inline_rules_that_break_a_test_are_not_handed_to_brokers() {
 }
 
 #[test]
+fn a_test_fails_if_a_stream_of_the_spec_exposes_its_topic() {
+    let rules = json!([{"deny": ["all"], "topics": ["secret"]}, {"allow": ["all"]}]);
+    let acl = json!({"rules": rules, "expect": ["a may not read secret"]});
+
+    assert!(World::new(json!({"acl": acl})).pass().is_none());
+    assert!(World::new(json!({"acl": acl, "streams": [{"name": "all", "filters": ["#"]}]})).pass().is_some());
+}
+
+#[test]
 fn the_file_of_users_changes_nothing_for_tokens_and_for_rules_of_other_sources() {
     let mut world = World::new(json!({"auth": {"jwt": {"jwksUrl": "https://login.example/keys"}}}));
     world.add_user("bound", allowing("a"));

@@ -1,0 +1,163 @@
+//! Finds rules and tests that are valid but probably do not do what their author intends.
+
+use crate::client::Client;
+use crate::expectation::{ANONYMOUS, Expectation};
+use crate::filter::covers;
+use crate::policy::Policy;
+use crate::rules::{Cases, Rule, RuleSet};
+use std::collections::BTreeSet;
+use tidemill_contract::config::Permission;
+use tidemill_contract::streams::Stream;
+use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
+
+/// Warnings that each function returns at most.
+const WARNINGS_MAX: usize = 20;
+/// Other client ids that are tried for one test.
+const CLIENT_IDS_MAX: usize = 8;
+
+/// Names and topics that look like a list, a glob or a placeholder, and `may not` tests that prove less than they say.
+#[must_use]
+pub fn of_rules(policy: &Policy) -> Vec<String> {
+    let rules = policy
+        .files
+        .iter()
+        .flat_map(|file| user_warnings(file).chain(file.rules.iter().flat_map(|rule| rule_warnings(rule))));
+    let tests = policy.files.iter().flat_map(|file| &file.expectations).filter(|test| !test.may);
+    let tests = tests
+        .filter_map(|test| Some(format!("the test '{}' {}", test.sentence, test_warning(test, policy)?)));
+    rules.chain(tests).take(WARNINGS_MAX).collect()
+}
+
+/// Denied topics that a client can read from a stream, although no rule grants that stream by name.
+#[must_use]
+pub fn of_streams(policy: &Policy, streams: &[Stream]) -> BTreeSet<String> {
+    let named = policy.files.iter().flat_map(|file| file.by_user.keys()).map(|user| Some(user.as_str()));
+    let mut warnings = BTreeSet::new();
+    for user in [None].into_iter().chain(named).filter(|_| !streams.is_empty()) {
+        let rules = policy.files.iter().flat_map(|file| file.of_user(user)).map(|rule| &**rule);
+        let rules: Vec<_> = rules.filter(|rule| user.is_none() || rule.who.anonymous != Some(true)).collect();
+        for stream in streams {
+            let room = WARNINGS_MAX - warnings.len();
+            warnings.extend(stream_warnings(policy, &rules, stream).into_iter().take(room));
+        }
+    }
+    warnings
+}
+
+/// `rules` are those of one user.
+fn stream_warnings(policy: &Policy, rules: &[&Rule], stream: &Stream) -> Vec<String> {
+    let topic = format!("{STREAM_PREFIX}{}", stream.name);
+    let warning = |deny: &&Rule, allow: &str| {
+        format!(
+            "{} denies topics that stream '{}' captures, but {allow} allows reading all streams; deny {topic} too",
+            deny.origin, stream.name
+        )
+    };
+    let (mut denials, mut warnings) = (Vec::<&Rule>::new(), Vec::new());
+    for rule in rules {
+        let names_stream =
+            rule.topics.iter().filter_map(|one| one.filter.plain()).any(|one| covers(one, &topic));
+        if (names_stream || rule.topics.is_empty()) && rule.cases.receive != 0 {
+            if rule.permission == Permission::Allow && !names_stream && rule.cases.subscribe != 0 {
+                warnings.extend(denials.iter().map(|deny| warning(deny, &rule.origin)));
+            }
+            if rule.who.is_everybody() && rule.cases.receive == Cases::ANY {
+                return warnings;
+            }
+            denials.retain(|deny| !deny.who.is_same(&rule.who));
+        } else if rule.permission == Permission::Deny
+            && rule.cases.receive != 0
+            && stream.filters.iter().any(|filter| rule.may_overlap(filter))
+        {
+            denials.push(rule);
+        }
+    }
+    if policy.otherwise == Some(Permission::Allow) {
+        warnings.extend(denials.iter().map(|deny| warning(deny, "acl.otherwise")));
+    }
+    warnings
+}
+
+fn user_warnings(file: &RuleSet) -> impl Iterator<Item = String> {
+    let rules =
+        file.by_user.iter().flat_map(move |(user, all)| all.iter().map(move |at| (user, &file.rules[*at])));
+    rules.filter_map(|(user, rule)| {
+        let mistake = if user == ANONYMOUS && rule.permission == Permission::Deny {
+            "is a user name; for clients without a user, write anonymous: true"
+        } else {
+            name_mistake(user, rule.permission)?
+        };
+        Some(format!("{}: the user {user:?} {mistake}", rule.origin))
+    })
+}
+
+fn rule_warnings(rule: &Rule) -> impl Iterator<Item = String> {
+    let ids = rule.who.client_ids.iter();
+    let ids =
+        ids.filter_map(|id| Some(format!("the client id {id:?} {}", name_mistake(id, rule.permission)?)));
+    let topics = rule.topics.iter().filter_map(|pattern| {
+        let mistake = topic_mistake(&pattern.filter.fill(|_| Some("x"))?)?;
+        Some(format!("the topic {:?} {mistake}", pattern.filter.fill(|name| Some(format!("${{{name}}}")))?))
+    });
+    ids.chain(topics).map(|warning| format!("{}: {warning}", rule.origin))
+}
+
+fn test_warning(test: &Expectation, policy: &Policy) -> Option<String> {
+    if let Some(mistake) = test.client.user.as_deref().and_then(|user| name_mistake(user, Permission::Allow))
+    {
+        return Some(format!("has a user that {mistake}"));
+    }
+    if let Some(mistake) = topic_mistake(&test.topic) {
+        return Some(format!("has a topic that {mistake}"));
+    }
+    if test.is_left_to_service(policy) {
+        return Some("cannot fail: no rule applies, so auth.http.rights decides".to_owned());
+    }
+    if test.names_client_id {
+        return None;
+    }
+    // Clients choose their ids. A level of the topic can fill `${clientid}`.
+    let rules = policy.files.iter().flat_map(|file| file.of_user(test.client.user.as_deref()));
+    let rules = rules.filter(|rule| rule.permission == Permission::Allow && rule.may_overlap(&test.topic));
+    let listed = rules.filter_map(|rule| rule.who.client_ids.first()).map(String::as_str);
+    let levels = test.topic.split('/').filter(|level| !["", "+", "#"].contains(level));
+    ["other"].into_iter().chain(levels).chain(listed).take(CLIENT_IDS_MAX).find_map(|id| {
+        let verdict = test.failure(policy, &Client { client_id: id.into(), ..test.client.clone() }, &[])?;
+        Some(format!("depends on the client id, which the client chooses: as {id:?} it is {verdict}"))
+    })
+}
+
+fn name_mistake(name: &str, permission: Permission) -> Option<&'static str> {
+    // The subject of a certificate contains commas.
+    let is_list = name.contains([',', ';', '|']) || permission == Permission::Deny && name.contains(' ');
+    if is_list && !name.contains('=') {
+        Some("looks like a list but is one name; write a list as [a, b]")
+    } else if name.contains(['*', '?', '^']) || name.ends_with(['#', '+']) {
+        Some("looks like a pattern but is compared literally; use userRegex or clientIdRegex")
+    } else {
+        looks_like_placeholder(name).then_some("looks like a placeholder but is compared literally")
+    }
+}
+
+fn topic_mistake(filter: &str) -> Option<&'static str> {
+    let is_part_of_stream = stream_of(filter)
+        .is_some_and(|name| !name.contains(['+', '#']) && !covers(filter, &format!("{STREAM_PREFIX}{name}")));
+    if filter.contains([',', ';', '|']) || filter.split(' ').filter(|word| word.contains('/')).count() > 1 {
+        Some("looks like a list but is one filter; write a list as [a, b]")
+    } else if looks_like_placeholder(filter) {
+        Some("looks like a placeholder but is compared literally; rules have ${username} and ${clientid}")
+    } else if filter.contains(['*', '?']) || filter.ends_with(['/', '>']) {
+        Some("looks like a glob or a prefix but is compared literally; the wildcards are + and #")
+    } else if filter.trim_matches([' ', '\t', '"', '\'']) != filter {
+        Some("begins or ends with a space or a quote, which is compared literally")
+    } else {
+        is_part_of_stream.then_some("names a part of a stream, but permissions apply to all of $stream/NAME")
+    }
+}
+
+fn looks_like_placeholder(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    [('{', '}'), ('<', '>')].iter().any(|(open, close)| text.contains(*open) && text.contains(*close))
+        || ["%u", "%c"].iter().any(|mark| text.contains(mark))
+        || ["$user", "$client"].iter().any(|mark| lower.contains(mark))
+}
