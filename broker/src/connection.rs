@@ -85,6 +85,8 @@ struct Connection {
     held: Option<Box<PublishPacket>>,
     /// Completes when it can be tried again.
     relief: Option<BoxFuture<'static, ()>>,
+    /// The request to the authorization service about a dead letter.
+    origin_answer: Option<Box<rights::OriginAnswer>>,
     /// Buffered bytes may hold a whole packet.
     has_more: bool,
     /// SUBSCRIBE and UNSUBSCRIBE under way.
@@ -138,6 +140,7 @@ impl Connection {
             registered,
             held: None,
             relief: None,
+            origin_answer: None,
             work: SubscriptionWork::default(),
             retained: RetainedFeed::default(),
             feeds: Feeds::default(),
@@ -244,6 +247,7 @@ impl Connection {
             WillOutcome::Absent
         } else if reason == CloseReason::ClientDisconnect(ReasonCode::SUCCESS)
             || self.login_end().is_some_and(LoginEnd::is_for_good)
+            || self.has_lost_will()
         {
             WillOutcome::Over
         } else if reason.is_brokers_own() {
@@ -271,6 +275,7 @@ impl Connection {
                 self.mailbox.handle_writable();
                 continue;
             }
+            self.poll_origin(context, state.has_undecided);
             self.poll_work(context);
             self.poll_exactly_once(context);
             self.poll_retained(context);

@@ -11,6 +11,7 @@ mod close;
 mod deliver;
 mod flush;
 mod overtaken;
+mod publish;
 mod rights;
 mod shared;
 mod streams;
@@ -95,6 +96,8 @@ struct Inner {
     overtaken: Option<Box<Overtaken>>,
     /// `None` if the client is nobody and may do everything.
     guard: Option<Box<Guard>>,
+    /// Present while deliveries wait for the authorization service.
+    undecided: Option<Box<undecided::Undecided>>,
     buffer: OutBuffer,
     /// `None` after the connection has ended or its socket has failed.
     flush: Option<Flush>,
@@ -125,6 +128,8 @@ pub struct MailboxState {
     pub is_blocked: bool,
     /// The socket is full and so is the buffer: read nothing from the client until it has read some of it (back-pressure).
     pub is_crowded: bool,
+    /// The authorization service must be asked about [`Mailbox::first_undecided`].
+    pub has_undecided: bool,
 }
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
@@ -153,6 +158,7 @@ impl Mailbox {
             is_handed_over: false,
             overtaken: None,
             guard: None,
+            undecided: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self { id, context, load: AtomicUsize::new(0), inner: Mutex::new(inner) })
@@ -295,7 +301,8 @@ impl Mailbox {
             must_flush: std::mem::take(&mut inner.is_left_to_task),
             closing: inner.closing,
             is_blocked: inner.is_blocked,
-            is_crowded: inner.is_blocked && inner.buffer.unsent_bytes() >= self.context.limits.bytes,
+            is_crowded: inner.is_blocked && inner.buffer.is_crowded(self.context.limits.bytes),
+            has_undecided: inner.undecided.is_some(),
         }
     }
 
@@ -337,6 +344,7 @@ impl Mailbox {
         inner.window = AckWindow::new(Version::V3_1_1, 1);
         inner.aliases = None;
         inner.guard = None;
+        inner.undecided = None;
         inner.buffer = OutBuffer::default();
         inner.closing.get_or_insert(CloseReason::ConnectionLost);
     }

@@ -66,6 +66,8 @@ struct Answers {
     bytes: usize,
     /// It is not asked for each message: those of these subscriptions get through.
     subscriptions: BTreeSet<SubscriptionTarget>,
+    /// The service has allowed the will. If false, a rule has, or there is no will.
+    has_allowed_will: bool,
 }
 
 impl Guard {
@@ -139,13 +141,37 @@ impl Guard {
             })
     }
 
-    /// Whether a dead letter is of a topic that the client may receive: queues hold what their clients may not, too.
-    pub fn may_see_origin(&mut self, message: &Message, qos: QoS) -> bool {
-        let properties = message.properties.iter().flat_map(|properties| &properties.user_properties);
-        let mut origins = properties.rev().filter(|(name, _)| name == dead_letter::TOPIC);
-        origins.next().is_none_or(|(_, topic)| {
-            self.judge(Request { act: Act::Receive, topic, qos, retain: false }, |_| true)
-        })
+    /// Whether the client may receive the original topic of a dead letter. Queues also hold messages that their clients may
+    /// not receive. Other messages are allowed.
+    pub fn decide_origin(&mut self, message: &Message, qos: QoS) -> Decision {
+        let Some(question) = Self::origin_question(message, qos) else { return Decision::Allow };
+        self.follow_rules();
+        let keeps = self.gate.rights.as_ref().map(|service| service.answers_keep);
+        let must_ask = keeps.is_some_and(|keeps| {
+            self.answer_to(question).is_none_or(|(_, since)| since.elapsed() >= keeps)
+                && self.rights.decide(Request { act: Act::Receive, ..question }).rule.is_none()
+        });
+        if must_ask { Decision::Ask } else { self.decide_answered_origin(question) }
+    }
+
+    /// The question for the service about a dead letter: whether the client may subscribe to its original topic.
+    #[must_use]
+    pub fn origin_question(message: &Message, qos: QoS) -> Option<Request<'_>> {
+        let mut properties = message.properties.as_ref()?.user_properties.iter();
+        let (_, topic) = properties.rfind(|(name, _)| name == dead_letter::TOPIC)?;
+        Some(Request { act: Act::Subscribe, topic, qos, retain: false })
+    }
+
+    /// Decides by the rules, or else by the last answer to `question`. The result says nothing about other messages.
+    pub fn decide_answered_origin(&self, question: Request<'_>) -> Decision {
+        let request = Request { act: Act::Receive, ..question };
+        let verdict = self.rights.decide(request);
+        let is_allowed = if verdict.rule.is_none() && self.answers.is_some() {
+            self.answer_to(question).is_some_and(|(is_allowed, _)| is_allowed)
+        } else {
+            verdict.is_allowed
+        };
+        if is_allowed { Decision::Allow } else { self.gate.refuse(&self.client, request, verdict.rule) }
     }
 
     /// The connection ends when rules allow one of these again, so that its next one joins.
@@ -218,6 +244,21 @@ impl Guard {
         if let Some(answers) = &mut self.answers {
             answers.subscriptions.retain(exists);
         }
+    }
+
+    /// Records whether the service or a rule has allowed the will.
+    pub fn note_will(&mut self, will: &Will) {
+        if let Some(answers) = &mut self.answers {
+            answers.has_allowed_will = self.rights.decide(publishing(will)).rule.is_none();
+        }
+    }
+
+    /// Whether the rule that allowed the will was removed. The owner would assume that the service has allowed it.
+    pub fn has_lost_will(&mut self, will: &Will) -> bool {
+        self.follow_rules();
+        self.answers.as_ref().is_some_and(|answers| !answers.has_allowed_will)
+            && self.rights.decide(publishing(will)).rule.is_none()
+            && self.gate.refuse(&self.client, publishing(will), None) == Decision::Deny
     }
 
     /// Who must still have the right when the will is sent; `None` if no file has a say in that.

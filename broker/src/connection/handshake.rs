@@ -251,6 +251,7 @@ async fn judge_will(
         // Every bridge has that will, and hardly any rules know of it.
         return if will.topic.is_state_of_bridge() { Ok(None) } else { Err(HandshakeError::Will) };
     }
+    guard.note_will(&will);
     will.author = guard.author_of(&will);
     Ok(Some(will))
 }

@@ -2,11 +2,12 @@
 
 use super::{Connection, Services};
 use crate::access::{Decision, Gate, Guard, LoginEnd, LoginError};
-use crate::mailbox::{CloseReason, Mailbox};
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use tidemill_access::policy::{Act, Request};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
@@ -16,7 +17,46 @@ use tidemill_core::topic::SubscriptionTarget;
 /// The subscriptions that a client does not get, and why.
 pub(super) type Refusals = BTreeMap<SubscriptionTarget, ReasonCode>;
 
+pub(super) type OriginAnswer = BoxFuture<'static, Result<bool, LoginError>>;
+
 impl Connection {
+    /// Asks the service about the original topic of the first undecided dead letter. If the service is unavailable, the
+    /// connection is closed, so that a persistent session keeps the message.
+    pub(super) fn poll_origin(&mut self, context: &mut Context<'_>, has_undecided: bool) {
+        if has_undecided && self.origin_answer.is_none() {
+            self.origin_answer = self.ask_about_origin().map(Box::new);
+        }
+        let Some(Poll::Ready(answer)) = self.origin_answer.as_mut().map(|answer| answer.poll_unpin(context))
+        else {
+            return;
+        };
+        self.origin_answer = None;
+        let Ok(is_allowed) = answer else {
+            return self.mailbox.close(CloseReason::Broker(ReasonCode::SERVER_BUSY));
+        };
+        let mut batch = WriteBatch::begin(&self.services.metrics);
+        self.mailbox.handle_origin_answer(is_allowed, &mut batch, &mut self.done);
+        batch.finish();
+        self.report_acked();
+        // Another dead letter may be undecided.
+        context.waker().wake_by_ref();
+    }
+
+    fn ask_about_origin(&self) -> Option<OriginAnswer> {
+        let (message, qos) = self.mailbox.first_undecided()?;
+        let client = self.mailbox.with_guard(|guard| guard.client().clone())?;
+        let gate = Arc::clone(&self.services.gate);
+        Some(Box::pin(async move {
+            let question = Guard::origin_question(&message, qos).expect("only a dead letter needs an answer");
+            gate.ask(&client, question).await
+        }))
+    }
+
+    pub(super) fn has_lost_will(&self) -> bool {
+        let will = self.registered.request.will.as_deref();
+        will.and_then(|will| self.mailbox.with_guard(|guard| guard.has_lost_will(will))) == Some(true)
+    }
+
     pub(super) fn login_end(&self) -> Option<LoginEnd> {
         self.mailbox.with_guard(|guard| guard.end())?
     }

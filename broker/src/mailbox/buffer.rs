@@ -16,6 +16,8 @@ const SLICES_MAX: usize = 64;
 const SPARE_BUFFERS_MAX: usize = 64;
 /// Larger buffers are freed instead of returned to the pool.
 const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
+/// Unwritten bytes, without shared payloads, above which nothing is read from the client.
+const CROWDED_BYTES: usize = 1 << 20;
 const FRESH_BUFFER_BYTES: usize = 2 * 1024;
 
 thread_local! {
@@ -174,6 +176,14 @@ impl OutBuffer {
     /// Number of bytes that are not written, including those that a writer has taken.
     pub(super) fn unsent_bytes(&self) -> usize {
         self.front.as_ref().map_or(0, |front| front.len()) + self.back.len() + self.taken_bytes
+    }
+
+    /// Whether the client must read before the broker answers more of its packets. Shared payloads only count against
+    /// `bytes_max`, so that the PINGREQ of a client that is downloading a large message is read.
+    pub(super) fn is_crowded(&self, bytes_max: usize) -> bool {
+        let shared_bytes = self.front.as_ref().map_or(0, |front| front.shared_bytes) + self.back.shared_bytes;
+        self.unsent_bytes() >= bytes_max
+            || self.unsent_bytes() - shared_bytes - self.taken_bytes >= CROWDED_BYTES
     }
 
     /// Number of messages that are not written, including those that a writer has taken.

@@ -1,18 +1,16 @@
 //! Delivers messages: encodes them into the buffer, or keeps them until the client can take more.
 
 use super::acks::encode_ack;
-use super::buffer::SHARED_PAYLOAD_BYTES_MIN;
+use super::publish::write_with_alias;
 use super::{CloseReason, Inner, Mailbox, MailboxContext, MailboxLimits, WriteBatch};
+use crate::access::Decision;
 use crate::metrics::{DropReason, shortened};
-use bytes::Bytes;
 use parking_lot::MutexGuard;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use tidemill_codec::{EncodeError, PublishParts};
 use tidemill_core::attach::{DeliveriesDone, Delivery};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, QoS, ReasonCode};
-use tidemill_core::session::aliases::{AliasChoice, TopicAliases};
 use tidemill_core::session::delivery::{Admission, OutgoingDelivery, Received, Sending, Source};
 
 /// How often to check whether another thread has written to the socket, which never blocks. After that the mailbox counts as
@@ -220,8 +218,12 @@ impl Mailbox {
 impl MailboxLimits {
     /// Whether there is no room for another message of `bytes`.
     pub(super) fn are_reached(self, inner: &Inner, bytes: usize) -> bool {
-        let waiting = inner.buffer.unsent_bytes() + inner.outbound.pending_bytes();
-        let messages = inner.buffer.unsent_messages() + inner.outbound.pending_count();
+        let mut waiting = inner.buffer.unsent_bytes() + inner.outbound.pending_bytes();
+        let mut messages = inner.buffer.unsent_messages() + inner.outbound.pending_count();
+        if let Some(undecided) = &inner.undecided {
+            waiting += undecided.bytes;
+            messages += undecided.deliveries.len();
+        }
         // An empty mailbox accepts a message of any size.
         messages >= self.messages || (waiting > 0 && waiting + bytes > self.bytes)
     }
@@ -258,10 +260,10 @@ pub(super) fn encode_pending(
 }
 
 pub(super) struct Outgoing<'a> {
-    message: &'a Message,
-    retain: bool,
-    sending: Sending,
-    identifiers: &'a [u32],
+    pub(super) message: &'a Arc<Message>,
+    pub(super) retain: bool,
+    pub(super) sending: Sending,
+    pub(super) identifiers: &'a [u32],
 }
 
 impl<'a> Outgoing<'a> {
@@ -275,10 +277,31 @@ impl<'a> Outgoing<'a> {
     }
 }
 
+/// Encodes one PUBLISH, unless it is a dead letter whose original topic is denied or undecided.
+fn encode(
+    inner: &mut Inner,
+    context: &MailboxContext,
+    outgoing: Outgoing<'_>,
+    batch: &mut WriteBatch,
+    done: &mut DeliveriesDone,
+) {
+    let decision = match &mut inner.guard {
+        None => Decision::Allow,
+        // Later messages wait too, which keeps the order.
+        Some(_) if inner.undecided.is_some() => Decision::Ask,
+        Some(guard) => guard.decide_origin(outgoing.message, outgoing.sending.qos),
+    };
+    match decision {
+        Decision::Allow => encode_allowed(inner, context, outgoing, batch, done),
+        Decision::Deny => withhold(inner, context, outgoing.sending, done),
+        Decision::Ask => inner.push_undecided(&outgoing),
+    }
+}
+
 /// Encodes one PUBLISH. A message that has expired, or that is larger than the client accepts, is skipped. If it came from a
 /// queue, `done` gets what to report to the owner. A message that is sent again does not expire, so that its delivery is
 /// completed (MQTT 5.0 section 3.3.2.3.3).
-pub(super) fn encode(
+pub(super) fn encode_allowed(
     inner: &mut Inner,
     context: &MailboxContext,
     outgoing: Outgoing<'_>,
@@ -293,9 +316,6 @@ pub(super) fn encode(
     if remaining_secs == Some(0) {
         context.metrics.count_drop(DropReason::Expired);
         return not_written(inner, sending, done);
-    }
-    if inner.guard.as_mut().is_some_and(|guard| !guard.may_see_origin(message, sending.qos)) {
-        return withhold(inner, context, sending, done);
     }
     let parts = PublishParts {
         dup: sending.dup,
@@ -322,7 +342,12 @@ pub(super) fn encode(
 }
 
 /// Ends a delivery that the client has no right to.
-fn withhold(inner: &mut Inner, context: &MailboxContext, sending: Sending, done: &mut DeliveriesDone) {
+pub(super) fn withhold(
+    inner: &mut Inner,
+    context: &MailboxContext,
+    sending: Sending,
+    done: &mut DeliveriesDone,
+) {
     context.metrics.count_drop(DropReason::NotAuthorized);
     not_written(inner, sending, done);
 }
@@ -336,52 +361,4 @@ fn not_written(inner: &mut Inner, sending: Sending, done: &mut DeliveriesDone) {
         (Some(Received::Refused(offset)), _) => done.finished.extend(offset),
         (Some(Received::Release | Received::Waiting) | None, _) => {}
     }
-}
-
-/// Encodes a PUBLISH with its topic, with a topic alias, or with both to set a new alias.
-fn write_with_alias(inner: &mut Inner, parts: &PublishParts<'_>, payload: &Bytes) -> Result<(), EncodeError> {
-    let choice = match NonZeroU16::new(inner.topic_alias_maximum) {
-        None => AliasChoice::Topic,
-        Some(maximum) => {
-            let aliases = inner.aliases.get_or_insert_with(|| Box::new(TopicAliases::new(maximum)));
-            aliases.choose(parts.topic)
-        }
-    };
-    match choice {
-        AliasChoice::Topic => write(inner, parts, payload),
-        AliasChoice::Known(alias) => {
-            write(inner, &PublishParts { topic: "", topic_alias: Some(alias), ..*parts }, payload)
-        }
-        AliasChoice::New(alias) => {
-            match write(inner, &PublishParts { topic_alias: Some(alias), ..*parts }, payload) {
-                Ok(()) => {
-                    if let Some(aliases) = &mut inner.aliases {
-                        aliases.confirm(alias, parts.topic);
-                    }
-                    Ok(())
-                }
-                // Without the three bytes of the alias it may fit.
-                Err(EncodeError::TooLarge { .. }) => write(inner, parts, payload),
-                Err(error @ EncodeError::Unrepresentable(_)) => Err(error),
-            }
-        }
-    }
-}
-
-fn write(inner: &mut Inner, parts: &PublishParts<'_>, payload: &Bytes) -> Result<(), EncodeError> {
-    let encoder = inner.encoder;
-    let chunk = inner.buffer.back();
-    let outcome = if payload.len() > SHARED_PAYLOAD_BYTES_MIN {
-        let outcome = encoder.encode_publish_head(parts, chunk.encode_into(1));
-        if outcome.is_ok() {
-            chunk.push_shared(payload.clone());
-        }
-        outcome
-    } else {
-        encoder.encode_publish(parts, chunk.encode_into(1))
-    };
-    if outcome.is_err() {
-        chunk.uncount(1);
-    }
-    outcome
 }

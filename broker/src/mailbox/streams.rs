@@ -1,6 +1,6 @@
 //! Deliveries of streams. They wait in the stream, never here.
 
-use super::deliver::{Outgoing, encode};
+use super::deliver::{Outgoing, encode_allowed};
 use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
 use std::sync::Arc;
 use tidemill_core::attach::DeliveriesDone;
@@ -41,16 +41,14 @@ impl Mailbox {
             debug_assert!(false, "there is room");
             return Pushed::NotYet;
         };
-        // The right to a stream covers the dead letters in it, whose origin `encode` would have the guard judge.
-        let guard = inner.guard.take();
-        encode(
+        // The right to a stream covers the dead letters in it.
+        encode_allowed(
             &mut inner,
             &self.context,
             Outgoing::live(&delivery, sending),
             batch,
             &mut DeliveriesDone::default(),
         );
-        inner.guard = guard;
         self.mark_dirty(&mut inner, batch);
         self.note_load(&inner);
         sending.packet_id.filter(|id| inner.outbound.is_in_use(*id)).map_or(Pushed::Done, Pushed::InFlight)

@@ -1,5 +1,6 @@
 //! Tokens with their issuer, and a service that knows users and rights.
 
+use crate::client::{Received, will};
 use crate::site::{Folder, lasting, login, user};
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tidemill_core::packet::Connect;
 
 const HANGS: u16 = 599;
 
@@ -162,4 +164,76 @@ async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_sess
     assert_eq!(anna.ask_for("u").await, 0x80);
     anna.publish("u", b"x", Some(1)).await;
     assert_eq!([anna.farewell().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_dead_letter_needs_the_answer_of_the_service_about_its_original_topic() {
+    let service = Service::start().await;
+    let call = format!("{{url: '{}', method: get, body: {{q: '${{action}} ${{topic}}'}}}}", service.url);
+    let rules = "rules: [{allow: all, clientIds: [root, away]}, {allow: all, topics: ['$dead/#', end]}]";
+    let queue = "sessions: {queue: {messages: 1, policy: deadLetter}}";
+    let config = format!("auth: {{http: {{rights: {call}}}}}\nacl: {{files: rules}}\n{queue}");
+    let site = Folder::with(&[("rules", rules)]).serve(&config).await;
+    let (mut root, mut away) = (site.enter(user("root")).await, site.enter(lasting(user("away"))).await);
+    let (mut clean, mut eve) = (site.enter(user("clean")).await, site.enter(lasting(user("eve"))).await);
+    away.ask_for("t/#").await;
+    away.vanish().await;
+    assert_eq!([clean.ask_for("$dead/away").await, eve.ask_for("$dead/away").await], [1, 1]);
+    let origin = |letter: Received| {
+        let text = String::from_utf8_lossy(&letter.body).into_owned();
+        ["t/secret", "t/open", "t/later"].into_iter().find(|topic| text.contains(topic))
+    };
+
+    // Each publish turns the previous message into a dead letter.
+    service.says(200, json!({"result": "deny"}));
+    root.put("t/secret").await;
+    root.put("t/open").await;
+    site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 2).await;
+    service.says(204, Value::Null);
+    root.put("t/later").await;
+    assert_eq!(origin(clean.receive().await), Some("t/open"));
+    let letter = eve.receive().await;
+    eve.puback(letter.message().1.unwrap()).await;
+    assert_eq!(origin(letter), Some("t/open"));
+    assert_eq!(service.requests.lock()[0], "/?q=subscribe+t%2Fsecret None ");
+
+    eve.ping().await;
+    service.says(500, Value::Null);
+    root.put("t/last").await;
+    assert_eq!([clean.farewell().await, eve.farewell().await], [0x89; 2]);
+    service.says(204, Value::Null);
+    assert_eq!(origin(site.enter(lasting(user("eve"))).await.receive().await), Some("t/later"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_will_whose_rule_was_removed_does_not_count_as_allowed_by_the_service() {
+    let service = Service::start().await;
+    let config = format!("auth: {{http: {{rights: {{url: '{}'}}}}}}\nacl: {{files: rules}}", service.url);
+    let site = Folder::with(&[("rules", "rules: [{allow: all, topics: t/rule}]")]).serve(&config).await;
+    service.says(204, Value::Null);
+    let mut watcher = site.enter(user("watcher")).await;
+    watcher.ask_for("t/#").await;
+    let by_rule = site.enter(Connect { will: will("t/rule", 0), ..user("a") }).await;
+    let by_service = site.enter(Connect { will: will("t/service", 0), ..user("b") }).await;
+
+    service.says(200, json!({"result": "deny"}));
+    site.replace("rules", "rules: [{allow: all, topics: other}]").await;
+    by_rule.vanish().await;
+    // The owner publishes a will before it accepts the next connection of the client.
+    site.enter(user("a")).await;
+    by_service.vanish().await;
+
+    assert_eq!(watcher.next_topic().await, "t/service");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_public_key_is_rejected_as_an_hmac_secret() {
+    let jwks =
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key(1).public_key())}]});
+    let folder =
+        Folder::with(&[("secret", &jwks.to_string()), ("config", "auth: {jwt: {secretFile: secret}}")]);
+
+    let (status, output) = folder.run("check-config config", "").await;
+
+    assert!(status != 0 && output.contains("auth.jwt.keysFile"), "{output}");
 }
