@@ -18,6 +18,7 @@ mod stall;
 mod subscriptions;
 mod sweep;
 mod threads;
+mod unfinished;
 
 pub use arrival::{Arrival, Entrance, Origin};
 pub use lobby::{Lobby, Place, Wait};
@@ -87,6 +88,8 @@ struct Connection {
     relief: Option<BoxFuture<'static, ()>>,
     /// The request to the authorization service about a dead letter.
     origin_answer: Option<Box<rights::OriginAnswer>>,
+    /// Present while a large packet is incomplete.
+    unfinished: Option<Box<unfinished::Entry>>,
     /// Buffered bytes may hold a whole packet.
     has_more: bool,
     /// SUBSCRIBE and UNSUBSCRIBE under way.
@@ -141,6 +144,7 @@ impl Connection {
             held: None,
             relief: None,
             origin_answer: None,
+            unfinished: None,
             work: SubscriptionWork::default(),
             retained: RetainedFeed::default(),
             feeds: Feeds::default(),
@@ -177,6 +181,7 @@ impl Connection {
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
     async fn finish(mut self: Box<Self>, reason: CloseReason) {
         self.mailbox.close(reason);
+        self.drop_unfinished();
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         // The next connection must not get again what this one has acknowledged.
         self.end_feeds(reason);
@@ -343,6 +348,7 @@ impl Connection {
         self.mailbox.handle_received(batch.now_us() / 1_000);
         let outcome = self.handle_input(&mut buffer, &mut batch);
         self.input.put_back(buffer);
+        self.count_unfinished();
         if !self.has_more && self.input.is_drained() {
             self.heard_us = batch.now_us();
         }

@@ -17,6 +17,8 @@ mod foreign_files;
 mod hostile;
 #[path = "fixture/http.rs"]
 mod http;
+#[path = "doors/large_messages.rs"]
+mod large_messages;
 #[path = "doors/limits.rs"]
 mod limits;
 #[path = "fixture/message.rs"]

@@ -200,7 +200,7 @@ async fn rumqttc_publishes_and_receives() {
 }
 
 async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody() {
-    let broker = World::start().await;
+    let broker = World::start_with("limits: {maximumPacketBytes: 1048576}").await;
     let topic = "t".repeat(65_000);
     let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
     subscriber.subscribe(&[("#", QoS::AtLeastOnce)]).await;

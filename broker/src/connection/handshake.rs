@@ -70,6 +70,8 @@ pub(super) enum HandshakeError {
     Limit(Limit),
     #[error(transparent)]
     Login(#[from] LoginError),
+    #[error("the memory for incomplete CONNECT packets has run out")]
+    NoMemory,
     #[error("the client has no right to publish its will")]
     Will,
     #[error("{}", reason_string(Answer::ConnAck, *.0).unwrap_or_default())]
@@ -90,6 +92,7 @@ impl HandshakeError {
             Self::Decode(error) => error.reason(),
             Self::Limit(limit) => limit.reason(),
             Self::Login(error) => error.reason(),
+            Self::NoMemory => ReasonCode::SERVER_BUSY,
             Self::Will => ReasonCode::NOT_AUTHORIZED,
             Self::Refused(reason) => *reason,
             Self::ConnAckTooLarge => ReasonCode::PACKET_TOO_LARGE,
@@ -99,7 +102,9 @@ impl HandshakeError {
 
     fn answer(&self, codec: &Codec) -> Option<Packet> {
         let reason_string = match self {
-            Self::Silent | Self::Socket(_) | Self::ConnAckTooLarge | Self::TakenOver => return None,
+            Self::Silent | Self::Socket(_) | Self::NoMemory | Self::ConnAckTooLarge | Self::TakenOver => {
+                return None;
+            }
             Self::Decode(error) => return codec.farewell(error),
             Self::Refused(reason) => reason_string(Answer::ConnAck, *reason),
             Self::Limit(_) | Self::Will | Self::Login(LoginError::Anonymous) => Some(self.to_string().into()),
@@ -228,6 +233,8 @@ async fn read_connect(
             }
             None => {}
         }
+        let _counted =
+            services.unfinished.count_connect(input.rest_bytes()).ok_or(HandshakeError::NoMemory)?;
         (bytes, count) = match input.read().await {
             Err(error) if !input.has_rest() && error.get_ref().is_none() => {
                 return Err(HandshakeError::Silent);

@@ -63,6 +63,10 @@ impl Input {
         !self.rest.is_empty()
     }
 
+    pub(super) fn rest_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
     /// Takes what was put back, without reading.
     pub(super) fn take_rest(&mut self) -> BytesMut {
         self.is_rest = true;

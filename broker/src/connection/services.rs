@@ -1,5 +1,6 @@
 //! What all connections of a broker share.
 
+use super::unfinished::UnfinishedPackets;
 use crate::access::Gate;
 use crate::cluster::Validity;
 use crate::mailbox::{MailboxContext, MailboxLimits};
@@ -26,6 +27,7 @@ pub struct Services {
     pub limits: Limits,
     /// `limits.maximumPacketBytes` or its default.
     pub packet_bytes_max: u32,
+    pub(super) unfinished: Arc<UnfinishedPackets>,
     pub shared_subscriptions: SharedSubscriptions,
     pub mqtt: Mqtt,
     pub payload_format: PayloadFormat,
@@ -90,6 +92,7 @@ impl Services {
 
             limits: config.limits.clone(),
             packet_bytes_max: config.maximum_packet_bytes(),
+            unfinished: UnfinishedPackets::new(config),
             shared_subscriptions: config.shared_subscriptions.clone(),
             mqtt: config.mqtt.clone(),
             payload_format: if config.mqtt.check_payload_format {

@@ -65,11 +65,11 @@ async fn a_closed_client_leaves_a_line_with_the_cause_and_a_loop_of_them_only_so
 
     for _ in 0..200 {
         let mut client = site.enter(connect(Version::V3_1_1, "zigbee\n")).await;
-        client.send_raw(b"\x30\x80\x80\x80\x01").await;
+        client.send_raw(b"\x30\x80\x80\x80\x08").await;
         assert_eq!(client.receive_or_end().await, None);
     }
 
-    let line = site.line_with("larger than the limit of 1048576").await;
+    let line = site.line_with("larger than the limit of 16777216").await;
     assert!(
         line.contains("INFO") && line.contains(r#""client_id":"zigbee\n","address":"127.0.0.1""#),
         "{line}"

@@ -18,6 +18,8 @@ use tracing::debug;
 
 /// Messages of one partition that are parked at a time; the next scan takes more.
 const PARK_MAX: usize = 256;
+/// Their total size. A partition cannot park more. Messages that do not fit stay in the log.
+const READ_BYTES_MAX: usize = 16 << 20;
 /// How long reading one of them may take.
 const READ_WAIT: Duration = Duration::from_secs(5);
 
@@ -52,9 +54,12 @@ impl Group {
     pub(super) fn read_to_park(&mut self, partition: Partition, overdue: Vec<(QueueId, Offset)>) {
         let log = Arc::clone(&self.parts.log);
         self.jobs.push(async move {
-            let mut read = Vec::new();
+            let (mut read, mut room) = (Vec::new(), READ_BYTES_MAX);
             for (queue, offset) in overdue {
-                if let Some(bytes) = read_one(log.as_ref(), partition, offset).await {
+                if let Some(bytes) = read_one(log.as_ref(), partition, offset).await
+                    && let Some(left) = room.checked_sub(bytes.len())
+                {
+                    room = left;
                     read.push(ReadToPark { queue, offset, bytes });
                 }
             }
