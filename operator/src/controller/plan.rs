@@ -1,9 +1,10 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
-use crate::controller::broker_config::hash::{ConfigHash, template_hash};
+use crate::controller::broker_config::hash::ConfigHash;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
+use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::streams::StreamPlan;
 use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
 use crate::controller::users::files::read_files;
@@ -83,7 +84,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         .unwrap_or_else(|| default_image.to_owned());
     let replicas = next_replicas(cluster, observed, &membership);
     let with_same_image = current.filter(|current| current_image(current).as_ref() == Some(&image));
-    let config_hash = ConfigHash::new(&cluster.config, with_same_image);
+    let config_hash = ConfigHash::new(&cluster.config, with_same_image.zip(current.and_then(template_hash)));
     let operation = match current {
         None => Operation::Create,
         Some(current) => operation(cluster, current, &image, &config_hash),
@@ -159,6 +160,10 @@ fn topic_report(cluster: &ValidatedCluster, observed: &Observed) -> TopicReport 
 /// The image of the present brokers. A cluster that names none keeps it when the operator's default changes.
 fn current_image(stateful_set: &StatefulSet) -> Option<String> {
     stateful_set.spec.as_ref()?.template.spec.as_ref()?.containers.first()?.image.clone()
+}
+
+pub(crate) fn template_hash(stateful_set: &StatefulSet) -> Option<&String> {
+    stateful_set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(ANNOTATION_CONFIG)
 }
 
 fn current_replicas(stateful_set: &StatefulSet) -> i32 {

@@ -5,7 +5,6 @@
 //! so that upgrading the operator restarts no broker. The limits still apply, because 1 MiB is the default of those images.
 
 use super::config_document;
-use crate::controller::names::ANNOTATION_CONFIG;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use std::collections::BTreeMap;
 use tidemill_contract::config::Config;
@@ -17,19 +16,19 @@ const LIMIT_OMITTED_BY_VERSION_1: u32 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigHash {
-    /// The value of [`ANNOTATION_CONFIG`].
+    /// The value of the annotation in the pod template.
     pub text: String,
     is_version_1: bool,
 }
 
 impl ConfigHash {
-    /// `current` is the existing StatefulSet, unless its image changes.
-    pub(crate) fn new(config: &Config, current: Option<&StatefulSet>) -> Self {
+    /// `current` is the existing StatefulSet with the hash in its pod template, unless its image changes.
+    pub(crate) fn new(config: &Config, current: Option<(&StatefulSet, &String)>) -> Self {
         let (text, version_1) = (config_hash(config), version_1_hash(config));
         let is_version_1 = version_1 != text
-            && current.is_some_and(|current| {
+            && current.is_some_and(|(current, hash)| {
                 !current.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_VERSION))
-                    && template_hash(current) == Some(&version_1)
+                    && *hash == version_1
             });
         Self { text: if is_version_1 { version_1 } else { text }, is_version_1 }
     }
@@ -38,10 +37,6 @@ impl ConfigHash {
     pub(crate) fn annotations(&self) -> Option<BTreeMap<String, String>> {
         (!self.is_version_1).then(|| [(ANNOTATION_VERSION.to_owned(), "2".to_owned())].into())
     }
-}
-
-pub(crate) fn template_hash(stateful_set: &StatefulSet) -> Option<&String> {
-    stateful_set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(ANNOTATION_CONFIG)
 }
 
 /// It does not depend on how YAML is printed.
@@ -63,7 +58,7 @@ mod tests {
     use crate::controller::build::build;
     use crate::controller::dereference::Observed;
     use crate::controller::fixtures::{embedded_cluster, now, with};
-    use crate::controller::plan::plan;
+    use crate::controller::plan::{plan, template_hash};
     use crate::controller::validate::validate;
     use serde_json::{Value, json};
 
