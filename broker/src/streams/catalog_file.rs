@@ -33,7 +33,7 @@ struct Own {
 #[serde(deny_unknown_fields)]
 struct Saved {
     catalog: Catalog,
-    /// As the config had them at the last start. Only a change of the config overrides one through the admin API.
+    /// As the config had them at the last start that had them. Only a change of the config overrides one through the admin API.
     configured: Vec<Stream>,
 }
 
@@ -65,6 +65,13 @@ impl CatalogFile {
             .iter()
             .filter(|one| !saved.configured.contains(one) || saved.catalog.get(&one.name).is_none())
         {
+            let was_configured = |known: &Stream| known == stream || saved.configured.contains(known);
+            if saved.catalog.get(&stream.name).is_some_and(|made| !was_configured(&made.definition)) {
+                tracing::warn!(
+                    stream = stream.name,
+                    "new or changed config entry replaces the definition from the admin API"
+                );
+            }
             streams.retain(|known| known.name != stream.name);
             streams.push(stream.clone());
         }
@@ -156,7 +163,13 @@ fn read(path: &Path) -> Result<Catalog, FileError> {
 
 impl Own {
     fn save(&mut self, catalog: &Catalog) -> Result<(), FileError> {
-        let saved = Saved { catalog: catalog.clone(), configured: self.configured.clone() };
+        // An entry that is absent from the config for a while has not changed when it returns.
+        let is_absent = |one: &&Stream| {
+            self.configured.iter().all(|present| present.name != one.name)
+                && catalog.streams.iter().chain(&catalog.deleted).any(|made| made.definition.name == one.name)
+        };
+        let configured = self.configured.iter().chain(self.saved.configured.iter().filter(is_absent));
+        let saved = Saved { catalog: catalog.clone(), configured: configured.cloned().collect() };
         if saved == self.saved {
             return Ok(());
         }

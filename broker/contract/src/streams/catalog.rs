@@ -69,7 +69,7 @@ impl Catalog {
                         (
                             "archive",
                             before.archive.is_none() || definition.archive.is_some(),
-                            "cannot be taken away, because it has messages",
+                            "cannot be removed from an existing stream",
                         ),
                     ])?;
                     *generation
