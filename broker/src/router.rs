@@ -14,7 +14,7 @@ mod shared;
 mod tables;
 mod unsettled;
 
-pub use capture::{Capture, CaptureParts, Intake};
+pub use capture::{Capture, CaptureParts, Intake, UniqueId};
 pub use countdown::{PublishDone, PublishEnd};
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};

@@ -21,6 +21,7 @@ use crate::reload::{FileError, Reloads};
 use crate::router::Router;
 use calls::{Outgoing, Receive, Received, StreamError, StreamStatus};
 use catalog_file::CatalogFile;
+use futures::future::join_all;
 use peers::Peers;
 use shelf::Shelf;
 use std::fmt;
@@ -29,7 +30,9 @@ use stream::Asking;
 use tidemill_contract::config::Config;
 use tidemill_contract::streams::Stream;
 use tidemill_core::member::Member;
-use tidemill_core::stream::call::Request;
+use tidemill_core::partition::Partition;
+use tidemill_core::stream::call::{Refusal, Reply, Request};
+use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
 use tokio::sync::watch;
@@ -198,6 +201,54 @@ impl Streams {
     /// Deletes the consumer, if it is there.
     pub async fn forget(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
         self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await
+    }
+
+    /// Whether the storage format V2 may be written and sent.
+    #[must_use]
+    pub fn is_v2(&self) -> bool {
+        self.owners.get().is_some_and(|owners| owners.local.is_v2())
+    }
+
+    /// Gives up the messages that log and archive have lost. False if nothing is lost.
+    pub async fn accept_loss(&self, name: &str) -> Result<bool, StreamError> {
+        self.repair(name, &Request::AcceptLoss).await
+    }
+
+    /// Has the files of the archive deleted that the state does not know. False if there are none.
+    pub async fn confirm_restore(&self, name: &str) -> Result<bool, StreamError> {
+        self.repair(name, &Request::ConfirmRestore).await
+    }
+
+    async fn repair(&self, name: &str, request: &Request) -> Result<bool, StreamError> {
+        let asking = self.asking(name)?;
+        if !self.is_v2() {
+            let reason =
+                "this call needs storage format V2; upgrade all brokers and unset allowRollback".into();
+            return Err(StreamError::Conflict { stream: name.to_owned(), reason });
+        }
+        let replies = join_all(asking.partitions().map(|partition| asking.ask(partition, request))).await;
+        let replies: Vec<_> =
+            replies.into_iter().collect::<Result<_, _>>().map_err(|refusal| asking.error(refusal))?;
+        Ok(replies.iter().any(|reply| matches!(reply, Reply::Changed(true))))
+    }
+
+    /// The partitions of the cluster at this broker in which the log of a stream has lost records, each with the reason.
+    #[must_use]
+    pub fn log_losses(&self) -> Vec<(Partition, String)> {
+        let Some(owners) = self.owners.get() else { return Vec::new() };
+        let describe = |(address, reason): (Address, String)| {
+            let text = format!("stream {}, partition {}: {reason}", address.stream, address.partition.0);
+            (address.home(owners.partitioning), text)
+        };
+        owners.local.log_losses().into_iter().map(describe).collect()
+    }
+
+    /// Accepts these losses for one partition of the cluster. False if nothing is lost; the error is for people.
+    pub async fn accept_log_losses(&self, home: Partition) -> Result<bool, String> {
+        let Some(owners) = self.owners.get() else { return Ok(false) };
+        owners.local.accept_log_losses(home).await.map_err(|refusal| {
+            if let Refusal::Unavailable(reason) = refusal { reason } else { "its owner has changed".into() }
+        })
     }
 
     fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {

@@ -120,6 +120,8 @@ async fn the_examples_for_streams_are_answered_as_described() {
         ("post", "/{stream}/ack"),
         ("get", ""),
         ("get", "/{stream}"),
+        ("post", "/{stream}/accept-loss"),
+        ("post", "/{stream}/confirm-restore"),
         ("delete", "/{stream}/consumers/{consumer}"),
         ("delete", "/{stream}"),
     ] {

@@ -33,6 +33,8 @@ mod site;
 mod streams_http;
 #[path = "doors/streams_mqtt.rs"]
 mod streams_mqtt;
+#[path = "doors/streams_recovery.rs"]
+mod streams_recovery;
 #[path = "doors/tls.rs"]
 mod tls;
 #[path = "doors/users.rs"]

@@ -8,11 +8,14 @@ mod http;
 use anyhow::ensure;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tidemill_contract::admin::trouble::Affected;
+use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
+use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
 use tidemill_e2e::watched::Watched;
 
@@ -106,6 +109,45 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
     watched.expect_flow("after the log was made again").await.unwrap();
     watched.finish().await.unwrap();
     accepting.abort();
+
+    a_stream_continues_after_its_topic_was_recreated(&kafka).await.unwrap();
+}
+
+async fn a_stream_continues_after_its_topic_was_recreated(kafka: &KafkaCluster) -> anyhow::Result<()> {
+    let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let config = Config { kafka: Some(kafka.config("streams")?), ..Config::default() };
+    let mut broker = Broker::start(folder.path(), config, &[]).await?;
+    let url = format!("file://{}", archive.path().display());
+    let define = |hot_for| {
+        json!({"filters": ["t"], "hotFor": hot_for, "purgeEvery": "1s", "archive": {"url": url}}).to_string()
+    };
+    let message = |word| [json!({"topic": "t", "payload": word, "idempotencyKey": word})];
+    let stream = StreamClient::new(broker.admin(), "s");
+    stream.call("PUT", "", define("0s")).await?;
+    stream.wait_until_served().await?;
+    stream.send(&message("archived")).await?;
+    stream.wait_until_archived(1).await?;
+    stream.call("PUT", "", define("1h")).await?;
+    stream.send(&message("lost")).await?;
+    let last = stream.read("earliest", 2).await?.last;
+    stream.receive(json!({"consumer": "c", "max": 0})).await?;
+
+    broker.terminate().await?;
+    delete(kafka, "streams.stream-s").await;
+    broker.restart().await?;
+    wait_for_trouble(&broker, Some("/v1/streams/s/accept-loss")).await;
+    let stream = StreamClient::new(broker.admin(), "s");
+    stream.call("POST", "/accept-loss", "").await?;
+
+    until("a send", PATIENCE, async || stream.send(&message("new")).await.map(Some)).await?;
+    assert_eq!(stream.read(&last, 1).await?.messages[0].payload, "new");
+    stream.call("PUT", "", define("0s")).await?;
+    stream.wait_until_archived(2).await?;
+    let all = stream.receive(json!({"consumer": "c"})).await?;
+    assert_eq!(all.messages.iter().map(|one| &*one.payload).collect::<Vec<_>>(), ["archived", "new"]);
+    assert!(all.missed.is_some());
+    wait_for_trouble(&broker, None).await;
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -127,6 +127,19 @@ impl Archive {
         self.list(Partition(u16::MAX)).await.map(drop)
     }
 
+    /// Like [`Self::probe`], for a stream that has segments.
+    ///
+    /// # Errors
+    ///
+    /// [`ArchiveError::Unavailable`] also if the folder of the stream is missing.
+    pub async fn check_folder(&self) -> Result<(), ArchiveError> {
+        if let Store::Remote(remote) = &self.store {
+            return remote.check_root().await.map_err(|error| self.unavailable(error));
+        }
+        self.expect_segments();
+        self.probe().await
+    }
+
     /// All files, also what is left of uploads.
     ///
     /// # Errors

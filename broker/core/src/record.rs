@@ -45,7 +45,8 @@ pub struct Origin {
 /// One record of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// It repeats a retained message that a late record would hide: see [`crate::retained::copy`].
+    /// It repeats a retained message that a late record would hide: see [`crate::retained::copy`]. In the log of a
+    /// stream: its unique id is an idempotency key that covers only this topic and payload, for exactly ten minutes.
     pub retry: bool,
     /// Who appended it, and when in its sequence.
     pub origin: Origin,

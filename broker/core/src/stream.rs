@@ -8,6 +8,7 @@ pub mod key;
 pub mod manifest;
 pub mod partition;
 pub mod receipt;
+pub mod repeats;
 pub mod rules;
 pub mod segment;
 pub mod timestamp;
@@ -15,7 +16,6 @@ pub mod token;
 
 mod progress;
 mod ranges;
-mod repeats;
 mod scan;
 
 #[cfg(test)]
@@ -24,5 +24,7 @@ mod consumer_model_tests;
 mod fixture;
 #[cfg(test)]
 mod model_tests;
+#[cfg(test)]
+mod recovery_tests;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! `/v1/partitions`: partitions that are refused, and the way back.
 
+use super::streams::streams;
 use super::{AdminState, problem};
 use crate::cluster::ClusterView;
 use axum::Json;
@@ -10,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use futures::future::{BoxFuture, join_all};
 use std::sync::Arc;
-use tidemill_contract::admin::partitions::RefusedPartitions;
+use tidemill_contract::admin::partitions::{RefusedPartition, RefusedPartitions};
 use tidemill_core::partition::{Partition, Partitioning};
 
 /// Why a loss is not accepted.
@@ -59,7 +60,11 @@ pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
 }
 
 async fn refused(State(state): State<Arc<AdminState>>) -> Json<RefusedPartitions> {
-    Json(state.parts.partitions.refused().await)
+    let mut refused = state.parts.partitions.refused().await;
+    let of_stream =
+        |(home, reason): (Partition, _)| RefusedPartition { partition: home.0, reason, accepted: false };
+    refused.partitions.extend(streams(&state).log_losses().into_iter().map(of_stream));
+    Json(refused)
 }
 
 async fn accept_loss(
@@ -89,7 +94,10 @@ async fn accept_all_losses(State(state): State<Arc<AdminState>>) -> Result<Statu
 }
 
 async fn accept(state: &AdminState, partition: Partition) -> Result<StatusCode, Refusal> {
-    match state.parts.partitions.accept_loss(partition).await.map_err(Refusal::Loss)? {
+    let of_sessions = state.parts.partitions.accept_loss(partition).await.map_err(Refusal::Loss)?;
+    let impossible = |reason| Refusal::Loss(AcceptLossError::Impossible { partition: partition.0, reason });
+    let of_streams = streams(state).accept_log_losses(partition).await.map_err(impossible)?;
+    match if of_streams { LossAccepted::Begun } else { of_sessions } {
         LossAccepted::Begun => {
             tracing::warn!(partition = partition.0, "an administrator accepts what the partition has lost");
             Ok(StatusCode::ACCEPTED)

@@ -28,12 +28,14 @@ pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
         .route("/v1/streams", get(list))
         .route("/v1/streams/{stream}", get(show).put(define).delete(remove))
         .route("/v1/streams/{stream}/consumers/{*consumer}", delete(forget))
+        .route("/v1/streams/{stream}/accept-loss", post(accept_loss))
+        .route("/v1/streams/{stream}/confirm-restore", post(confirm_restore))
         .route("/v1/streams/{stream}/messages", post(call))
         .route("/v1/streams/{stream}/receive", post(call))
         .route("/v1/streams/{stream}/ack", post(call))
 }
 
-fn streams(state: &AdminState) -> &Streams {
+pub(super) fn streams(state: &AdminState) -> &Streams {
     &state.parts.streams.services.streams
 }
 
@@ -74,6 +76,18 @@ async fn forget(state: Admin, names: Names<(String, String)>) -> Result<StatusCo
     let (name, consumer) = named(names)?;
     streams(&state).forget(&name, &consumer).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn accept_loss(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
+    Ok(status_of_repair(streams(&state).accept_loss(&named(name)?).await?))
+}
+
+async fn confirm_restore(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
+    Ok(status_of_repair(streams(&state).confirm_restore(&named(name)?).await?))
+}
+
+fn status_of_repair(has_changed: bool) -> StatusCode {
+    if has_changed { StatusCode::ACCEPTED } else { StatusCode::NO_CONTENT }
 }
 
 async fn call(state: Admin, seat: ConnectInfo<Seat>, request: Request) -> Result<Response, Failure> {

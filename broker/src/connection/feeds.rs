@@ -163,8 +163,8 @@ impl Connection {
                 if is_new {
                     source.forget_session().await?;
                 }
-                let last = source.fix_start().await?;
-                Ok(Feed::new(source, entry, Some(last)))
+                let start = source.fix_start().await?;
+                Ok(Feed::new(source, entry, Some(start)))
             };
             opening.map_err(|refusal| (target, refusal))
         };
@@ -276,6 +276,8 @@ impl Connection {
         let has_ended = self.expiry_secs() == 0 && !matches!(reason, CloseReason::Broker(_));
         let leaves = if has_ended { Leaves::ForGood } else { Leaves::UntilReturn };
         if let Some(lists) = &mut self.feeds.0 {
+            let stuck = lists.running.iter_mut().filter(|feed| feed.stuck_since().is_some());
+            stuck.min_by_key(|feed| feed.stuck_since()).into_iter().for_each(Feed::fail_oldest);
             lists.ending.extend(lists.running.drain(..).map(|feed| feed.end(leaves).boxed()));
         }
     }

@@ -4,6 +4,7 @@
 //! All partitions of a log share the file that is written, so that one write and one sync carry the appends of everyone.
 //! Each log has files and a committer thread of its own, because logs are trimmed by different rules.
 
+mod clean_stop;
 mod committer;
 mod copies;
 mod copy_forward;
@@ -21,6 +22,7 @@ mod open;
 mod reader;
 mod recovery;
 mod retained;
+mod salvage;
 mod segment;
 mod segments;
 mod state;
@@ -176,13 +178,15 @@ impl LogParts {
     fn open_log(&self, id: &LogId, partitioning: Partitioning) -> Result<EmbeddedLog, OpenStorageError> {
         let path = create_log_directory(self.occupancy.directory.path(), id)?;
         let Opened { segments, mut bounds, resume } =
-            open_segments(&path, partitioning, &self.disk, &self.metrics)?;
+            open_segments(&path, id, partitioning, &self.disk, &self.metrics)?;
         let partitions = bounds.len();
         let intake = Intake::new(partitioning, RECORD_BYTES_MAX);
         let (leaps, spared_bytes) = match id {
             LogId::Cluster => (Leaps::default(), None),
             LogId::Stream(_) => {
                 intake.hold();
+                clean_stop::remove(&path)
+                    .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
                 // The oldest segment can begin behind a leap. Those offsets were not trimmed: a reader there has missed nothing.
                 for (bounds, floor) in bounds.iter_mut().zip(&resume.floors) {
                     if bounds.start - floor >= LEAP {

@@ -7,9 +7,11 @@ pub mod home;
 
 mod answer;
 mod archiver;
+mod block;
 mod cache;
 mod fetch;
 mod fold;
+mod loss;
 mod served;
 
 use super::parts::OwnerParts;
@@ -17,12 +19,15 @@ use board::{Board, Work};
 use bytes::Bytes;
 use cache::Cache;
 use definition::{Definitions, Stage, rules};
+use futures::future::try_join_all;
 use home::{Home, Store};
 use parking_lot::Mutex;
 use served::Served;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use tidemill_archive::Listed;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{Refusal, Reply, Request};
@@ -72,6 +77,35 @@ impl StreamOwner {
             .ok_or_else(|| self.board.trouble(address).map_or(Refusal::NotOwner, Refusal::Unavailable))?
             .answer(request)
             .await
+    }
+
+    /// Whether the storage format V2 may be written and sent.
+    #[must_use]
+    pub fn is_v2(&self) -> bool {
+        self.parts.format.current() >= StorageFormat::V2
+    }
+
+    /// The partitions at this broker whose log is known to have lost records, each with the reason.
+    #[must_use]
+    pub fn log_losses(&self) -> Vec<(Address, String)> {
+        let served: Vec<_> = self.served.lock().values().cloned().collect();
+        served.iter().filter_map(|served| Some((served.address.clone(), served.log_loss()?))).collect()
+    }
+
+    /// Accepts what the logs have lost of the partitions with this `home`, but nothing of their archives. False if nothing
+    /// is lost.
+    ///
+    /// # Errors
+    ///
+    /// See [`Refusal`].
+    pub async fn accept_log_losses(&self, home: Partition) -> Result<bool, Refusal> {
+        let mut served: Vec<_> = self.served.lock().values().cloned().collect();
+        served.retain(|served| served.address.home(self.parts.partitioning) == home);
+        // Searching Kafka for corrupt records would delay the recovery of sessions.
+        served.retain(|served| served.log_loss().is_some() || (self.is_v2() && !served.log.is_shared()));
+        let accepted =
+            try_join_all(served.iter().map(|served| served.in_time(served.accept_log_loss()))).await?;
+        Ok(accepted.contains(&true))
     }
 
     /// Runs until it is dropped.
@@ -140,16 +174,24 @@ impl StreamOwner {
         let Some(defined) = self.definitions.borrow().get(&*address.stream).cloned() else { return };
         let rules = rules(&defined.stream, self.parts.state.entry_bytes_max());
         let loaded = StreamPartition::load(address.partition, entries, rules, random(), self.now());
-        let identity = loaded.as_ref().map(StreamPartition::identity).ok();
+        let (served, idle) = match (loaded, &defined.stage) {
+            (Ok(partition), Stage::Served(log)) if partition.fits_rules() => {
+                (Some(Served::new(self, &address, epoch, partition, log, &defined)), None)
+            }
+            (Ok(partition), Stage::Served(_)) => {
+                let reason = "it was made with another key, number of partitions or archive; put these back and restart";
+                self.refuse(&address, reason.into());
+                (None, Some(partition))
+            }
+            (Err(error), Stage::Served(_)) => {
+                self.refuse(&address, format!("its state is damaged: {error}"));
+                (None, None)
+            }
+            (loaded, Stage::Deleted) => (None, loaded.ok()),
+        };
         let serving = async {
-            match (loaded, &defined.stage) {
-                (Ok(partition), Stage::Served(_)) if !partition.fits_rules() => self.refuse(&address, "it was made with another key, number of partitions or archive; put these back and restart".into()),
-(Ok(partition), Stage::Served(log)) => {
-                    Served::new(self, &address, epoch, partition, log, &defined).run(&mut store).await
-                }
-                (Err(error), Stage::Served(_)) => {
-                    self.refuse(&address, format!("its state is damaged: {error}"))}
-                (_, Stage::Deleted) => {}
+            if let Some(served) = &served {
+                Arc::clone(served).run(&mut store).await;
             }
             std::future::pending().await
         };
@@ -165,13 +207,17 @@ impl StreamOwner {
             return;
         };
         self.board.clear(&address);
-        if let Some((archive, identity)) = deleted.archive.zip(identity) {
+        let own_files = |listed: &[Listed]| match &served {
+            Some(served) => served.with(|partition| archiver::own_files(partition, &address, listed)),
+            None => idle.as_ref().map(|idle| archiver::own_files(idle, &address, listed)).unwrap_or_default(),
+        };
+        if let Some(archive) = deleted.archive {
             let has_segments = store.parts.iter().any(|part| matches!(part, Part::Segment(_)));
             if has_segments {
                 archive.expect_segments();
             }
             // An archive that never worked must not hold the deletion up.
-            while let Err(error) = archiver::empty(&archive, address.partition, identity).await
+            while let Err(error) = archiver::empty(&archive, address.partition, &own_files).await
                 && has_segments
             {
                 self.board.tell(

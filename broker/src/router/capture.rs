@@ -44,6 +44,14 @@ pub struct CaptureParts {
     pub not_captured: IntCounter,
 }
 
+/// Identifies the duplicates of a message.
+#[derive(Debug, Clone, Copy)]
+pub struct UniqueId {
+    pub id: u128,
+    /// A duplicate also has the same topic and payload. Needs storage format V2.
+    pub covers_content: bool,
+}
+
 /// The way into one stream.
 pub struct Capture {
     pub log: OnceLock<Arc<dyn Log>>,
@@ -97,7 +105,10 @@ impl Router {
 
 impl Capture {
     #[must_use]
-    pub fn new(parts: CaptureParts) -> Arc<Self> {
+    pub fn new(mut parts: CaptureParts) -> Arc<Self> {
+        // The random part of a timestamp is a hash of the record's origin. Sequence numbers are equal in all streams, so
+        // each stream needs its own incarnation.
+        parts.own.incarnation.0 ^= xxhash_rust::xxh3::xxh3_64(parts.name.as_bytes());
         let (log, turn, congested_us) = Default::default();
         Arc::new(Self {
             log,
@@ -146,6 +157,7 @@ impl Capture {
             countdown.inspect(|countdown| countdown.release_elsewhere());
             return self.tally.parts.not_captured.inc();
         }
+        let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
         self.append(message, unique_id, move |outcome| match (countdown, outcome) {
             (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
             (Some(countdown), Err(error)) => countdown.fail(&error),
@@ -158,10 +170,12 @@ impl Capture {
     pub fn append(
         &self,
         message: &Arc<Message>,
-        unique_id: Option<u128>,
+        unique_id: Option<UniqueId>,
         done: impl FnOnce(Result<Option<Offset>, AppendError>) + Send + 'static,
     ) -> (Partition, u64) {
         let CaptureParts { own, key, partitions, .. } = &self.tally.parts;
+        let (retry, unique_id) =
+            (unique_id.is_some_and(|one| one.covers_content), unique_id.map(|one| one.id));
         // A repeat has to meet the first in one partition.
         let partition = key.partition(message, *partitions, || {
             unique_id.unwrap_or_else(|| self.turn.fetch_add(1, Ordering::Relaxed).into())
@@ -174,8 +188,7 @@ impl Capture {
         };
         let mut random = 0;
         let build = &mut |place: Sequence| {
-            let record =
-                Record { retry: false, origin: place.origin(own), unique_id, message: Arc::clone(message) };
+            let record = Record { retry, origin: place.origin(own), unique_id, message: Arc::clone(message) };
             random = Timestamp::random_of(&record.origin);
             if log.is_shared() { record.encode() } else { record.encode_compact() }
         };

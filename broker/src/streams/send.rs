@@ -4,7 +4,7 @@ use super::calls::{Outgoing, StreamError};
 use super::stream::Asking;
 use crate::log::AppendError;
 use crate::mailbox::WriteBatch;
-use crate::router::{Intake, PublishDone, PublishEnd, Publisher, RouteCache};
+use crate::router::{Intake, PublishDone, PublishEnd, Publisher, RouteCache, UniqueId};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::stream::call::{Appended, Refusal, Reply, Request};
+use tidemill_core::stream::repeats::content_id;
 use tidemill_core::stream::timestamp::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -125,16 +126,19 @@ fn publish(
     // An append and a publish for each message, and this function.
     *batch.state.lock() =
         State { remaining: 2 * messages.len() + 1, offsets: vec![0; messages.len()], failure: None };
+    let covers_content = asking.owners.local.is_v2();
+    let id_of = |id: Option<u128>| id.map(|id| UniqueId { id, covers_content });
     let mut places = Vec::with_capacity(messages.len());
     for (index, Outgoing { message, unique_id }) in messages.iter().enumerate() {
         let batch = Arc::clone(batch);
-        let (partition, random) = own.append(message, *unique_id, move |outcome| {
+        let (partition, random) = own.append(message, id_of(*unique_id), move |outcome| {
             if let (Ok(Some(offset)), Some(place)) = (&outcome, batch.state.lock().offsets.get_mut(index)) {
                 *place = *offset;
             }
             batch.ended(outcome.map(drop));
         });
-        places.push((partition, Appended { offset: 0, random, unique_id: *unique_id }));
+        let unique_id = unique_id.map(|id| if covers_content { content_id(id, message) } else { id });
+        places.push((partition, Appended { offset: 0, random, unique_id }));
     }
     let (end, mut writes) = (Arc::clone(batch) as Arc<dyn PublishEnd>, WriteBatch::begin(router.metrics()));
     for Outgoing { message, unique_id } in messages {
@@ -143,7 +147,7 @@ fn publish(
         {
             batch.state.lock().remaining += 1;
             let end = Arc::clone(&end);
-            other.append(message, *unique_id, move |outcome| end.ended(outcome.map(drop)));
+            other.append(message, id_of(*unique_id), move |outcome| end.ended(outcome.map(drop)));
         }
         router.publish(message, cache, PublishDone::Internal(&end, None), &mut writes);
     }

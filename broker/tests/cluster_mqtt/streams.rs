@@ -329,23 +329,102 @@ async fn a_stream_that_is_made_again_is_empty_and_refuses_old_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_was_cut_off_and_has_grown_again_takes_nothing_more() {
+async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_accepted() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[0].running);
-    send(streams, vec![outgoing("t", "lost")]).await;
+    let sent = send(streams, vec![outgoing("t", "kept"), outgoing("t", "lost"), outgoing("t", "lost")]).await;
     streams.receive("chat", taking(0)).await.unwrap();
     let mut client = Client::connect(cluster.address(0), Version::V3_1_1, "publisher").await;
     for group in 0..3 {
         cluster.take(group).await;
     }
-    cluster.nodes[0].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().lose_from(Partition(0), 0);
-    crate::publish(&mut client, crate::message("in its place", QoS::AtLeastOnce, false)).await;
+    cluster.nodes[0].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().lose_from(Partition(0), 1);
+    for payload in ["b", "c", "d"] {
+        crate::publish(&mut client, crate::message(payload, QoS::AtLeastOnce, false)).await;
+    }
 
     give_all(&cluster, 1).await;
 
     let troubles = &cluster.nodes[1].running.data_path().troubles;
-    until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("lost its end"))).await;
+    until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("truncated"))).await;
     let (router, topic) = (&cluster.nodes[0].running.data_path().router, TopicName::parse("t").unwrap());
-    until(|| router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake() == Intake::Full)
-        .await;
+    let intake = || router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
+    until(|| intake() == Intake::Full).await;
+    assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept"]);
+
+    assert_eq!(streams.accept_loss("chat").await, Ok(true));
+
+    until(|| intake() == Intake::Open).await;
+    let newest = send(streams, vec![outgoing("t", "e")]).await;
+    let all = read(streams, "", "#").await;
+    assert_eq!((all.len(), all[0], all[4]), (5, sent[0], newest[0]));
+    give_all(&cluster, 2).await;
+    assert_eq!(read(streams, "", "#").await, all);
+    assert_eq!(read(streams, &sent[2].to_string(), "#").await, all[1..]);
+    let received = streams.receive("chat", at_once(taking(9))).await.unwrap();
+    assert_eq!(payloads(&received), ["kept", "b", "c", "d", "e"]);
+    assert!(received.missed_until_ms.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_is_truncated_twice_while_it_is_read_continues_each_time() {
+    let cluster = Cluster::start(&chat("")).await;
+    let (streams, troubles) = (of(&cluster.nodes[1].running), &cluster.nodes[1].running.data_path().troubles);
+    let log = cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
+    let (router, topic) = (&cluster.nodes[1].running.data_path().router, TopicName::parse("t").unwrap());
+    let intake = || router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
+    give_all(&cluster, 1).await;
+    let sent = send(streams, (0..4).map(|number| outgoing("t", number)).collect()).await;
+
+    for kept in [3, 1] {
+        log.lose_from(Partition(0), kept as u64);
+        until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("truncated"))).await;
+        until(|| intake() == Intake::Full).await;
+        assert_eq!(streams.accept_loss("chat").await, Ok(true));
+        until(|| intake() == Intake::Open).await;
+
+        let new = send(streams, vec![outgoing("t", "new")]).await;
+        assert_eq!(read(streams, "", "#").await, [&sent[..kept], &new].concat());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_accepted() {
+    let cluster = Cluster::start(&chat("")).await;
+    let (streams, troubles) = (of(&cluster.nodes[0].running), &cluster.nodes[1].running.data_path().troubles);
+    let mut client = Client::connect(cluster.address(0), Version::V3_1_1, "publisher").await;
+    for group in 0..3 {
+        cluster.take(group).await;
+    }
+    for payload in ["a", "corrupt", "b"] {
+        crate::publish(&mut client, crate::message(payload, QoS::AtLeastOnce, false)).await;
+    }
+    cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().damage(Partition(0), 1);
+    give_all(&cluster, 1).await;
+    until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("accept-loss"))).await;
+
+    assert_eq!(streams.accept_loss("chat").await, Ok(true));
+
+    streams.receive("chat", reading("latest", 0)).await.unwrap();
+    give_all(&cluster, 2).await;
+    let received = streams.receive("chat", at_once(reading("", 9))).await.unwrap();
+    assert_eq!((payloads(&received), received.missed_until_ms.is_some()), (vec!["a", "b"], true));
+}
+
+#[tokio::test]
+async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
+    let cluster = Cluster::start(&chat("")).await;
+    let streams = of(&cluster.nodes[1].running);
+    let log = cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
+    give_all(&cluster, 1).await;
+    send(streams, vec![outgoing("t", "kept"), outgoing("t", "lost")]).await;
+
+    // On this runtime, the owner does not run between the truncation and the appends.
+    log.lose_from(Partition(0), 1);
+    streams.send("chat", ["a", "b", "c"].map(|word| outgoing("t", word)).into()).await.unwrap();
+
+    until(|| !streams.log_losses().is_empty()).await;
+    assert_eq!(streams.accept_loss("chat").await, Ok(true));
+    streams.receive("chat", reading("latest", 0)).await.unwrap();
+    assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept", "a", "b", "c"]);
 }

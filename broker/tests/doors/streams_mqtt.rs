@@ -16,7 +16,7 @@ const STREAM: &str = "$stream/chat";
 const GROUP: &str = "$share/g/$stream/chat";
 
 impl Site {
-    async fn call(&self, verb: &str, body: Value) -> Value {
+    pub(crate) async fn call(&self, verb: &str, body: Value) -> Value {
         let answer =
             request_with(self.admin, "POST", &format!("/v1/streams/chat/{verb}"), &body.to_string()).await;
         assert!(answer.status < 300, "{answer:?}");
@@ -24,12 +24,12 @@ impl Site {
     }
 
     /// Each word is a message; its first letter is the last level of its topic.
-    async fn say(&self, words: &str) -> Value {
+    pub(crate) async fn say(&self, words: &str) -> Value {
         let message = |word: &str| json!({"topic": format!("chat/{}", &word[..1]), "payload": word});
         self.call("messages", words.split(' ').map(message).collect()).await
     }
 
-    async fn reader(&self, connect: Connect, filter: &str) -> Client {
+    pub(crate) async fn reader(&self, connect: Connect, filter: &str) -> Client {
         let mut client = self.enter(connect).await;
         assert_eq!(client.ask_for(filter).await, 1);
         client
@@ -58,7 +58,7 @@ impl Client {
         publish.packet_id.map(PacketId::get)
     }
 
-    async fn hear(&mut self, words: &str) {
+    pub(crate) async fn hear(&mut self, words: &str) {
         for word in words.split(' ') {
             if let Some(id) = self.hold(word).await {
                 self.puback(id).await;
@@ -374,4 +374,69 @@ async fn a_message_that_is_too_large_for_one_member_stays_with_the_group() {
     small.vanish().await;
 
     site.reader(user("large"), GROUP).await.hear(&large).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn connections_that_end_use_up_no_attempts_of_messages_in_line() {
+    let config = "streams: [{name: chat, filters: ['chat/#'], maxAttempts: 2, partitions: 1, key: none}]";
+    for filter in [STREAM, GROUP] {
+        let site = Folder::with(&[]).serve(config).await;
+        site.reader(lasting(user("phone")), filter).await.vanish().await;
+        let words = ["a1", "a2", "a3", "a4", "a5", "a6"];
+        site.say(&words.join(" ")).await;
+
+        for (index, word) in words.iter().enumerate() {
+            let mut phone = site.enter(lasting(user("phone"))).await;
+            let first = phone.hold(word).await.unwrap();
+            for later in &words[index + 1..] {
+                phone.hold(later).await;
+            }
+            phone.puback(first).await;
+            phone.ping().await;
+            phone.vanish().await;
+        }
+
+        site.until_counted(r#"stream_dead_letters_total{stream="chat"}"#, 0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_the_message_at_which_a_client_keeps_failing_becomes_a_dead_letter() {
+    let site = Folder::with(&[]).serve("streams: [{name: chat, filters: ['chat/#'], maxAttempts: 2}]").await;
+    site.reader(lasting(user("phone")), STREAM).await.vanish().await;
+    site.say("poison a1").await;
+
+    for _ in 0..2 {
+        let mut phone = site.enter(lasting(user("phone"))).await;
+        phone.hold("poison").await;
+        phone.hold("a1").await;
+        phone.vanish().await;
+    }
+
+    site.enter(lasting(user("phone"))).await.hear("a1").await;
+    site.line_with("reached maxAttempts").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_session_learns_of_deleted_messages_and_of_its_expiry_with_the_next_message() {
+    for (keys, is_over, property) in [
+        (json!({"retention": {"time": "1s"}}), r#""hotMessages":0"#, "stream-missed"),
+        (json!({"consumerExpiry": "1s"}), r#""consumers":0"#, "stream-repositioned"),
+    ] {
+        let site = Folder::with(&[]).serve(CHAT).await;
+        site.reader(lasting(user("phone")), STREAM).await.vanish().await;
+        site.say("a1").await;
+        for mut definition in [keys, json!({})] {
+            definition["filters"] = json!(["chat/#"]);
+            let answer = request_with(site.admin, "PUT", "/v1/streams/chat", &definition.to_string()).await;
+            assert_eq!(answer.status, 200, "{answer:?}");
+            site.until_shown("/v1/streams/chat", is_over).await;
+        }
+        let site = site.stop().await.serve(CHAT).await;
+
+        let mut phone = site.enter(lasting(user("phone"))).await;
+        site.say("a2").await;
+
+        assert!(says(&phone.receive().await, property), "{property}");
+    }
 }

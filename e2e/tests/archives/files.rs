@@ -41,6 +41,9 @@ pub(crate) async fn are_kept_and_their_damage_is_noticed(config: &StreamArchive)
     }
     let missing = answered(|| read(config, &segment, 0)).await?.err().context("read what is deleted")?;
     ensure!(missing.to_string().contains("missing"), missing);
+    let mistyped = StreamArchive { url: format!("{}-mistyped", config.url), ..config.clone() };
+    let outcome = read(&mistyped, &segment, 0).await.map(drop);
+    ensure!(matches!(outcome, Err(ArchiveError::Unavailable { .. })), "{outcome:?}");
     ensure!(answered(|| archive.list(Partition(2))).await??.is_empty());
     Ok(())
 }

@@ -78,33 +78,33 @@ async fn a_damaged_segment_is_named_and_can_be_passed_over_or_restored() -> Resu
 }
 
 #[tokio::test]
-async fn the_sweep_takes_old_orphans_and_nothing_else() -> Result<()> {
+async fn the_sweep_takes_old_temporary_files_and_nothing_else() -> Result<()> {
     let (folder, mut chat) = start().await?;
     let name = SegmentName::parse(&fill(&mut chat, 1, 100).await?[0]).context("a segment")?;
     let other = |bits: u32| SegmentName { number: name.number ^ bits, ..name };
-    let orphans = [other(1).to_string(), format!("{}.tmp", other(2)), format!(".{}.tmp.1", other(3))];
-    let (later, foreign) =
-        (SegmentName { epoch: u32::MAX, ..name }, SegmentName { identity: !name.identity, ..name });
-    let spared = [name.to_string(), later.to_string(), foreign.to_string(), "notes.txt".into()];
+    let orphans = [format!("{}.tmp", other(2)), format!(".{}.tmp.1", other(3))];
+    let young = format!("{}.tmp", other(4));
+    let foreign = SegmentName { identity: !name.identity, ..name };
+    let spared = [name.to_string(), foreign.to_string(), "notes.txt".into()];
     for file in orphans.iter().chain(&spared) {
         set_age(&path_of(&folder, file), 25)?;
     }
-    set_age(&path_of(&folder, other(4)), 23)?;
+    set_age(&path_of(&folder, &young), 23)?;
 
     chat.restart().await?;
 
     let is_there = |file: &String| path_of(&folder, file).exists();
     until("the sweep", PATIENCE, || async { Ok((!orphans.iter().any(is_there)).then_some(())) }).await?;
     fill(&mut chat, 1, 100).await?;
-    assert!(spared.iter().all(is_there) && is_there(&other(4).to_string()));
+    assert!(spared.iter().all(is_there) && is_there(&young));
     chat.expect("earliest", 0).await
 }
 
 #[tokio::test]
 async fn retention_by_bytes_and_by_time_holds_in_the_archive_and_readers_are_told() -> Result<()> {
-    let (folder, mut chat) = start().await?;
+    let (_folder, mut chat) = start().await?;
     let beginning = chat.stream.read("latest", 0).await?.last;
-    let files = fill(&mut chat, 4, 600_000).await?;
+    fill(&mut chat, 4, 600_000).await?;
 
     // A segment goes only if the others have as many bytes as are to be kept.
     for (retention, kept) in [(json!({"bytes": 1 << 20}), 3), (json!({"time": "1s"}), 0)] {
@@ -118,8 +118,6 @@ async fn retention_by_bytes_and_by_time_holds_in_the_archive_and_readers_are_tol
         chat.expect("earliest", 4 - kept).await?;
     }
 
-    files.iter().try_for_each(|file| set_age(&path_of(&folder, file), 25))?;
-    chat.restart().await?;
     until("the sweep", PATIENCE, || async { Ok(chat.files().await?.is_empty().then_some(())) }).await
 }
 

@@ -47,8 +47,8 @@ impl Remote {
         let answer = match client.wait(SILENCE_MAX, client.store.get_opts(&path, options)).await? {
             Ok(answer) => answer,
             Err(object_store::Error::NotFound { .. }) => {
-                // A bucket that is missing gives the same answer, but cannot be listed.
-                client.ask(SILENCE_MAX, client.store.list(Some(&self.locate("")?)).try_next()).await?;
+                // A missing bucket or a wrong prefix gives the same answer.
+                self.check_root().await?;
                 return Err(StoreError::Missing);
             }
             Err(error) => {
@@ -70,6 +70,15 @@ impl Remote {
             return Err(away(format_args!("it sent {} bytes when asked for {length}", bytes.len())));
         }
         Ok(bytes.into())
+    }
+
+    /// Fails if the folder of the stream has no file at all.
+    pub(crate) async fn check_root(&self) -> Result<(), StoreError> {
+        let (client, root) = (self.connect().await?, self.locate("")?);
+        let first = client.ask(SILENCE_MAX, client.store.list(Some(&root)).try_next()).await?;
+        first
+            .map(drop)
+            .ok_or_else(|| away(format_args!("the folder {root} is missing or empty; check archive.url")))
     }
 
     pub(super) async fn list(&self, path: &str) -> Result<Vec<Listed>, StoreError> {

@@ -12,6 +12,10 @@ pub const STREAM_PREFIX: &str = "$stream/";
 pub const SESSION_CONSUMER: &str = "mqtt:";
 /// The user property of a SUBSCRIBE that says where to begin, and its former name in EMQX.
 pub const OFFSET_PROPERTIES: [&str; 2] = ["stream-offset", "$stream.start-from"];
+/// On the first delivery after messages were deleted or lost: the time of the last of them.
+pub const MISSED_PROPERTY: &str = "stream-missed";
+/// On the first delivery after the position of a subscriber was lost.
+pub const REPOSITIONED_PROPERTY: &str = "stream-repositioned";
 const STAMPS: [&str; 3] = ["stream-timestamp", "stream-attempt", "stream-id"];
 /// Of a longer client id or ShareName, the name of a consumer has the beginning and a hash.
 const NAME_BYTES_MAX: usize = 200;
@@ -107,7 +111,9 @@ fn consumer(prefix: &str, name: &str, filter: Option<&str>) -> ByteString {
 pub fn stamped(message: &Message, timestamp: Timestamp, id: Receipt) -> Message {
     let mut message = message.clone();
     let properties = &mut message.properties.get_or_insert_default().user_properties;
-    properties.retain(|(name, _)| !STAMPS.contains(&&**name));
+    properties.retain(|(name, _)| {
+        !STAMPS.contains(&&**name) && name != MISSED_PROPERTY && name != REPOSITIONED_PROPERTY
+    });
     let values = [timestamp.to_string(), id.attempt.to_string(), id.to_string()].map(ByteString::from);
     properties.extend(STAMPS.map(ByteString::from_static).into_iter().zip(values));
     message

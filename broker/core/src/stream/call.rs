@@ -43,6 +43,10 @@ pub enum Request {
     },
     Timestamps(Vec<Appended>),
     Standing,
+    /// Gives up the messages that log and archive have lost. This and the next one need storage format V2.
+    AcceptLoss,
+    /// Deletes the files of the archive that the state does not know.
+    ConfirmRestore,
 }
 
 #[derive(Debug, Clone)]
@@ -82,6 +86,8 @@ pub enum Reply {
     Ignored(Vec<Receipt>),
     Timestamps(Vec<Timestamp>),
     Standing(Standing),
+    /// Whether the request has changed anything.
+    Changed(bool),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -134,11 +140,13 @@ pub enum Refusal {
 variants!(PeerCall { 1 => Owner { address, request }, 2 => News { catalog, full } });
 variants!(Request {
     1 => Read(query), 2 => Watch { version }, 3 => Settle { consumer, verdicts }, 4 => Reclaim { consumer },
-    5 => Forget { consumer }, 6 => Timestamps(records), 7 => Standing,
+    5 => Forget { consumer }, 6 => Timestamps(records), 7 => Standing, 8 => AcceptLoss, 9 => ConfirmRestore,
 });
-variants!(Reply { 1 => Done, 2 => Page(page), 3 => Ignored(ids), 4 => Timestamps(timestamps), 5 => Standing(standing) });
+variants!(Reply {
+    1 => Done, 2 => Page(page), 3 => Ignored(ids), 4 => Timestamps(timestamps), 5 => Standing(standing), 6 => Changed(is),
+});
 variants!(Refusal { 1 => NotOwner, 2 => Unavailable(reason), 3 => Foreign, 4 => TooManyConsumers, 5 => Damaged { reason, behind } });
-variants!(Verdict { 1 => Ack, 2 => Retry { delay_ms }, 3 => Extend { by_ms } });
+variants!(Verdict { 1 => Ack, 2 => Retry { delay_ms }, 3 => Extend { by_ms }, 4 => Release });
 fields!(Query { start, most, bytes, filter, taker, is_fresh });
 fields!(Taker { consumer, visibility_ms, is_alone });
 fields!(Appended { offset, random, unique_id });

@@ -27,6 +27,7 @@ struct Fate {
     sent: usize,
     /// Offered, but the commit had an unknown outcome.
     unsent: usize,
+    released: usize,
     is_acked: bool,
     is_dead: bool,
 }
@@ -97,7 +98,7 @@ impl Model {
         for dead in &duties.dead {
             let fate = &mut self.fates[index(dead.entry.offset)];
             check(
-                fate.times == 0 && fate.sent + fate.unsent >= RULES.attempts_max.into(),
+                fate.times == 0 && fate.sent + fate.unsent - fate.released >= RULES.attempts_max.into(),
                 "a dead letter has had its attempts",
             )?;
             fate.is_dead = true;
@@ -152,6 +153,10 @@ impl Model {
 
     fn settle(&mut self, verdict: Verdict) -> Checked {
         let Some(&id) = self.given.iter().nth_back(self.random.below(12)) else { return Ok(()) };
+        // A subscription releases a sent message only if its number of deliveries is not limited.
+        if verdict == Verdict::Release && self.fates[index(id.offset)].times > 0 {
+            return Ok(());
+        }
         if !self.owner.settle(&"group".into(), &[(id, verdict)]).is_empty() {
             return check(verdict != Verdict::Ack, "a late acknowledgement counts");
         }
@@ -163,6 +168,10 @@ impl Model {
             Verdict::Ack => self.fates[at].is_acked = true,
             Verdict::Retry { delay_ms } => self.held.extend(held(delay_ms, false)),
             Verdict::Extend { by_ms } => self.held.extend(held(by_ms, true)),
+            Verdict::Release => {
+                self.fates[at].released += 1;
+                self.held.extend(held(0, false));
+            }
         }
         check(is_latest || verdict == Verdict::Ack, "only the latest attempt retries or extends")
     }
@@ -175,7 +184,8 @@ impl Model {
             0..30 => self.append(),
             30..60 => _ = self.take(most)?,
             60..80 => self.settle(Verdict::Ack)?,
-            80..88 => self.settle(Verdict::Retry { delay_ms })?,
+            80..83 => self.settle(Verdict::Release)?,
+            83..88 => self.settle(Verdict::Retry { delay_ms })?,
             88..92 => self.settle(Verdict::Extend { by_ms: 30 })?,
             92..98 => self.state.store(&mut self.owner),
             _ => self.change_owner(),

@@ -1,6 +1,7 @@
 //! The keys of a stream's partition in the state of its home: version, kind 14, stream, partition, part.
 
 use super::field::{Field, fields, variants};
+use super::segment::SegmentName;
 use crate::binary::FormatError;
 use crate::partition::{Offset, Partition, Partitioning, QueueKind};
 use crate::state::STATE_VERSION;
@@ -25,6 +26,15 @@ pub enum Part {
     Segment(Offset),
     RecentIds(Offset),
     Consumer(ByteString),
+    /// The offset from which every upload is recorded. This part and the following ones need storage format V2.
+    TrackedFrom,
+    /// A file that this state uploaded and that is not in the manifest.
+    Unlisted(SegmentName),
+    /// By its first offset, as the next one.
+    Gap(Offset),
+    Shift(Offset),
+    /// By the name of its consumer.
+    Notice(ByteString),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +45,16 @@ pub struct StreamKey {
 
 fields!(Address { stream, partition });
 fields!(StreamKey { address, part });
-variants!(Part { 1 => Head, 2 => Block(first), 3 => Segment(first), 4 => RecentIds(first), 5 => Consumer(name) });
+variants!(Part {
+    1 => Head, 2 => Block(first), 3 => Segment(first), 4 => RecentIds(first), 5 => Consumer(name),
+    6 => TrackedFrom, 7 => Unlisted(name), 8 => Gap(first), 9 => Shift(first), 10 => Notice(name),
+});
+
+impl Part {
+    pub(super) fn needs_v2(&self) -> bool {
+        *self >= Self::TrackedFrom
+    }
+}
 
 impl Address {
     /// The partition of the cluster whose owner it has, and in whose state it is. This must never change.

@@ -132,7 +132,14 @@ impl Manifest {
     }
 
     /// Drops the oldest segment or block while all its messages are too old, or the rest has as many bytes as are to be kept.
-    pub(super) fn retain(&mut self, rules: &Rules, now_ms: u64, changed: &mut BTreeSet<Part>) {
+    /// Returns the dropped segments.
+    pub(super) fn retain(
+        &mut self,
+        rules: &Rules,
+        now_ms: u64,
+        changed: &mut BTreeSet<Part>,
+    ) -> Vec<SegmentName> {
+        let mut dropped = Vec::new();
         let mut rest = self.hot_bytes() + self.archived_bytes();
         while let Some(oldest) = self.source(Place::At(self.edges.start)) {
             let (part, end, last, bytes, messages) = match oldest {
@@ -143,9 +150,9 @@ impl Manifest {
             };
             rest -= bytes;
             if rest < rules.retention_bytes && now_ms.saturating_sub(last.ms()) < rules.retention_ms {
-                return;
+                break;
             }
-            self.segments.remove(&self.edges.start);
+            dropped.extend(self.segments.remove(&self.edges.start).map(|segment| segment.name));
             self.blocks.remove(&self.edges.start);
             self.edges = Edges { start: end, seam: self.edges.seam.max(end), ..self.edges };
             if messages > 0 {
@@ -153,6 +160,7 @@ impl Manifest {
             }
             changed.extend([part, Part::Head]);
         }
+        dropped
     }
 
     /// The blocks of the next segment, if one is due.

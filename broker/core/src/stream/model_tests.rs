@@ -31,7 +31,7 @@ enum Rule {
     SyncBeforeTrim,
     StopWhenTrimmed,
     MarkFirst,
-    SpareLaterEpochs,
+    RecordUploads,
 }
 
 struct Owner {
@@ -51,6 +51,7 @@ struct Shard {
     synced_end: Offset,
     state: State,
     synced_state: State,
+    backup: State,
     epoch: u32,
     /// The present one first.
     owners: Vec<Owner>,
@@ -68,6 +69,7 @@ impl Shard {
     fn take_over(&mut self) {
         self.epoch += 1;
         let mut core = self.state.load(self.number, SMALL, self.now_ms);
+        core.enable_v2();
         core.handle_end(FIRST);
         self.owners.insert(0, Owner { epoch: self.epoch, core, upload: None });
         self.owners.truncate(3);
@@ -82,10 +84,14 @@ impl Shard {
 
     fn append(&mut self, random: &mut Random, ms: u64, has_cuts: bool) {
         let sequence = self.sent.len() as u64;
-        let new = Record { unique_id: Some(sequence.into()), ..record(sequence, &sequence.to_string(), "1") };
+        // Both rules for duplicates are in use, as around the switch of the storage format.
+        let (unique_id, retry) = (Some(sequence.into()), random.below(2) == 0);
+        let new = Record { unique_id, retry, ..record(sequence, &sequence.to_string(), "1") };
         let record =
             match self.sent.iter().nth_back(random.below(6)).cloned().filter(|_| random.below(6) == 0) {
-                Some(first) if has_cuts || random.below(2) == 0 => Record { origin: new.origin, ..first },
+                Some(first) if has_cuts || random.below(2) == 0 => {
+                    Record { origin: new.origin, retry, ..first }
+                }
                 Some(first) => {
                     // A producer that was replaced. Without the id, only its sequence tells.
                     return self.push(ms, &Record { unique_id: None, ..first });
@@ -152,6 +158,13 @@ impl Shard {
         let Some(runs) = blocks.iter().map(|block| self.block(block)).collect::<Option<Vec<_>>>() else {
             return;
         };
+        if self.keeps(Rule::RecordUploads) {
+            self.owners[owner].core.begin_upload(segment.name);
+            if !self.commit(owner) {
+                return;
+            }
+            self.synced_state = self.state.clone();
+        }
         let entries = runs.into_iter().flat_map(|run| run.entries).collect();
         self.files.insert(
             segment.name.to_string(),
@@ -172,12 +185,23 @@ impl Shard {
     }
 
     /// A former owner may have been suspended right after its commit. Every file counts as old.
-    fn sweep(&mut self, owner: usize) {
-        let Owner { epoch, core, upload: None } = &self.owners[owner] else { return };
-        let sweep = core.plan_sweep(if self.keeps(Rule::SpareLaterEpochs) { *epoch } else { u32::MAX });
+    fn sweep(&mut self, owner: usize) -> Checked {
+        let Owner { core, upload: None, .. } = &mut self.owners[owner] else { return Ok(()) };
+        let sweep = core.plan_sweep(self.files.keys().map(|file| (file.as_str(), 0)));
+        core.handle_swept(&sweep);
+        self.files.retain(|file, _| !sweep.deletable.contains(file));
         self.commit(owner);
         self.synced_state = self.state.clone();
-        self.files.retain(|file, _| !sweep.takes(file, 0));
+        check(owner > 0 || sweep.unknown.is_empty(), "the present owner knows every file")
+    }
+
+    /// Starts the previous backup, and takes the next one.
+    fn sweep_by_copy(&mut self) -> Checked {
+        let copy = std::mem::replace(&mut self.backup, self.state.clone());
+        let copy = copy.load(self.number, SMALL, self.now_ms);
+        let sweep = copy.plan_sweep(self.files.keys().map(|file| (file.as_str(), 0)));
+        let mut live = self.owners[0].core.readable_segments();
+        check(live.all(|one| !sweep.deletable.contains(&one.name.to_string())), "a copy deletes no live file")
     }
 
     fn cut_power(&mut self, random: &mut Random) {
@@ -262,10 +286,11 @@ fn run(seed: u64, without: Option<Rule>) -> Checked {
             70..74 if !has_cuts => shard.take(owner)?,
             74..87 => shard.archive(owner, step),
             87..92 => shard.trim(owner),
-            92..94 => shard.sweep(owner),
+            92..94 => shard.sweep(owner)?,
             94..96 => skew_ms += random.of(&[-300, -60, -3, 3, 40, 90]),
             96..98 if has_cuts => shards.iter_mut().for_each(|shard| shard.cut_power(random)),
             96 => shard.take_over(),
+            98 => shard.sweep_by_copy()?,
             97 => {
                 shard.commit(0);
                 shard.take_over();
@@ -280,11 +305,7 @@ fn finish(shards: &mut [Shard], mut readers: Vec<Reader>, has_cuts: bool) -> Che
     for shard in shards.iter_mut() {
         shard.fold(0, usize::MAX);
         shard.owners[0].upload = None;
-        shard.sweep(0);
-        check(
-            shard.files.len() as u64 == shard.owners[0].core.standing().segments,
-            "the archive has the named files and no other",
-        )?;
+        shard.sweep(0)?;
     }
     readers.insert(0, Reader::new(shards.len()));
     for reader in &mut readers {
@@ -314,6 +335,14 @@ fn finish(shards: &mut [Shard], mut readers: Vec<Reader>, has_cuts: bool) -> Che
             check(got.eq(all), "each reader gets each message once, with the same timestamp")?;
         }
     }
+    for shard in shards {
+        let core = &mut shard.owners[0].core;
+        core.rules.retention_bytes = 0;
+        core.handle_tick();
+        let start = core.seam();
+        shard.sweep(0)?;
+        check(shard.files.values().all(|run| run.offsets.end > start), "retention deletes its files")?;
+    }
     Ok(())
 }
 
@@ -330,7 +359,7 @@ proptest! {
 fn the_model_notices_each_rule_that_is_left_out() {
     use Rule::*;
     for rule in
-        [Leap, ForgetLostIds, CommitBeforeTrim, SyncBeforeTrim, StopWhenTrimmed, MarkFirst, SpareLaterEpochs]
+        [Leap, ForgetLostIds, CommitBeforeTrim, SyncBeforeTrim, StopWhenTrimmed, MarkFirst, RecordUploads]
     {
         assert!((0..500).any(|seed| run(seed, Some(rule)).is_err()), "{rule:?}");
     }

@@ -1,9 +1,14 @@
 //! What the owner of one partition of a stream knows. It folds the log into timestamps and blocks, which any later owner
 //! would do alike, so nothing has to be committed before a timestamp is told.
 
+mod files;
+mod loss;
+mod notices;
 mod read;
+mod writes;
 
 pub use super::progress::Duties;
+pub use files::{GRACE_MS, Sweep};
 pub use read::{Draft, Lack};
 
 use super::call::Standing;
@@ -12,9 +17,9 @@ use super::field::{Field, fields};
 use super::key::Part;
 use super::manifest::{Block, Edges, Manifest, Source};
 use super::progress::Progress;
-use super::repeats::{Appenders, RecentId, RecentIds};
+use super::repeats::{Appenders, RecentIds};
 use super::rules::{KeyRule, Rules};
-use super::segment::{Segment, SegmentName};
+use super::segment::Segment;
 use super::timestamp::Timestamp;
 use crate::binary::FormatError;
 use crate::partition::{Offset, Partition};
@@ -22,6 +27,9 @@ use crate::record::{Record, is_of_newer_release};
 use crate::time::Now;
 use bytes::Bytes;
 use bytestring::ByteString;
+use files::Files;
+use loss::{Gap, Losses};
+use notices::Notice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,8 +39,6 @@ const HOUR_MS: u64 = 3_600_000;
 const STEP_MS: u64 = 5_000;
 /// After a longer step forward, retention goes by bytes alone for an hour.
 const LEAP_MS: i64 = 5 * 60_000;
-/// A file that nothing names stays this long: for a state that is restored from yesterday's backup.
-pub const GRACE_MS: u64 = 24 * HOUR_MS;
 
 /// What is fixed when a stream is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,15 +83,11 @@ pub struct StreamPartition {
     trusts_clock_from_ms: u64,
     changed: BTreeSet<Part>,
     closed: Vec<Arc<Run>>,
-}
-
-/// Says which files of the archive may be deleted, once all changes up to its making are committed and synced.
-#[derive(Debug)]
-pub struct Sweep {
-    named: BTreeSet<String>,
-    identity: u32,
-    epoch: u32,
-    now_ms: u64,
+    /// Until then, the parts that need storage format V2 exist only in memory.
+    is_v2: bool,
+    files: Files,
+    losses: Losses,
+    notices: BTreeMap<ByteString, Notice>,
 }
 
 impl StreamPartition {
@@ -109,8 +111,15 @@ impl StreamPartition {
         };
         let (mut manifest, mut ids, mut consumers) =
             (Manifest::default(), RecentIds::default(), BTreeMap::new());
+        let (mut files, mut losses, mut notices) = (Files::default(), Losses::default(), BTreeMap::new());
+        let mut tracked_from = None;
         for (part, value) in entries {
             match part {
+                Part::TrackedFrom => tracked_from = Some(Offset::from_bytes(value)?),
+                Part::Unlisted(name) => files.insert(name, bool::from_bytes(value)?, now),
+                Part::Gap(first) => losses.gaps.extend([(first, Gap::from_bytes(value)?)]),
+                Part::Shift(first) => losses.shifts.extend([(first, u64::from_bytes(value)?)]),
+                Part::Notice(name) => notices.extend([(name, Notice::from_bytes(value)?)]),
                 Part::Head => head = Head::from_bytes(value)?,
                 Part::Block(first) => manifest.blocks.extend([(first, Block::from_bytes(value)?)]),
                 Part::Segment(first) => manifest.segments.extend([(first, Segment::from_bytes(value)?)]),
@@ -124,6 +133,7 @@ impl StreamPartition {
         }
         let Head { identity, shape, folded, last, edges, appenders, is_end_lost } = head;
         let (open, tail) = begin_block(folded, last);
+        files.tracked_from = tracked_from.unwrap_or(folded);
         Ok(Self {
             rules,
             number,
@@ -142,6 +152,10 @@ impl StreamPartition {
             trusts_clock_from_ms: 0,
             changed: BTreeSet::from([Part::Head]),
             closed: Vec::new(),
+            is_v2: tracked_from.is_some(),
+            files,
+            losses,
+            notices,
         })
     }
 
@@ -169,20 +183,9 @@ impl StreamPartition {
         self.manifest.edges.seam
     }
 
-    #[must_use]
-    pub fn is_end_lost(&self) -> bool {
-        self.is_end_lost
-    }
-
-    /// The log uses offsets again that readers have seen, so nothing more can be read of it.
-    pub fn lose_end(&mut self) {
-        self.is_end_lost = true;
-        self.changed.insert(Part::Head);
-    }
-
-    /// The log ended at `end` when this owner began: a power cut may have taken the rest.
+    /// The log ended at `end`, an offset of the stream, when this owner began: a power cut may have taken the rest.
     pub fn handle_cut(&mut self, end: Offset) {
-        self.ids.forget_from(end.max(self.seam()), &mut self.changed);
+        self.ids.forget(end.max(self.seam())..Offset::MAX, &mut self.changed);
     }
 
     /// Comes before every other input. What consumers have out keeps its time if the clock steps.
@@ -240,9 +243,7 @@ impl StreamPartition {
         let timestamp = self.open.last.next(append_time_ms, offset, self.number, &record.origin);
         self.ids.expire(timestamp.ms(), &mut self.changed);
         let is_new = self.appenders.insert(&record.origin, timestamp.ms())
-            && record
-                .unique_id
-                .is_none_or(|id| self.ids.insert(RecentId { id, offset, timestamp }, &mut self.changed));
+            && self.ids.insert(&record, offset, timestamp, &mut self.changed);
         is_new.then_some(Entry { offset, timestamp, message: record.message })
     }
 
@@ -253,16 +254,6 @@ impl StreamPartition {
             Arc::make_mut(&mut self.tail).offsets.end = end;
             self.changed.extend([Part::Head, Part::Block(self.open.first)]);
         }
-    }
-
-    /// Somebody else has deleted the log below `start`. Readers meet that as damage. Only an owner that has
-    /// committed since it found that may say so: for a former one it is the work of its successor.
-    pub fn handle_trimmed(&mut self, start: Offset) {
-        self.close_block();
-        self.handle_end(start);
-        self.close_block();
-        // Not in memory: whoever reads these offsets has to meet the gap.
-        self.closed.clear();
     }
 
     fn close_block(&mut self) {
@@ -282,12 +273,11 @@ impl StreamPartition {
         {
             self.close_block();
         }
-        self.manifest.retain(&self.rules, self.trusted_ms(), &mut self.changed);
-        let from_ms = self.now.unix_ms.saturating_sub(self.rules.consumer_expiry_ms);
-        for (name, _) in self.consumers.extract_if(.., |_, progress| progress.used_ms < from_ms) {
-            self.blocked.remove(&name);
-            self.changed.insert(Part::Consumer(name));
+        for name in self.manifest.retain(&self.rules, self.trusted_ms(), &mut self.changed) {
+            self.discard_file(name);
         }
+        self.drop_old_losses();
+        self.expire_consumers();
     }
 
     /// The time by which things are deleted.
@@ -298,35 +288,6 @@ impl StreamPartition {
     /// The blocks that have been closed, for a cache.
     pub fn poll_closed(&mut self) -> Vec<Arc<Run>> {
         std::mem::take(&mut self.closed)
-    }
-
-    #[must_use]
-    pub fn has_changed(&self) -> bool {
-        !self.changed.is_empty()
-    }
-
-    /// What has changed; all of it goes into one commit. `None` deletes.
-    pub fn poll_writes(&mut self) -> Vec<(Part, Option<Bytes>)> {
-        // An empty commit might not show that this owner is fenced.
-        if self.changed.is_empty() {
-            self.changed.insert(Part::Head);
-        }
-        std::mem::take(&mut self.changed).into_iter().map(|part| (part.clone(), self.value(&part))).collect()
-    }
-
-    fn value(&self, part: &Part) -> Option<Bytes> {
-        match part {
-            Part::Head => {
-                let Self { identity, shape, is_end_lost, open: Block { end: folded, last, .. }, .. } = *self;
-                let (edges, appenders) = (self.manifest.edges, self.appenders.clone());
-                Some(Head { identity, shape, folded, last, edges, appenders, is_end_lost }.to_bytes())
-            }
-            Part::Block(first) if *first == self.open.first => Some(self.open.to_bytes()),
-            Part::Block(first) => self.manifest.blocks.get(first).map(Field::to_bytes),
-            Part::Segment(first) => self.manifest.segments.get(first).map(Field::to_bytes),
-            Part::RecentIds(first) => self.ids.chunk(*first).map(Field::to_bytes),
-            Part::Consumer(name) => self.consumers.get(name).map(Field::to_bytes),
-        }
     }
 
     /// `None` in the block that grows, and below what is kept.
@@ -341,37 +302,20 @@ impl StreamPartition {
         self.manifest.blocks.values().chain([&self.open]).rfind(|block| block.messages > 0).cloned()
     }
 
-    /// The blocks of the next segment, if one is due, and that segment without its seal. `number` is random.
-    #[must_use]
-    pub fn plan_segment(&self, epoch: u32, number: u32) -> Option<(Vec<Block>, Segment)> {
-        let blocks = self.manifest.plan(&self.rules.archive?, self.now.unix_ms)?;
-        let Block { end, last, .. } = *blocks.last()?;
-        let name = SegmentName { first: self.seam(), end, epoch, identity: self.identity, number };
-        let messages = blocks.iter().map(|block| block.messages).sum();
-        Some((blocks, Segment { name, seal: Default::default(), messages, last }))
-    }
-
-    /// The segment is written, and was read back.
-    pub fn handle_archived(&mut self, segment: Segment) {
-        self.manifest.add(segment, self.now.unix_ms, &mut self.changed);
-    }
-
-    /// The caller writes no segment until the sweep is over.
-    #[must_use]
-    pub fn plan_sweep(&self, epoch: u32) -> Sweep {
-        let named = self.manifest.segments.values().map(|segment| segment.name.to_string()).collect();
-        Sweep { named, identity: self.identity, epoch, now_ms: self.trusted_ms() }
-    }
-
     #[must_use]
     pub fn standing(&self) -> Standing {
-        let Manifest { segments, blocks, .. } = &self.manifest;
+        let blocks = &self.manifest.blocks;
+        let left = |first, end, messages: u64| messages.saturating_sub(self.losses.count(first..end));
         Standing {
-            hot_messages: blocks.values().chain([&self.open]).map(|block| block.messages).sum(),
+            hot_messages: blocks
+                .values()
+                .chain([&self.open])
+                .map(|one| left(one.first, one.end, one.messages))
+                .sum(),
             hot_bytes: self.manifest.hot_bytes() + self.open.bytes,
-            archived_messages: segments.values().map(|segment| segment.messages).sum(),
+            archived_messages: self.readable_segments().map(|segment| segment.messages).sum(),
             archived_bytes: self.manifest.archived_bytes(),
-            segments: segments.len() as u64,
+            segments: self.readable_segments().count() as u64,
             consumers: self.consumers.len() as u64,
             last: Some(self.open.last).filter(|last| *last != Timestamp::default()),
             trouble: None,
@@ -384,14 +328,4 @@ fn begin_block(first: Offset, before: Timestamp) -> (Block, Arc<Run>) {
         Block { first, end: first, before, last: before, ..Block::default() },
         Arc::new(Run { offsets: first..first, entries: Vec::new() }),
     )
-}
-
-impl Sweep {
-    /// What a later owner wrote is spared, because this one cannot know whether it is named.
-    #[must_use]
-    pub fn takes(&self, file: &str, modified_ms: u64) -> bool {
-        let is_own = SegmentName::parse(file)
-            .is_some_and(|name| name.identity == self.identity && name.epoch <= self.epoch);
-        is_own && !self.named.contains(file) && self.now_ms.saturating_sub(modified_ms) >= GRACE_MS
-    }
 }

@@ -90,6 +90,10 @@ impl Progress {
         self.seen.first_free(0).min(self.open.keys().next().copied().unwrap_or(Offset::MAX))
     }
 
+    pub(super) fn has_ended(&self, offsets: Range<Offset>) -> bool {
+        self.seen.first_free(offsets.start) >= offsets.end && self.open.range(offsets).next().is_none()
+    }
+
     pub(super) fn entries(&self) -> usize {
         self.seen.len() + self.open.len()
     }
@@ -124,6 +128,9 @@ impl Progress {
             }
             (Verdict::Extend { by_ms }, Some(open)) if open.until_ms > now_ms => {
                 open.until_ms = now_ms.saturating_add(by_ms)
+            }
+            (Verdict::Release, Some(open)) => {
+                *open = Open { attempt: open.attempt.saturating_sub(1), until_ms: 0, is_out: false, ..*open }
             }
             _ => return false,
         }
@@ -253,7 +260,11 @@ impl Take<'_, '_> {
                 && entry.offset == offset
                 && !entry.message.is_expired(now_ms)
             {
-                self.offer(entry, open.key, open.attempt);
+                // The end of a connection is not a failed attempt of every message in flight. A session retries
+                // the one that failed.
+                let guarantee = Guarantee::of(&entry.message).unwrap_or(self.rules.guarantee);
+                let is_free = self.taker.is_alone && open.is_out && guarantee == Guarantee::UntilAcked;
+                self.offer(entry, open.key, open.attempt.saturating_sub(is_free.into()));
             }
         }
         Some(offset + 1)

@@ -21,6 +21,8 @@ pub enum Verdict {
     Retry { delay_ms: u64 },
     /// Leave it with the consumer for so long from now. Counts only from the latest attempt, and in time.
     Extend { by_ms: u64 },
+    /// Offer it again at once, and do not count this attempt. A peer understands it only with storage format V2.
+    Release,
 }
 
 impl Receipt {

@@ -4,9 +4,12 @@ use super::field::fields;
 use super::key::Part;
 use super::ranges::Ranges;
 use super::timestamp::Timestamp;
+use crate::message::Message;
 use crate::partition::Offset;
-use crate::record::Origin;
+use crate::record::{Origin, Record};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const IDS_MS: u64 = 10 * 60 * 1_000;
 /// Beyond this, the oldest ids are forgotten early.
@@ -15,7 +18,7 @@ const IDS_MAX: usize = 500_000;
 const CHUNK_OFFSETS: Offset = 64;
 /// Beyond this, the appender that was silent for longest is forgotten.
 const APPENDERS_MAX: usize = 256;
-const APPENDER_MS: u64 = 24 * 3_600 * 1_000;
+pub(super) const APPENDER_MS: u64 = 24 * 3_600 * 1_000;
 /// A record of an older gap counts as a repeat.
 const GAPS_MAX: usize = 8;
 
@@ -43,7 +46,20 @@ fields!(Appenders { known });
 fields!(Appender { sequences, last_ms });
 fields!(RecentId { id, offset, timestamp });
 
+/// The id under which a partition remembers a record with [`Record::retry`]: the idempotency key, the topic and the
+/// payload. This must never change.
+#[must_use]
+pub fn content_id(unique_id: u128, message: &Message) -> u128 {
+    unique_id ^ u128::from(xxh3_64_with_seed(&message.payload, xxh3_64(message.topic.as_str().as_bytes())))
+}
+
 impl Appenders {
+    /// Whether the record was folded. `None` if its appender is unknown.
+    pub(super) fn has(&self, origin: &Origin) -> Option<bool> {
+        let appender = self.known.get(&(origin.member.incarnation.0, origin.producer))?;
+        Some(appender.sequences.first_free(origin.sequence) > origin.sequence)
+    }
+
     /// False if the record was there before.
     pub(super) fn insert(&mut self, origin: &Origin, ms: u64) -> bool {
         let name = (origin.member.incarnation.0, origin.producer);
@@ -64,6 +80,15 @@ impl Appenders {
     }
 }
 
+impl RecentId {
+    /// An expired id may be in use again, for a later message.
+    fn remove_from(&self, timestamps: &mut BTreeMap<u128, Timestamp>) {
+        if timestamps.get(&self.id) == Some(&self.timestamp) {
+            timestamps.remove(&self.id);
+        }
+    }
+}
+
 /// Idempotency keys, and the ids of QoS 2 publishes.
 #[derive(Debug, Default)]
 pub(super) struct RecentIds {
@@ -73,7 +98,10 @@ pub(super) struct RecentIds {
 
 impl RecentIds {
     pub(super) fn restore(&mut self, first: Offset, chunk: Vec<RecentId>) {
-        self.timestamps.extend(chunk.iter().map(|recent| (recent.id, recent.timestamp)));
+        for recent in &chunk {
+            let newest = self.timestamps.entry(recent.id).or_default();
+            *newest = recent.timestamp.max(*newest);
+        }
         self.chunks.insert(first, chunk);
     }
 
@@ -85,36 +113,51 @@ impl RecentIds {
         self.timestamps.get(&id).copied()
     }
 
-    /// False if the id was there before.
-    pub(super) fn insert(&mut self, recent: RecentId, changed: &mut BTreeSet<Part>) -> bool {
-        if self.timestamps.contains_key(&recent.id) {
+    /// False for a duplicate. The record selects the rule, so the result for existing records never changes.
+    pub(super) fn insert(
+        &mut self,
+        record: &Record,
+        offset: Offset,
+        timestamp: Timestamp,
+        changed: &mut BTreeSet<Part>,
+    ) -> bool {
+        let Some(plain) = record.unique_id else { return true };
+        let with_content = content_id(plain, &record.message);
+        let (id, other) = if record.retry { (with_content, plain) } else { (plain, with_content) };
+        let is_recent = |first: &Timestamp| first.ms() + IDS_MS >= timestamp.ms();
+        if self.timestamp(id).is_some_and(|first| !record.retry || is_recent(&first)) {
             return false;
         }
-        let first = recent.offset - recent.offset % CHUNK_OFFSETS;
-        self.timestamps.insert(recent.id, recent.timestamp);
-        self.chunks.entry(first).or_default().push(recent);
-        changed.insert(Part::RecentIds(first));
-        true
+        // A request and its retry can be on different sides of the switch to storage format V2.
+        let first = self.timestamp(other).filter(is_recent);
+        let recent = RecentId { id, offset, timestamp: first.unwrap_or(timestamp) };
+        let chunk = offset - offset % CHUNK_OFFSETS;
+        self.timestamps.insert(id, recent.timestamp);
+        self.chunks.entry(chunk).or_default().push(recent);
+        changed.insert(Part::RecentIds(chunk));
+        first.is_none()
     }
 
     /// `ms` is the time of the log.
     pub(super) fn expire(&mut self, ms: u64, changed: &mut BTreeSet<Part>) {
         while let Some(oldest) = self.chunks.first_entry()
             && (self.timestamps.len() > IDS_MAX
-                || oldest.get().last().is_none_or(|recent| recent.timestamp.ms() + IDS_MS < ms))
+                || oldest.get().iter().rev().all(|recent| recent.timestamp.ms() + IDS_MS < ms))
         {
             changed.insert(Part::RecentIds(*oldest.key()));
             for recent in oldest.remove() {
-                self.timestamps.remove(&recent.id);
+                recent.remove_from(&mut self.timestamps);
             }
         }
     }
 
     /// The repeat of a message that was lost must not be dropped.
-    pub(super) fn forget_from(&mut self, offset: Offset, changed: &mut BTreeSet<Part>) {
-        for (first, chunk) in self.chunks.range_mut(offset - offset % CHUNK_OFFSETS..) {
-            for recent in chunk.extract_if(.., |recent| recent.offset >= offset) {
-                self.timestamps.remove(&recent.id);
+    pub(super) fn forget(&mut self, offsets: Range<Offset>, changed: &mut BTreeSet<Part>) {
+        for (first, chunk) in
+            self.chunks.range_mut(offsets.start - offsets.start % CHUNK_OFFSETS..offsets.end)
+        {
+            for recent in chunk.extract_if(.., |recent| offsets.contains(&recent.offset)) {
+                recent.remove_from(&mut self.timestamps);
                 changed.insert(Part::RecentIds(*first));
             }
         }

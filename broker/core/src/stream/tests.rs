@@ -5,10 +5,9 @@ use super::entry::{Logged, Place};
 use super::field::Field;
 use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
 use super::key::{Address, StreamKey};
-use super::partition::{GRACE_MS, Lack, StreamPartition};
+use super::partition::{Lack, StreamPartition};
 use super::receipt::{Receipt, Verdict};
 use super::rules::{ArchiveRules, KeyRule, Rules};
-use super::segment::SegmentName;
 use super::timestamp::Timestamp;
 use super::token::{Position, Start, Token, TokenError};
 use crate::partition::{Partition, Partitioning};
@@ -17,16 +16,16 @@ use crate::state::hex;
 use crate::state::key::StateKey;
 use crate::time::Now;
 
-const HOUR: u64 = 3_600_000;
-const YEAR: u64 = 8_760 * HOUR;
-const ARCHIVING: Rules = Rules {
+pub(super) const HOUR: u64 = 3_600_000;
+pub(super) const YEAR: u64 = 8_760 * HOUR;
+pub(super) const ARCHIVING: Rules = Rules {
     block_bytes: 1,
     archive: Some(ArchiveRules { hot_ms: HOUR, hot_bytes: 100, every_ms: HOUR, segment_bytes: 1_000 }),
     ..RULES
 };
 
 /// With a message appended at each of these times.
-fn partition(rules: Rules, times: &[u64]) -> StreamPartition {
+pub(super) fn partition(rules: Rules, times: &[u64]) -> StreamPartition {
     let mut partition = State::default().load(0, rules, YEAR);
     for (offset, ms) in (0..).zip(times) {
         let record = Record { unique_id: (offset == 0).then_some(9), ..record(offset, "t", "") };
@@ -35,17 +34,17 @@ fn partition(rules: Rules, times: &[u64]) -> StreamPartition {
     partition
 }
 
-fn ask(partition: &mut StreamPartition, query: &Query) -> Result<Page, Lack> {
+pub(super) fn ask(partition: &mut StreamPartition, query: &Query) -> Result<Page, Lack> {
     let runs = partition.poll_closed();
     let run = |place| runs.iter().find(|run| Place::At(run.offsets.start) == place).cloned();
     partition.draft(query, &run).map(|draft| partition.accept(draft).0)
 }
 
-fn offsets(page: &Page) -> Vec<u64> {
+pub(super) fn offsets(page: &Page) -> Vec<u64> {
     page.offers.iter().map(|offer| offer.entry.offset).collect()
 }
 
-fn position(offset: u64, ms: u64) -> Position {
+pub(super) fn position(offset: u64, ms: u64) -> Position {
     Position { identity: IDENTITY, offset, ms }
 }
 
@@ -216,17 +215,6 @@ fn too_late_an_ack_counts_and_an_extension_does_not() {
 
     assert_eq!(partition.settle(&"c".into(), &verdicts), [id, foreign, unborn]);
     assert_eq!(ask(&mut partition, &taking("c", 1)).unwrap().position.offset, 1);
-}
-
-#[test]
-fn the_sweep_spares_young_files_and_those_of_others() {
-    let sweep = partition(ARCHIVING, &[]).plan_sweep(2);
-    let own = SegmentName { first: 0, end: 1, epoch: 2, identity: IDENTITY, number: 0 };
-
-    assert!(sweep.takes(&format!(".{own}.tmp.1"), YEAR - GRACE_MS));
-    assert!(!sweep.takes(&own.to_string(), YEAR - GRACE_MS + 1));
-    assert!(!sweep.takes(&SegmentName { identity: 1, ..own }.to_string(), 0));
-    assert!(!sweep.takes("notes.parquet", 0));
 }
 
 #[test]

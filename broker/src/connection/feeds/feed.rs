@@ -1,19 +1,21 @@
 //! One subscription to a stream: takes, sends and acknowledges, with one call of each kind under way.
 
-use super::source::{PAUSE, Refusal, SESSION_LEASE_MS, Source};
+use super::source::{Flags, PAUSE, Refusal, SESSION_LEASE_MS, Source};
 use crate::connection::SETTLE_WAIT;
 use crate::mailbox::{LiveDelivery, Pushed, WriteBatch};
 use crate::streams::calls::{Delivered, Received, StreamError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tidemill_contract::streams::Deliveries;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::session::streams::{Role, stamped};
+use tidemill_core::stream::entry::Guarantee;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::topic::SubscriptionTarget;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,13 +48,24 @@ pub(super) struct Feed {
     ready: VecDeque<Delivered>,
     /// For a consumer: the latest attempt of what is ready or in flight.
     held: BTreeMap<(Partition, Offset), Receipt>,
-    in_flight: BTreeMap<PacketId, Receipt>,
+    in_flight: BTreeMap<PacketId, InFlight>,
+    /// Whether this connection has acknowledged any message.
+    has_progressed: bool,
+    /// For the next message that is sent.
+    flags: Flags,
     verdicts: Vec<(Receipt, Verdict)>,
     settling: Step<()>,
     /// Completes when a session must extend what it holds.
     renewal: Step<()>,
     /// From then on, a PUBACK of a member extends what else it holds.
     extends_from: Instant,
+}
+
+struct InFlight {
+    id: Receipt,
+    sent: Instant,
+    /// What the message asks for, if anything.
+    guarantee: Option<Guarantee>,
 }
 
 /// Whether the subscription outlives its feed.
@@ -75,8 +88,11 @@ impl Feed {
     pub(super) fn new(
         source: Arc<Source>,
         mut subscription: StoredSubscription,
-        last: Option<String>,
+        start: Option<Received>,
     ) -> Self {
+        let mut flags = Flags::default();
+        start.iter().for_each(|start| source.note_flags(start, &mut flags));
+        let last = start.map(|start| start.last);
         // It may have been stored before there was such a stream.
         subscription.options.qos = subscription.options.qos.min(QoS::AtLeastOnce);
         Self {
@@ -90,6 +106,8 @@ impl Feed {
             ready: VecDeque::new(),
             held: BTreeMap::new(),
             in_flight: BTreeMap::new(),
+            has_progressed: false,
+            flags,
             verdicts: Vec::new(),
             settling: None,
             renewal: None,
@@ -115,7 +133,8 @@ impl Feed {
     }
 
     pub(super) fn handle_puback(&mut self, packet_id: PacketId) {
-        if let Some(id) = self.in_flight.remove(&packet_id) {
+        self.has_progressed = true;
+        if let Some(InFlight { id, .. }) = self.in_flight.remove(&packet_id) {
             self.acknowledge(id);
             self.extend_for_member();
         }
@@ -186,7 +205,7 @@ impl Feed {
     }
 
     fn handle_taken(&mut self, taken: Result<Received, StreamError>) -> Result<(), StreamError> {
-        let Received { last, mut messages, .. } = match taken {
+        let received = match taken {
             Err(error) if can_pass(&error) => {
                 tracing::debug!(%error, "a subscription waits for its stream");
                 self.must_reclaim = true;
@@ -194,6 +213,8 @@ impl Feed {
             }
             taken => taken?,
         };
+        self.source.note_flags(&received, &mut self.flags);
+        let Received { last, mut messages, .. } = received;
         let target = &self.source.target;
         if target.consumer().is_some() {
             // A new owner may offer a session again what is in flight.
@@ -216,13 +237,19 @@ impl Feed {
         let own = options.no_local.then(|| self.source.mailbox.client_id());
         while let Some(&Delivered { id, ref message, .. }) = self.ready.front() {
             // Also what was published at QoS 0 has the QoS of the subscription: its guarantee needs the PUBACK.
+            let flagged = self.flags.add_to(message).filter(|_| self.source.mailbox.version().is_v5());
+            let message = flagged.as_ref().unwrap_or(message);
             let retain = options.retain_as_published && message.retain;
             let delivery =
                 LiveDelivery { message, qos: options.qos, retain, identifiers: identifiers.as_ref() };
             let is_own = own.as_ref() == Some(&message.publisher);
             match if is_own { Pushed::Done } else { self.source.mailbox.push(delivery, batch) } {
                 Pushed::NotYet => return self.ready.len() < before,
-                Pushed::InFlight(packet_id) => drop(self.in_flight.insert(packet_id, id)),
+                Pushed::InFlight(packet_id) => {
+                    let guarantee = Guarantee::of(message);
+                    self.in_flight.insert(packet_id, InFlight { id, sent: Instant::now(), guarantee });
+                    self.flags = Flags::default();
+                }
                 // Too large for this member. Another may take it, or it becomes a dead letter.
                 Pushed::Done
                     if options.qos > QoS::AtMostOnce
@@ -231,7 +258,12 @@ impl Feed {
                     self.held.remove(&(id.partition, id.offset));
                     self.verdicts.push((id, Verdict::Retry { delay_ms: TOO_LARGE_MS }));
                 }
-                Pushed::Done => self.acknowledge(id),
+                Pushed::Done => {
+                    if !is_own && options.qos == QoS::AtMostOnce {
+                        self.flags = Flags::default();
+                    }
+                    self.acknowledge(id);
+                }
             }
             self.ready.pop_front();
         }
@@ -263,6 +295,41 @@ impl Feed {
         self.verdicts.extend(self.held.values().map(|id| (*id, verdict)));
     }
 
+    /// When the oldest message in flight was sent, if the client has acknowledged nothing since it connected.
+    pub(super) fn stuck_since(&self) -> Option<Instant> {
+        self.in_flight.values().map(|one| one.sent).min().filter(|_| !self.has_progressed)
+    }
+
+    /// The oldest message in flight may be what ends the connections of this client, so it uses up an attempt.
+    pub(super) fn fail_oldest(&mut self) {
+        let oldest = self.in_flight.values().min_by_key(|one| (one.sent, one.id));
+        let held = oldest.and_then(|one| self.held.remove(&(one.id.partition, one.id.offset)));
+        self.verdicts.extend(held.map(|id| (id, Verdict::Retry { delay_ms: 0 })));
+    }
+
+    /// Returns what is not acknowledged to the stream. Only a sent message with a number of deliveries counts.
+    fn hand_back(&mut self) {
+        let Source { services, target, .. } = &*self.source;
+        let is_v2 = services.streams.is_v2();
+        let is_limited_by_default = services
+            .streams
+            .definition(&target.stream)
+            .is_some_and(|stream| stream.deliveries != Deliveries::UntilAcked);
+        let limited = self
+            .in_flight
+            .values()
+            .filter(|one| one.guarantee.map_or(is_limited_by_default, |own| own != Guarantee::UntilAcked));
+        let limited: BTreeSet<_> = limited.map(|one| (one.id.partition, one.id.offset)).collect();
+        for (place, id) in &self.held {
+            if is_v2 && !limited.contains(place) {
+                self.verdicts.push((*id, Verdict::Release));
+            } else if !target.is_of_session() {
+                // A session reclaims its messages when it resumes.
+                self.verdicts.push((*id, Verdict::Retry { delay_ms: 0 }));
+            }
+        }
+    }
+
     /// Reports what is acknowledged, and hands back the rest. If the stream does not answer, that comes back with its timeout.
     pub(super) async fn end(mut self, leaves: Leaves) {
         if self.source.target.role == Role::Reader {
@@ -281,7 +348,7 @@ impl Feed {
             if self.source.target.is_of_session() && leaves == Leaves::ForGood {
                 return self.source.forget_session().await.is_ok();
             }
-            self.judge_held(Verdict::Retry { delay_ms: 0 });
+            self.hand_back();
             self.source.settle(self.verdicts).await;
             true
         };

@@ -3,13 +3,16 @@
 use crate::access::Decision;
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
-use crate::streams::calls::{Consumer, Receive, StreamError, WAIT_MAX};
+use crate::streams::calls::{Consumer, Receive, Received, StreamError, WAIT_MAX};
 use bytestring::ByteString;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::policy::{Act, Request};
+use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
-use tidemill_core::session::streams::{Role, STREAM_PREFIX, StreamTarget};
+use tidemill_core::session::streams::{
+    MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, STREAM_PREFIX, StreamTarget,
+};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +30,28 @@ pub(super) struct Source {
     pub(super) services: Arc<Services>,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) target: StreamTarget,
+}
+
+/// What MQTT reports with the next message, as user properties.
+#[derive(Default)]
+pub(super) struct Flags {
+    missed_until_ms: Option<u64>,
+    is_repositioned: bool,
+}
+
+impl Flags {
+    /// `None` if there is nothing to report.
+    pub(super) fn add_to(&self, message: &Message) -> Option<Arc<Message>> {
+        let until =
+            self.missed_until_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms.try_into().ok()?).ok());
+        (until.is_some() || self.is_repositioned).then(|| {
+            let mut message = message.clone();
+            let properties = &mut message.properties.get_or_insert_default().user_properties;
+            properties.extend(until.map(|until| (MISSED_PROPERTY.into(), until.to_string().into())));
+            properties.extend(self.is_repositioned.then(|| (REPOSITIONED_PROPERTY.into(), "true".into())));
+            Arc::new(message)
+        })
+    }
 }
 
 /// For SUBACK or DISCONNECT.
@@ -74,12 +99,24 @@ impl Source {
         self.services.streams.reclaim(&self.target.stream, name).await
     }
 
+    /// MQTT 3 has no user properties, so the broker's log reports the flags too.
+    pub(super) fn note_flags(&self, received: &Received, flags: &mut Flags) {
+        let (client_id, stream) = (|| self.mailbox.client_id(), &self.target.stream);
+        if received.missed_until_ms > flags.missed_until_ms {
+            flags.missed_until_ms = received.missed_until_ms;
+            tracing::warn!(client_id = %client_id(), stream, "subscriber missed messages that were deleted or lost");
+        }
+        if received.is_repositioned && !std::mem::replace(&mut flags.is_repositioned, true) {
+            tracing::warn!(client_id = %client_id(), stream, "subscriber was repositioned and may get messages again");
+        }
+    }
+
     /// Turns the start into positions, where a new consumer is made.
-    pub(super) async fn fix_start(&self) -> Result<String, StreamError> {
+    pub(super) async fn fix_start(&self) -> Result<Received, StreamError> {
         let start = self.target.start.as_deref().unwrap_or("latest");
         let last = unix_time(start).unwrap_or_else(|| start.to_owned());
         let request = Receive { wait: Duration::ZERO, ..self.build_receive(Some(last), 0) };
-        Ok(patiently(|| self.services.streams.receive(&self.target.stream, request.clone())).await?.last)
+        patiently(|| self.services.streams.receive(&self.target.stream, request.clone())).await
     }
 
     pub(super) fn build_receive(&self, last: Option<String>, max: usize) -> Receive {

@@ -6,6 +6,7 @@ mod roll;
 mod space;
 mod trims;
 
+use super::clean_stop::{self, CleanStop};
 use super::disk::Shares;
 use super::durability::{Durability, Unsynced};
 use super::format::{Before, Frame, FrameBody, Place, RunKind, encode_frame};
@@ -134,6 +135,11 @@ impl Committer {
                 Phase::Closing => {
                     if *self.log.is_deleted.borrow() {
                         self.log.metrics.count_bytes(&mut self.counted, 0, 0);
+                    } else if !self.stopped && self.log.spared_bytes.is_some() {
+                        // Without it, a check treats this stop of a stream as a crash.
+                        let stop =
+                            CleanStop { segment: self.active.header.number, bytes: self.active.bytes() };
+                        let _ = clean_stop::write(&self.log.directory, stop);
                     }
                     self.log.is_finished.send_replace(true);
                 }

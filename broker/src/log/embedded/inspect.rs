@@ -5,7 +5,7 @@ mod contents;
 mod dump;
 mod segment;
 mod segment_index;
-mod walk;
+pub(super) mod walk;
 
 pub use check::{Condition, FileReport, PartitionReport, Report, StreamReport};
 pub use dump::{Damage, Dumped, DumpedRecord, Selection};

@@ -1,6 +1,7 @@
 //! Opens the logs of a data directory: checks that they fit the configuration, cuts off an unfinished batch, and finds
 //! where to continue.
 
+use super::clean_stop;
 use super::committer::{Resume, new_salt, now_ms};
 use super::directory::{sync_directory, write_whole};
 use super::disk::Disk;
@@ -10,6 +11,7 @@ use super::format::{
 use super::leaps::UNSYNCED_FILE;
 use super::metrics::EmbeddedMetrics;
 use super::recovery::{Rest, Scan, scan};
+use super::salvage::salvage;
 use super::segment::Segment;
 use super::segments::Segments;
 use crate::log::Bounds;
@@ -100,6 +102,7 @@ pub(super) fn remove_stream_directory(data: &Path, name: &StreamName) -> Result<
     let streams = data.join(STREAMS_DIRECTORY);
     let (path, deleted) = (streams.join(name.as_str()), streams.join(format!("{}.deleted", name.as_str())));
     let remove = || {
+        clean_stop::remove(&path)?;
         if deleted.try_exists()? {
             std::fs::remove_dir_all(&deleted)?;
         }
@@ -195,6 +198,7 @@ pub(super) fn raise_format(
 /// as long as reading the last segment, however many there are.
 pub(super) fn open_segments(
     directory: &Path,
+    log: &LogId,
     partitioning: Partitioning,
     disk: &Arc<dyn Disk>,
     metrics: &EmbeddedMetrics,
@@ -206,7 +210,7 @@ pub(super) fn open_segments(
     for number in &numbers {
         let segment = Segment::open(directory, *number, partitions, disk)?;
         if Some(number) != numbers.last() {
-            restore_index(&segment, &**disk, metrics)?;
+            restore_index(&segment, log, &**disk, metrics)?;
             segment.release();
         }
         list.push(Arc::new(segment));
@@ -220,8 +224,8 @@ pub(super) fn open_segments(
         list.push(create(1, vec![Base::default(); partitions])?);
     }
     let active = list.last().expect("there is at least one segment");
-    let mut resume = resume(active, &**disk)?;
-    if active.header.layout == Layout::Fixed {
+    let (mut resume, is_corrupt) = resume(active, log, &**disk)?;
+    if is_corrupt || active.header.layout == Layout::Fixed {
         active.seal(metrics).map_err(io)?;
         let bases = resume.next.iter().zip(&resume.floors);
         let bases = bases.map(|(offset, floor)| Base { offset: *offset, floor: *floor, skipped: 0 });
@@ -266,6 +270,7 @@ fn list_segments(directory: &Path) -> Result<Vec<u64>, OpenStorageError> {
 /// Makes the index of a sealed segment if a crash prevented it.
 fn restore_index(
     segment: &Segment,
+    log: &LogId,
     disk: &dyn Disk,
     metrics: &EmbeddedMetrics,
 ) -> Result<(), OpenStorageError> {
@@ -281,6 +286,10 @@ fn restore_index(
             segment.restore(found.bytes, found.runs);
             return segment.seal(metrics).map_err(io);
         }
+        Rest::Torn | Rest::Unsynced { .. } | Rest::Damaged { .. } if *log != LogId::Cluster => {
+            segment.restore(segment.bytes(), salvage(segment, disk).map_err(io)?.0);
+            return segment.seal(metrics).map_err(io);
+        }
         Rest::Torn => format!("at position {}: a batch is not whole, and later segments follow", found.bytes),
         Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
             format!("at position {position}: {fault}, and later records follow")
@@ -289,13 +298,25 @@ fn restore_index(
     Err(OpenStorageError::Damaged { path: segment.path.clone(), reason })
 }
 
-/// Finds the end of the active segment and cuts off an unfinished batch.
-fn resume(active: &Arc<Segment>, disk: &dyn Disk) -> Result<Resume, OpenStorageError> {
+/// Finds the end of the active segment and cuts off an unfinished batch. True if it is corrupt and must be sealed, which
+/// only the log of a stream allows.
+fn resume(active: &Arc<Segment>, log: &LogId, disk: &dyn Disk) -> Result<(Resume, bool), OpenStorageError> {
     let io = |source| OpenStorageError::Io { path: active.path.clone(), source };
     let file = active.file().map_err(io)?;
-    let Scan { runs, floors, batch, bytes: end, rest } = scan(disk, &file, &active.header).map_err(io)?;
+    let Scan { mut runs, mut floors, batch, bytes: mut end, rest } =
+        scan(disk, &file, &active.header).map_err(io)?;
+    // A batch that was complete at a clean stop is not an interrupted write.
+    let stop = active.path.parent().and_then(clean_stop::read);
+    let was_complete = stop.is_some_and(|stop| stop.segment == active.header.number && stop.bytes > end);
+    let is_corrupt = *log != LogId::Cluster
+        && (matches!(rest, Rest::Damaged { .. }) || (was_complete && rest != Rest::Nothing));
     match rest {
         Rest::Nothing => {}
+        Rest::Torn | Rest::Unsynced { .. } | Rest::Damaged { .. } if is_corrupt => {
+            tracing::error!(segment = %active.path.display(), ?rest, "segment is corrupt; its intact records stay readable");
+            (runs, floors) = salvage(active, disk).map_err(io)?;
+            end = active.bytes();
+        }
         Rest::Torn => {
             tracing::warn!(segment = %active.path.display(), end, "cutting a batch that was not finished");
             file.set_len(end).map_err(io)?;
@@ -319,5 +340,5 @@ fn resume(active: &Arc<Segment>, disk: &dyn Disk) -> Result<Resume, OpenStorageE
     let next = (0..).map(Partition).zip(&active.header.bases);
     let next = next.map(|(partition, base)| runs.next(partition).unwrap_or(base.offset)).collect();
     active.restore(end, runs);
-    Ok(Resume { active: Arc::clone(active), batch, next, floors })
+    Ok((Resume { active: Arc::clone(active), batch, next, floors }, is_corrupt))
 }

@@ -26,7 +26,8 @@ async fn what_the_segment_has_and_the_partition_not_yet_is_not_read() {
     let (disk, metrics) = (Arc::clone(&scene.disk) as Arc<dyn Disk>, EmbeddedMetrics::new());
     let directory = scene.data().join("log");
     let Opened { segments, mut bounds, .. } =
-        open_segments(&directory, partitioning(), &disk, &metrics).unwrap();
+        open_segments(&directory, &crate::log::logs::LogId::Cluster, partitioning(), &disk, &metrics)
+            .unwrap();
     bounds[usize::from(PARTITION.0)].end = 3;
     let log = Arc::new(Inner {
         leaps: leaps::Leaps::default(),

@@ -113,3 +113,29 @@ async fn a_stream_that_waits_for_space_is_deleted_with_what_a_crash_left_of_it()
     assert_eq!(waiting.recv().unwrap(), Err(AppendError::Closed));
     assert_eq!(std::fs::read_dir(scene.data().join("streams")).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn after_a_clean_stop_the_records_around_a_corrupt_one_are_kept_although_they_were_not_synced_one_by_one()
+ {
+    let mut scene = Scene::new();
+    scene.durability = Durability::None;
+    let (cluster, stream) = load(&scene).await;
+    for text in ["before", "corrupt", "after"] {
+        append(&*stream, PARTITION, text.as_bytes());
+    }
+    cluster.storage.close().await;
+    drop((cluster, stream));
+    let segment = segment::segment_path(&scene.data().join("streams/chat.7"), 1);
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let at = bytes.windows(7).position(|window| window == b"corrupt").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+
+    assert!(!Inspection::open(&scene.data()).unwrap().check().unwrap().is_fine());
+    let (_cluster, stream) = open(&scene).await;
+
+    for (offset, is_intact) in [(0, true), (1, false), (2, true)] {
+        let read = stream.reader(PARTITION, offset).next().await;
+        assert_eq!(matches!(read, Ok(ReadEvent::Records(_))), is_intact, "{read:?}");
+    }
+}

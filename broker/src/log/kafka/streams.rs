@@ -124,8 +124,10 @@ impl Access {
             let Look { id, problem } = self.look(&topic, creation).await;
             if served_id.is_some() && id.is_some() && served_id != id {
                 // Its offsets begin anew: readers would pass over records, and a trim would delete unread ones.
-                let reason =
-                    format!("{} was deleted and made again; delete the stream and make it anew", topic.name);
+                let reason = format!(
+                    "{} was deleted and made again; restart the brokers, then accept the loss of the stream",
+                    topic.name
+                );
                 troubles.report(Trouble::new(Affected::Topics, reason));
                 return log.abandon().await;
             }

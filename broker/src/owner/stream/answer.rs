@@ -1,8 +1,9 @@
 //! Answers the requests to a partition, in the task of whoever asks.
 
+use super::archiver;
 use super::board::Count;
 use super::fetch::FetchError;
-use super::fold::END_LOST;
+use super::loss::END_LOST;
 use super::served::Served;
 use crate::owner::DeadLetterError;
 use bytestring::ByteString;
@@ -41,8 +42,15 @@ struct Fetched {
 
 impl Served {
     pub(super) async fn answer(&self, request: &Request) -> Result<Reply, Refusal> {
-        let answered =
-            self.ended.run_until_cancelled(timeout(ANSWER_WAIT, Box::pin(self.handle(request)))).await;
+        self.in_time(self.handle(request)).await
+    }
+
+    /// Limits the time of `work`, and discards its result if this broker is no longer the owner.
+    pub(super) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        let answered = self.ended.run_until_cancelled(timeout(ANSWER_WAIT, Box::pin(work))).await;
         let answered = answered.filter(|_| self.owner.parts.validity.is_valid()).ok_or(Refusal::NotOwner)?;
         answered.unwrap_or_else(|_| Err(self.unavailable("its log or its state does not answer")))
     }
@@ -51,6 +59,8 @@ impl Served {
         match request {
             Request::Read(query) => return self.read(query).await.map(Reply::Page),
             Request::Timestamps(records) => return self.timestamps(records).await.map(Reply::Timestamps),
+            Request::AcceptLoss => return Box::pin(self.accept_loss()).await.map(Reply::Changed),
+            Request::ConfirmRestore => return Ok(Reply::Changed(archiver::confirm_restore(self).await?)),
             Request::Standing => {
                 drop(timeout(PATIENCE, self.catch_up()).await);
                 let trouble = self.owner.board.trouble(&self.address);
@@ -105,13 +115,14 @@ impl Served {
             self.commit().await;
         }
         if page.offers.is_empty() && !page.has_more && self.with(|partition| partition.is_end_lost()) {
-            return Err(Refusal::Unavailable(END_LOST.into()));
+            return Err(Refusal::Unavailable(self.with_remedy(END_LOST)));
         }
         Ok(page)
     }
 
     /// Drafts the answer until it lacks nothing, or is good enough. Nothing is marked before this returns.
     async fn take(&self, query: &Query) -> Result<(Page, Duties), Refusal> {
+        self.with(|partition| partition.handle_skip(query));
         let needs_end = self.with(|partition| partition.needs_end(query));
         if needs_end {
             self.catch_up().await?;
@@ -156,24 +167,24 @@ impl Served {
 
     /// Completes when everything is folded that was acknowledged before.
     async fn catch_up(&self) -> Result<(), Refusal> {
-        let bounds = self
-            .log
-            .bounds(self.address.partition)
-            .await
-            .map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        let bounds = self.bounds().await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         self.folded_to(bounds.end).await;
         Ok(())
     }
 
     async fn folded_to(&self, end: Offset) {
         let mut version = self.version.subscribe();
-        while self.with(|partition| partition.folded() < end) && version.changed().await.is_ok() {}
+        while self.with(|partition| partition.folded() < end && !partition.is_end_lost())
+            && version.changed().await.is_ok()
+        {}
     }
 
     fn settle(&self, consumer: &ByteString, verdicts: &[(Receipt, Verdict)]) -> Vec<Receipt> {
         let (ignored, was_blocked) =
             self.with(|partition| (partition.settle(consumer, verdicts), partition.poll_blocked(consumer)));
-        if was_blocked || verdicts.iter().any(|(_, verdict)| matches!(verdict, Verdict::Retry { .. })) {
+        if was_blocked
+            || verdicts.iter().any(|(_, verdict)| matches!(verdict, Verdict::Retry { .. } | Verdict::Release))
+        {
             self.wake();
         }
         ignored
@@ -192,6 +203,7 @@ impl Served {
             None => Count::Dropped,
         };
         self.count(count);
+        tracing::warn!(stream = self.name, %consumer, timestamp = %entry.timestamp, "message reached maxAttempts");
         let id = Receipt {
             partition: self.address.partition,
             offset: entry.offset,
@@ -202,6 +214,9 @@ impl Served {
     }
 
     async fn timestamps(&self, records: &[Appended]) -> Result<Vec<Timestamp>, Refusal> {
+        let shift = self.with(|partition| partition.shift());
+        let shifted = |record: &Appended| Appended { offset: record.offset.saturating_add(shift), ..*record };
+        let records: Vec<_> = records.iter().map(shifted).collect();
         self.folded_to(records.iter().map(|record| record.offset.saturating_add(1)).max().unwrap_or(0)).await;
         let mut fetched = Fetched::default();
         while fetched.fetches < FETCHES_MAX {

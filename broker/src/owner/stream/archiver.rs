@@ -4,18 +4,23 @@
 use super::board::{Count, Work};
 use super::fetch::FetchError;
 use super::served::{Served, TICK};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidemill_archive::{Archive, ArchiveError};
+use tidemill_archive::{Archive, ArchiveError, Listed};
 use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::stream::key::Address;
+use tidemill_core::stream::partition::{StreamPartition, Sweep};
 use tidemill_core::stream::segment::{Segment, SegmentName};
 use tokio::time::{Instant, sleep};
 
 pub(super) const RETRY: Duration = Duration::from_secs(2);
 const SWEEP_EVERY: Duration = Duration::from_secs(24 * 3_600);
+/// Unknown files stay until an administrator acts, so the archive is not listed more often for them.
+const SWEEP_UNKNOWN_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(served: &Served) {
-    let (mut every, mut trimmed, mut sweep_at) = (crate::tick::every(TICK), 0, Instant::now());
+    let (mut every, mut trimmed, mut sweep_at) = (crate::tick::every(TICK), (0, 0), Instant::now());
     loop {
         trim(served, &mut trimmed).await;
         let Some(archive) = served.archive() else {
@@ -26,10 +31,14 @@ pub(super) async fn run(served: &Served) {
             archive.expect_segments();
         }
         // The first sweep also shows at once whether the archive can be reached.
-        if Instant::now() >= sweep_at {
-            let failure = sweep(served, &archive).await.err();
-            sweep_at = Instant::now() + if failure.is_some() { RETRY } else { SWEEP_EVERY };
-            served.tell(Work::Sweep, failure);
+        if served.with(StreamPartition::poll_sweep_due) || Instant::now() >= sweep_at {
+            let (pause, reason) = match sweep(served, &archive).await {
+                Ok(None) => (SWEEP_EVERY, None),
+                Ok(unknown) => (SWEEP_UNKNOWN_EVERY, unknown),
+                Err(error) => (RETRY, Some(error.to_string())),
+            };
+            sweep_at = Instant::now() + pause;
+            served.tell(Work::Sweep, reason);
         }
         served.fetcher.probe(served).await;
         let written = write_segment(served, &archive).await;
@@ -44,13 +53,14 @@ pub(super) async fn run(served: &Served) {
 }
 
 /// Only to a seam that is committed.
-async fn trim(served: &Served, trimmed: &mut Offset) {
-    let seam = served.with(|partition| partition.seam());
-    if seam > *trimmed {
+async fn trim(served: &Served, trimmed: &mut (u64, Offset)) {
+    // After a truncation, a floor can be lower than the previous one.
+    let (shift, floor) = served.with(|partition| (partition.shift(), partition.log_floor()));
+    if (shift, floor) > *trimmed && !served.with(|partition| partition.is_end_lost()) {
         served.commit().await;
-        let failure = served.log.trim(served.address.partition, seam).await.err();
+        let failure = served.log.trim(served.address.partition, floor).await.err();
         if failure.is_none() {
-            *trimmed = seam;
+            *trimmed = (shift, floor);
         }
         served.tell(Work::Trim, failure);
     }
@@ -65,50 +75,116 @@ async fn write_segment(served: &Served, archive: &Archive) -> Result<bool, Fetch
         return Ok(false);
     };
     // An archive that is away must not keep those of other streams from their turn.
-    archive.probe().await?;
+    probe(served, archive).await?;
     let _turn = served.owner.writing.acquire().await;
     let mut runs = Vec::new();
     for block in &blocks {
         let run = match served.owner.cache.get(served.number, block.first) {
-            Some(run) => run,
-            None => served.fetcher.read_block(served, block).await?,
+            Some(run) if run.offsets.end == block.end => run,
+            Some(_) | None => Arc::new(served.blocks.read(served, block).await?.into_whole()?),
         };
         runs.push(run);
         tokio::task::yield_now().await;
     }
-    let seal = archive.write(number, segment.name, runs).await?;
-    served.with(|partition| partition.handle_archived(Segment { seal, ..segment }));
+    let messages = runs.iter().map(|run| run.entries.len() as u64).sum();
+    served.with(|partition| partition.begin_upload(segment.name));
+    let upload = async {
+        make_durable(served).await?;
+        Ok::<_, FetchError>(archive.write(number, segment.name, runs).await?)
+    };
+    let seal = upload.await.inspect_err(|_| served.with(|partition| partition.discard_file(segment.name)))?;
+    served.with(|partition| partition.handle_archived(Segment { seal, messages, ..segment }));
     served.count(Count::SegmentsWritten);
     Ok(true)
 }
 
-async fn sweep(served: &Served, archive: &Archive) -> Result<(), FetchError> {
+/// Returns a health issue if unknown files prevent deletions.
+async fn sweep(served: &Served, archive: &Archive) -> Result<Option<String>, FetchError> {
     let number = served.address.partition;
-    let sweep = served.with(|partition| partition.plan_sweep(served.epoch.0));
-    let mut files = archive.list(number).await?;
-    files.retain(|listed| sweep.takes(&listed.file, listed.modified_ms));
-    if files.is_empty() {
-        return Ok(());
+    let listed = list(served, archive).await?;
+    let sweep = served.with(|partition| plan_sweep(partition, &listed));
+    if !sweep.deletable.is_empty() {
+        make_durable(served).await?;
     }
-    served.commit().await;
-    served.log.sync_state().await.map_err(|error| FetchError::Unavailable(error.to_string()))?;
-    for listed in files {
-        archive.delete(number, &listed.file).await?;
+    for file in &sweep.deletable {
+        archive.delete(number, file).await?;
         served.count(Count::Swept);
     }
-    Ok(())
+    served.with(|partition| partition.handle_swept(&sweep));
+    let Some(example) = sweep.unknown.first() else { return Ok(None) };
+    // For a former owner these are the files of its successor.
+    served.commit().await;
+    Ok(Some(format!(
+        "its archive has {} files that another copy of this broker's data wrote, such as {example}; no file is deleted until \
+         you stop using that copy and call POST /v1/streams/{}/confirm-restore",
+        sweep.unknown.len(),
+        served.name
+    )))
+}
+
+/// Has the next sweep delete the unknown files. False if there are none.
+pub(super) async fn confirm_restore(served: &Served) -> Result<bool, FetchError> {
+    let Some(archive) = served.archive() else { return Ok(false) };
+    let listed = list(served, &archive).await?;
+    let count = served.with(|partition| {
+        let unknown = plan_sweep(partition, &listed).unknown;
+        unknown.iter().for_each(|name| partition.discard_file(*name));
+        unknown.len()
+    });
+    served.commit().await;
+    tracing::warn!(stream = served.name, files = count, "restore confirmed; deleting unknown archive files");
+    Ok(count > 0)
+}
+
+/// An archive whose whole folder is missing is unavailable, not empty.
+pub(super) async fn list(served: &Served, archive: &Archive) -> Result<Vec<Listed>, ArchiveError> {
+    let listed = archive.list(served.address.partition).await?;
+    if listed.is_empty() {
+        probe(served, archive).await?;
+    }
+    Ok(listed)
+}
+
+async fn probe(served: &Served, archive: &Archive) -> Result<(), ArchiveError> {
+    if served.with(|partition| partition.readable_segments().next().is_some()) {
+        archive.check_folder().await
+    } else {
+        archive.probe().await
+    }
+}
+
+async fn make_durable(served: &Served) -> Result<(), FetchError> {
+    served.commit().await;
+    served.log.sync_state().await.map_err(|error| FetchError::Unavailable(error.to_string()))
+}
+
+fn plan_sweep(partition: &StreamPartition, listed: &[Listed]) -> Sweep {
+    partition.plan_sweep(listed.iter().map(|listed| (listed.file.as_str(), listed.modified_ms)))
+}
+
+/// The files to delete with a stream: none if another copy of the state uses the archive.
+pub(super) fn own_files(partition: &StreamPartition, address: &Address, listed: &[Listed]) -> Vec<String> {
+    if !plan_sweep(partition, listed).unknown.is_empty() {
+        tracing::error!(
+            stream = %address.stream,
+            partition = address.partition.0,
+            "archive of a deleted stream is kept, because another copy of this broker's data wrote to it"
+        );
+        return Vec::new();
+    }
+    let is_own =
+        |file: &String| SegmentName::parse(file).is_some_and(|name| name.identity == partition.identity());
+    listed.iter().map(|listed| listed.file.clone()).filter(is_own).collect()
 }
 
 /// Deletes the files of a stream that is deleted.
 pub(super) async fn empty(
     archive: &Archive,
     partition: Partition,
-    identity: u32,
+    own_files: impl Fn(&[Listed]) -> Vec<String>,
 ) -> Result<(), ArchiveError> {
-    for listed in archive.list(partition).await? {
-        if SegmentName::parse(&listed.file).is_some_and(|name| name.identity == identity) {
-            archive.delete(partition, &listed.file).await?;
-        }
+    for file in own_files(&archive.list(partition).await?) {
+        archive.delete(partition, &file).await?;
     }
     Ok(())
 }

@@ -62,6 +62,13 @@ impl Cache {
         kept.by_use.insert(used, key);
         kept.runs.insert(key, Slot { run, bytes, used });
     }
+
+    pub(super) fn clear(&self, partition: u64) {
+        let mut kept = self.0.lock();
+        while let Some((&key, _)) = kept.runs.range((partition, 0)..=(partition, Offset::MAX)).next() {
+            kept.remove(key);
+        }
+    }
 }
 
 impl Kept {

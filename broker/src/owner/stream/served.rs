@@ -1,12 +1,13 @@
 //! One partition of a stream while this broker owns it: what its loops and its callers share, and its commits.
 
 use super::StreamOwner;
+use super::block::BlockReader;
 use super::board::{Count, Work};
 use super::definition::{Defined, rules};
 use super::fetch::Fetcher;
 use super::home::Store;
 use super::{archiver, fold};
-use crate::log::Log;
+use crate::log::{Bounds, Log, ReadError};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,6 +37,10 @@ pub(super) struct Served {
     pub(super) epoch: OwnerEpoch,
     pub(super) log: Arc<dyn Log>,
     pub(super) fetcher: Fetcher,
+    pub(super) blocks: BlockReader,
+    pub(super) head: Mutex<fold::Head>,
+    /// Held while a loss is accepted.
+    pub(super) accepting: tokio::sync::Mutex<()>,
     /// Rises whenever a receive that waits may get something. That of a later owner is higher.
     pub(super) version: watch::Sender<u64>,
     pub(super) ended: CancellationToken,
@@ -69,6 +74,9 @@ impl Served {
             epoch,
             log: Arc::clone(log),
             fetcher: Fetcher::default(),
+            blocks: BlockReader::default(),
+            head: Mutex::default(),
+            accepting: tokio::sync::Mutex::default(),
             version: watch::Sender::new(u64::from(epoch.0) << 40),
             ended: CancellationToken::new(),
             is_archive_away: AtomicBool::new(false),
@@ -93,6 +101,9 @@ impl Served {
     pub(super) fn with<T>(&self, input: impl FnOnce(&mut StreamPartition) -> T) -> T {
         let mut partition = self.partition.lock();
         partition.handle_time(self.owner.now());
+        if !partition.is_v2() && self.owner.is_v2() {
+            partition.enable_v2();
+        }
         let output = input(&mut partition);
         for run in partition.poll_closed() {
             self.owner.cache.insert(self.number, run);
@@ -106,6 +117,13 @@ impl Served {
         let begun = commits.borrow().begun;
         self.commit_wanted.notify_one();
         drop(commits.wait_for(|commits| commits.done > begun).await);
+    }
+
+    /// The bounds of the log, as offsets of the stream.
+    pub(super) async fn bounds(&self) -> Result<Bounds, ReadError> {
+        let shift = self.with(|partition| partition.shift());
+        let Bounds { start, end } = self.log.bounds(self.address.partition).await?;
+        Ok(Bounds { start: start + shift, end: end + shift })
     }
 
     /// How long the present commit has taken.
@@ -134,20 +152,22 @@ impl Served {
             tokio::select! { _ = every.tick() => {} Ok(()) = definitions.changed() => {} }
             let Some(defined) = self.defined() else { continue };
             let rules = rules(&defined.stream, self.owner.parts.state.entry_bytes_max());
-            let (standing, is_end_lost) = self.with(|partition| {
+            let (standing, is_end_lost, seam) = self.with(|partition| {
                 partition.rules = rules;
                 partition.handle_tick();
                 if partition.has_changed() {
                     self.commit_wanted.notify_one();
                 }
-                (partition.standing(), partition.is_end_lost())
+                (partition.standing(), partition.is_end_lost(), partition.seam())
             });
             self.fetcher.tick(self);
+            self.blocks.tick(seam);
             let slack = if self.is_archive_away.load(Ordering::Relaxed) { 0 } else { BEHIND_BYTES_MAX };
             let is_full = rules
                 .archive
                 .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
-            self.owner.board.set_full(&self.address, is_full || is_end_lost);
+            // The log of a single broker rejects the appends itself.
+            self.owner.board.set_full(&self.address, is_full || (is_end_lost && self.log.is_shared()));
             self.tell(Work::Append, is_full.then_some("it is full: senders wait for its archive"));
             let ahead_ms = standing.last.unwrap_or_default().ms().saturating_sub(self.owner.now().unix_ms);
             self.tell(

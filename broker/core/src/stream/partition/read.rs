@@ -2,7 +2,7 @@
 
 use super::StreamPartition;
 use crate::partition::Offset;
-use crate::stream::call::{Appended, Page, Query, Refusal};
+use crate::stream::call::{Appended, Page, Query, Refusal, Taker};
 use crate::stream::entry::{Place, Run};
 use crate::stream::key::Part;
 
@@ -23,7 +23,7 @@ pub struct Draft {
     /// With the run at this offset there might be more in it.
     pub lacks: Option<Offset>,
     duties: Duties,
-    consumer: Option<(ByteString, Progress)>,
+    consumer: Option<(Taker, Progress)>,
 }
 
 /// Why there is no answer.
@@ -77,9 +77,12 @@ impl StreamPartition {
         }
         page.position.offset = page.position.offset.max(edges.start);
 
+        let gaps = self.losses.above(page.position.offset);
         let mut scan = Scan::new(query, page, self.folded(), runs);
         let Some(taker) = &query.taker else {
             scan.read();
+            let passed = gaps.filter(|(gap, _)| gap.start < scan.page.position.offset);
+            scan.page.missed_until_ms = scan.page.missed_until_ms.max(passed.map(|(_, ms)| ms).max());
             // A power cut may have taken the last messages of a block, and the next look must not take that for a restore.
             let Position { offset, ms, .. } = &mut scan.page.position;
             if *ms > 0 {
@@ -94,24 +97,22 @@ impl StreamPartition {
         };
         let mut progress = known.cloned().unwrap_or_default();
         progress.end(0..scan.page.position.offset);
-        if let Start::Behind { from, position } = query.start
-            && progress.entries() < 2 * self.rules.entries_max
-        {
-            progress.end(from..position.offset.min(self.folded()));
-        }
+        let ahead: Vec<_> = gaps.filter(|(gap, _)| !progress.has_ended(gap.clone())).collect();
         let mut duties = progress.take(&mut scan, taker, &self.rules);
+        let passed = ahead.into_iter().filter(|(gap, _)| progress.has_ended(gap.clone()));
+        scan.page.missed_until_ms = scan.page.missed_until_ms.max(passed.map(|(_, ms)| ms).max());
         duties.must_commit |= known.is_none();
         // Whoever got no further would get no further at once.
         scan.page.has_more &= query.most == 0 || known != Some(&progress);
-        Ok(Draft {
-            page: scan.page,
-            lacks: scan.lacks,
-            duties,
-            consumer: Some((taker.consumer.clone(), progress)),
-        })
+        Ok(Draft { page: scan.page, lacks: scan.lacks, duties, consumer: Some((taker.clone(), progress)) })
     }
 
     fn run(&self, place: Place, runs: Runs<'_>) -> Option<Arc<Run>> {
+        if let Place::At(offset) = place
+            && let Some(offsets) = self.gap_at(offset)
+        {
+            return Some(Arc::new(Run { offsets, entries: Vec::new() }));
+        }
         let is_open = match place {
             Place::At(offset) => offset >= self.open.first,
             Place::After(_) => self.source(place).is_none(),
@@ -126,6 +127,9 @@ impl StreamPartition {
             let next = run.entries.get(run.entries.partition_point(|entry| entry.timestamp <= timestamp));
             let is_deleted = timestamp.ms() < self.manifest.edges.missed_until_ms;
             let offset = if is_deleted { 0 } else { next.map_or(run.offsets.end, |entry| entry.offset) };
+            // Lost messages between the timestamp and that offset are reported by the scan.
+            let lost = self.losses.above(0).filter(|(gap, ms)| gap.start < offset && *ms > timestamp.ms());
+            let offset = lost.last().map_or(offset, |(gap, _)| gap.start);
             Ok((offset, timestamp.ms().min(self.open.last.ms())))
         };
         (page.position.offset, page.position.ms) = match start {
@@ -151,10 +155,24 @@ impl StreamPartition {
         ms > 0 && in_run.unwrap_or_else(|| self.manifest.ms_before(offset)) > ms
     }
 
+    /// A consumer gives up the damage that its query names, even if no answer follows because of further damage.
+    pub fn handle_skip(&mut self, query: &Query) {
+        let folded = self.folded();
+        if let (Start::Behind { from, position }, Some(taker)) = (query.start, &query.taker)
+            && position.identity == self.identity
+            && let Some(progress) = self.consumers.get_mut(&taker.consumer)
+            && progress.entries() < 2 * self.rules.entries_max
+        {
+            progress.end(from..position.offset.min(folded));
+            self.changed.insert(Part::Consumer(taker.consumer.clone()));
+        }
+    }
+
     /// Counts the messages of a draft as offered. No other input may come between the two.
-    pub fn accept(&mut self, draft: Draft) -> (Page, Duties) {
-        if let Some((name, mut progress)) = draft.consumer {
-            let now_ms = self.now.unix_ms;
+    pub fn accept(&mut self, mut draft: Draft) -> (Page, Duties) {
+        if let Some((taker, mut progress)) = draft.consumer {
+            self.add_notice(&taker, &mut draft.page);
+            let (name, now_ms) = (taker.consumer, self.now.unix_ms);
             // One that only waits is stored about ten times within its expiry.
             let tenth_ms = (self.rules.consumer_expiry_ms / 10).max(1);
             if self.consumers.get(&name) != Some(&progress)
@@ -172,6 +190,9 @@ impl StreamPartition {
     /// Returns the ids whose verdict does not count.
     pub fn settle(&mut self, consumer: &ByteString, verdicts: &[(Receipt, Verdict)]) -> Vec<Receipt> {
         let (folded, now_ms) = (self.folded(), self.now.unix_ms);
+        if verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Ack) {
+            self.acknowledge_notice(consumer);
+        }
         let Some(progress) = self.consumers.get_mut(consumer) else {
             return verdicts.iter().map(|(id, _)| *id).collect();
         };
@@ -198,6 +219,7 @@ impl StreamPartition {
     /// False if there is no such consumer.
     pub fn forget(&mut self, consumer: &ByteString) -> bool {
         self.blocked.remove(consumer);
+        self.remove_notice(consumer);
         let was_there = self.consumers.remove(consumer).is_some();
         self.changed.extend(was_there.then(|| Part::Consumer(consumer.clone())));
         was_there

@@ -1,5 +1,6 @@
 //! Reads everything in a data directory and says what does not fit.
 
+use super::super::clean_stop;
 use super::super::format::decode_partitioning;
 use super::super::open::list_logs;
 use super::super::segment::{index_path, segment_path};
@@ -125,6 +126,12 @@ impl LogFiles {
     fn check(&self, report: &mut Report) -> Result<Vec<PartitionReport>, InspectError> {
         let listing = self.list()?;
         let mut survey = Survey::of(&self.id);
+        let stop = clean_stop::read(&self.directory);
+        if let Some(stop) =
+            stop.filter(|stop| listing.segments.last().is_none_or(|last| *last < stop.segment))
+        {
+            report.add(&self.directory, Condition::Damaged, format!("segment {} is missing", stop.segment));
+        }
         for (index, number) in listing.segments.iter().enumerate() {
             if let Some(before) = survey.number.filter(|before| before + 1 < *number) {
                 let missing = match (before + 1, number - 1) {
@@ -135,7 +142,8 @@ impl LogFiles {
             }
             let segment = self.open_segment(*number)?;
             let is_last = index + 1 == listing.segments.len();
-            let standing = Standing { is_last, has_index: listing.indexes.contains(number) };
+            let stopped_at = stop.filter(|stop| stop.segment == *number).map_or(0, |stop| stop.bytes);
+            let standing = Standing { is_last, stopped_at, has_index: listing.indexes.contains(number) };
             survey.check(&segment, standing, report)?;
         }
         survey.report_missing(&self.directory, report);

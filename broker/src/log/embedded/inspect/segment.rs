@@ -40,6 +40,8 @@ pub(super) struct Survey {
 #[derive(Clone, Copy)]
 pub(super) struct Standing {
     pub(super) is_last: bool,
+    /// Its length when the broker stopped; 0 if that is unknown.
+    pub(super) stopped_at: u64,
     pub(super) has_index: bool,
 }
 
@@ -73,7 +75,9 @@ impl Survey {
         let found = scan(disk(), &segment.file, header).map_err(io)?;
         let mut bytes = Vec::new();
         reader(&segment.file, 0).read_to_end(&mut bytes).map_err(io)?;
-        let is_cut = standing.is_last && matches!(found.rest, Rest::Torn | Rest::Unsynced { .. });
+        let is_cut = standing.is_last
+            && found.bytes >= standing.stopped_at
+            && matches!(found.rest, Rest::Torn | Rest::Unsynced { .. });
         if is_cut {
             bytes.truncate(usize::try_from(found.bytes).unwrap_or(usize::MAX));
         }
@@ -89,7 +93,9 @@ impl Survey {
         } else {
             judge(&found, &contents, length, &mut notes)
         };
-        for note in self.breaks(header) {
+        let truncation = (length < standing.stopped_at)
+            .then(|| format!("truncated: it had {} bytes when the broker stopped", standing.stopped_at));
+        for note in self.breaks(header).into_iter().chain(truncation) {
             condition = Condition::Damaged;
             notes.push(note);
         }

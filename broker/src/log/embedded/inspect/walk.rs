@@ -4,7 +4,7 @@ use super::super::format::{Before, FormatFault, Frame, SegmentHeader, decode_fra
 use std::ops::Range;
 
 /// What is at a place of a segment.
-pub(super) enum Step {
+pub(in super::super) enum Step {
     /// A frame that fits.
     Frame(Range<u64>, Frame, Before),
     /// Bytes that do not fit.
@@ -13,14 +13,14 @@ pub(super) enum Step {
 
 /// The frames of the segment `bytes` with `header`, one after the other. Behind damage it goes on with the next frame
 /// that fits; each step moves forward.
-pub(super) struct Walk<'a> {
+pub(in super::super) struct Walk<'a> {
     bytes: &'a [u8],
     header: &'a SegmentHeader,
     at: usize,
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(bytes: &'a [u8], header: &'a SegmentHeader) -> Self {
+    pub(in super::super) fn new(bytes: &'a [u8], header: &'a SegmentHeader) -> Self {
         Self { bytes, header, at: header.length() }
     }
 }
