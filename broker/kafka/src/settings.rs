@@ -145,11 +145,23 @@ impl RoleConfig<'_> {
     {
         // Initialised by librdkafka, OpenSSL would go at the end of the process while threads of clients still use it.
         openssl_sys::init();
-        self.config.extend(self.settings.further.clone());
+        for (name, value) in &self.settings.further {
+            self.config.set(canonical_name(name), value);
+        }
         self.settings
             .security
             .configure(&mut self.config)
             .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
         self.config.create_with_context(context)
+    }
+}
+
+/// The name under which this crate sets a property. `ClientConfig` is a hash map, so with two names for one property a
+/// random one would win.
+fn canonical_name(name: &str) -> &str {
+    match name {
+        "topic.request.timeout.ms" => "request.timeout.ms",
+        "queue.buffering.max.ms" => "linger.ms",
+        other => other,
     }
 }

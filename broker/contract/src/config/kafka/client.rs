@@ -71,12 +71,13 @@ const BOUNDS: &[(&str, u32, u32)] = &[
 pub(super) fn check(settings: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in settings {
         let key = || format!("kafka.client.{name}");
-        if let Some((_, reason)) =
-            REFUSED.iter().find(|(names, _)| names.iter().any(|refused| is(name, refused)))
-        {
+        // librdkafka also accepts its topic properties with the prefix `topic.`. Compression is safe under that name.
+        let plain = name.strip_prefix("topic.").filter(|plain| !plain.starts_with("compression."));
+        let is_named = |listed: &str| is(name, listed) || plain.is_some_and(|plain| is(plain, listed));
+        if let Some((_, reason)) = REFUSED.iter().find(|(names, _)| names.iter().copied().any(is_named)) {
             return Err(conflict(key(), reason));
         }
-        let Some((_, least, most)) = BOUNDS.iter().find(|(bounded, ..)| bounded == name) else { continue };
+        let Some((_, least, most)) = BOUNDS.iter().find(|(bounded, ..)| is_named(bounded)) else { continue };
         if !value.parse::<u32>().is_ok_and(|value| (*least..=*most).contains(&value)) {
             return Err(ConfigError::Milliseconds {
                 key: key(),

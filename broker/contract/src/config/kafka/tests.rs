@@ -17,6 +17,7 @@ fn a_secured_kafka_is_configured_as_the_manual_says() {
         "rack: zone-a",
         "topicPrefix: messaging.Demo_1-a",
         "compression: zstd",
+        "client: {topic.compression.codec: lz4, topic.request.timeout.ms: 9000}",
         "client: {socket.timeout.ms: 20000, compression.level: '3', ssl.cipher.suites: x}",
     ] {
         assert_eq!(check(section), Ok(()), "{section}");
@@ -71,6 +72,14 @@ fn settings_of_the_client_that_would_break_a_promise_are_refused_with_the_reason
             "socket.timeout.ms: '100'",
             "kafka.client.socket.timeout.ms is '100', allowed is 3000 to 60000 milliseconds",
         ),
+        (
+            "topic.auto.offset.reset: latest",
+            "kafka.client.topic.auto.offset.reset: the broker keeps its place",
+        ),
+        ("topic.message.timeout.ms: '1'", "kafka.client.topic.message.timeout.ms: it would lose"),
+        ("topic.acks: '1'", "kafka.client.topic.acks: it would lose"),
+        ("topic.request.timeout.ms: '1'", "kafka.client.topic.request.timeout.ms is '1'"),
+        ("topic.blacklist: a", "kafka.client.topic.blacklist: "),
         ("socket.timeout.ms: soon", "kafka.client.socket.timeout.ms is 'soon'"),
         ("topic.metadata.refresh.interval.ms: '-1'", "allowed is 1000 to 300000 milliseconds"),
     ] {
