@@ -215,7 +215,7 @@ async fn the_rights_that_the_manual_names_are_enough_and_without_them_the_broker
     assert!(!log.to_lowercase().contains("authorization failed"), "{}", watched.broker.warnings());
     watched.finish().await.unwrap();
 
-    for operation in ["Read", "Write"] {
+    for (operation, topic) in [("Read", "state"), ("Write", "state"), ("Delete", "log")] {
         let right = ["--allow-principal", "User:tidemill", "--operation", operation];
         let topics = ["--topic", "mq.demo.", "--resource-pattern-type", "prefixed"];
         let change = async |change: &[&str]| {
@@ -225,10 +225,13 @@ async fn the_rights_that_the_manual_names_are_enough_and_without_them_the_broker
         change(&["--remove", "--force"]).await;
         let config = Config { kafka: Some(section.clone()), ..Config::default() };
         let broker = Broker::spawn(&folder.path().join(operation), config, &[]).unwrap();
-        let missing = format!("it needs {operation} on topic mq.demo.state");
+        let missing = format!("it needs {operation} on topic mq.demo.{topic}");
         let is_told = |status: &BrokerStatus| status.troubles.iter().any(|it| it.reason.contains(&missing));
         broker.wait_for_status(&missing, is_told).await.unwrap();
         change(&["--add"]).await;
+        if operation == "Delete" {
+            broker.wait_for_status("the log can be trimmed", |status| !is_told(status)).await.unwrap();
+        }
     }
 }
 

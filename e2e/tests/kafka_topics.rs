@@ -13,6 +13,8 @@ use tidemill_contract::topics::{
 };
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
+use tidemill_e2e::wait::until;
+use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, ensure_topics, observe_topics};
 
 const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -158,6 +160,82 @@ async fn kafka_has_its_topic_for_transactions_as_soon_as_somebody_looks() {
     let cluster = Cluster::new("first");
 
     assert!(cluster.observed().await.contains_key(TRANSACTION_STATE));
+}
+
+/// The retained topic with two preferences that Kafka rejects: its segments have at least 1 MiB, and a ratio is at most 1.
+fn with_rejected_preferences(cluster: &Cluster) -> Topic {
+    let mut topic = cluster.desired(TopicNumbers { maximum_packet_bytes: 1_000, ..NUMBERS }).remove(3);
+    topic.preferences.insert("segment.bytes", "300000".to_owned());
+    topic.preferences.insert("min.cleanable.dirty.ratio", "-1".to_owned());
+    topic
+}
+
+async fn assert_other_preferences_apply(cluster: &Cluster, topic: &Topic) {
+    let observed = cluster.observed().await;
+    let setting = |key: &str| observed[&topic.name].settings[key].clone();
+    assert_eq!(setting("segment.ms"), "14400000");
+    assert_eq!(setting("min.compaction.lag.ms"), "900000");
+    assert_eq!(setting("segment.bytes"), "1200000", "the size is doubled until Kafka accepts it");
+    let left = compare_topics(std::slice::from_ref(topic), &observed).improvements;
+    assert_eq!(left[0].settings.keys().collect::<Vec<_>>(), [&"min.cleanable.dirty.ratio"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_topic_gets_every_preference_that_kafka_accepts() {
+    let cluster = Cluster::new("some-new");
+    let topics = [with_rejected_preferences(&cluster)];
+
+    cluster.admin.create(&topics).await.unwrap();
+
+    cluster.admin.wait_for_leaders(&topics, REQUEST_MAX).await.unwrap();
+    assert_other_preferences_apply(&cluster, &topics[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_topic_gets_every_preference_that_kafka_accepts() {
+    let cluster = Cluster::new("some-old");
+    let topics = [with_rejected_preferences(&cluster)];
+    let plain = [Topic { preferences: BTreeMap::new(), ..topics[0].clone() }];
+    cluster.admin.create(&plain).await.unwrap();
+    cluster.admin.wait_for_leaders(&plain, REQUEST_MAX).await.unwrap();
+
+    ensure_topics(&cluster.settings, &cluster.names, &topics, TopicCreation::Create).await.unwrap();
+
+    assert_other_preferences_apply(&cluster, &topics[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retained_topic_without_its_compaction_lag_is_served_reported_and_raised() {
+    let cluster = Cluster::new("lag");
+    let mut topics = cluster.desired(NUMBERS);
+    // Kafka rejects a minimum above the maximum, so the maximum has to rise too.
+    for (key, value) in [("min.compaction.lag.ms", "0"), ("max.compaction.lag.ms", "60000")] {
+        topics[3].preferences.insert(key, value.to_owned());
+    }
+    cluster.admin.create(&topics).await.unwrap();
+    cluster.admin.wait_for_leaders(&topics, REQUEST_MAX).await.unwrap();
+    let section = serde_json::json!({
+        "bootstrapServers": kafka().unwrap(),
+        "topicPrefix": cluster.names.log().strip_suffix(".log"),
+        "partitions": 2,
+        "replicationFactor": 1,
+        "minInSyncReplicas": 1,
+    });
+    let watched = Watched::start("lag", serde_json::from_value(section).unwrap()).await.unwrap();
+    let wait_until_reported = async |expected: bool| {
+        let is_as_expected = async || {
+            let troubles = watched.broker.status().await?.troubles;
+            let words = "retained has min.compaction.lag.ms=0, less than 900000";
+            Ok((troubles.iter().any(|trouble| trouble.reason.contains(words)) == expected).then_some(()))
+        };
+        until("the status", Duration::from_secs(60), is_as_expected).await.unwrap();
+    };
+
+    wait_until_reported(true).await;
+    cluster.ensure(NUMBERS).await;
+    wait_until_reported(false).await;
+
+    watched.finish().await.unwrap();
 }
 
 /// The numbers of a cluster that names none.

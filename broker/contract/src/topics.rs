@@ -16,6 +16,8 @@ const LOG_SEGMENT_BYTES: u64 = 128 << 20;
 /// Segment size of compacted topics. Kafka never compacts the segment that is being written, and whoever takes a
 /// partition over reads all of it: about half a million changes of cursors.
 const COMPACTED_SEGMENT_BYTES: u64 = 32 << 20;
+/// Largest segment size that is tried when Kafka rejects the preferred one. Kafka's default is twice as large.
+pub const FALLBACK_SEGMENT_BYTES_MAX: u64 = 512 << 20;
 /// How old a segment of a compacted topic gets before Kafka may compact it, and how long it may then wait: 4 hours.
 const COMPACTED_AGE_MS: u32 = 4 * 60 * 60 * 1_000;
 /// Kafka's own topic for transactions. It must have as many replicas as the topics of the cluster.
@@ -48,13 +50,16 @@ pub struct Topic {
     /// Settings that save time, disk or CPU. Brokers also accept a topic without them, because some Kafkas do not let
     /// their users choose them.
     pub preferences: BTreeMap<&'static str, String>,
+    /// The keys of `preferences` whose values are lower limits that a guarantee relies on. Brokers report a lower value
+    /// but still start, because earlier releases accepted it.
+    pub minimums: &'static [&'static str],
 }
 
 impl Topic {
     /// The command of Kafka that makes it. `connection` is as for [`commands`].
     #[must_use]
     pub fn creation_command(&self, connection: &str) -> String {
-        let Self { name, partitions, replication_factor, settings, preferences } = self;
+        let Self { name, partitions, replication_factor, settings, preferences, .. } = self;
         let settings: Vec<_> = settings
             .iter()
             .chain(preferences)
@@ -158,6 +163,7 @@ fn retained_topic(name: String, numbers: TopicNumbers) -> Topic {
         // A day. A broker that has not read the topic for half of it reads all of it again.
         ("delete.retention.ms", "86400000".to_owned()),
     ]);
+    topic.minimums = &["min.compaction.lag.ms", "delete.retention.ms"];
     topic
 }
 
@@ -183,6 +189,7 @@ fn topic(name: String, numbers: TopicNumbers, own: &[(&'static str, &str)], segm
         replication_factor: i32::from(numbers.replication_factor),
         settings,
         preferences,
+        minimums: &[],
     }
 }
 

@@ -1,7 +1,9 @@
 //! Looks at topics, creates, alters and deletes them, and deletes records from their front.
 
+mod preferences;
+
 use crate::context::Context;
-use crate::native::{self, TopicDescription};
+use crate::native::{self, TopicDescription, TopicRefusal};
 use crate::settings::ClientSettings;
 use rdkafka::admin::{
     AdminClient, AdminOptions, ConfigSource, NewTopic, OwnedResourceSpecifier, ResourceSpecifier,
@@ -63,6 +65,20 @@ pub enum CreateError {
 pub struct DeleteError {
     pub topic: String,
     pub reason: String,
+}
+
+/// Kafka does not delete records.
+#[derive(Debug, thiserror::Error)]
+pub enum TrimError {
+    /// An administrator has to add the ACL.
+    #[error("the Kafka user lacks a permission: it needs Delete on topic {topic} (see docs/kafka.md)")]
+    Forbidden { topic: String },
+    /// This Kafka cannot store a cluster's log.
+    #[error("this Kafka does not support DeleteRecords")]
+    Unsupported,
+    /// Trying again can succeed.
+    #[error("DeleteRecords failed: {0}")]
+    Request(#[source] KafkaError),
 }
 
 impl Admin {
@@ -161,33 +177,37 @@ impl Admin {
         Ok(())
     }
 
-    /// Creates `topics`. One that exists already counts as created, whatever it is like. Where Kafka refuses settings
-    /// that are only preferred, the topic is created without them.
+    /// Creates `topics`. One that exists already counts as created, whatever it is like. A topic is created without
+    /// the preferences that Kafka rejects, and with all others.
     ///
     /// # Errors
     ///
     /// [`CreateError`] as described there.
     pub async fn create(&self, topics: &[Topic]) -> Result<(), CreateError> {
-        let mut plain = Vec::new();
-        for (topic, code) in self.create_all(topics).await? {
+        let mut reduced = Vec::new();
+        for (topic, code) in self.create_all(topics, &self.options()).await? {
             match topics.iter().find(|wanted| wanted.name == topic) {
                 Some(wanted) if is_about_settings(code) && !wanted.preferences.is_empty() => {
-                    plain.push(Topic { preferences: BTreeMap::new(), ..wanted.clone() });
+                    reduced.push(self.with_accepted_preferences(wanted).await?);
                 }
                 Some(_) | None => return Err(CreateError::Topic { topic, code }),
             }
         }
-        if plain.is_empty() {
+        if reduced.is_empty() {
             return Ok(());
         }
-        match self.create_all(&plain).await?.into_iter().next() {
+        match self.create_all(&reduced, &self.options()).await?.into_iter().next() {
             Some((topic, code)) => Err(CreateError::Topic { topic, code }),
             None => Ok(()),
         }
     }
 
     /// Returns the topics that Kafka refused.
-    async fn create_all(&self, topics: &[Topic]) -> KafkaResult<Vec<(String, RDKafkaErrorCode)>> {
+    async fn create_all(
+        &self,
+        topics: &[Topic],
+        options: &AdminOptions,
+    ) -> KafkaResult<Vec<(String, RDKafkaErrorCode)>> {
         let new = topics.iter().map(|topic| {
             let replication = TopicReplication::Fixed(topic.replication_factor);
             let new = NewTopic::new(&topic.name, topic.partitions, replication);
@@ -195,7 +215,7 @@ impl Admin {
             settings.fold(new, |new, (key, value)| new.set(key, value))
         });
         let new: Vec<_> = new.collect();
-        let created = self.served().create_topics(&new, &self.options()).await?;
+        let created = self.served().create_topics(&new, options).await?;
         let refused = created.into_iter().filter_map(Result::err);
         Ok(refused.filter(|(_, code)| *code != RDKafkaErrorCode::TopicAlreadyExists).collect())
     }
@@ -209,17 +229,25 @@ impl Admin {
         if alterations.is_empty() {
             return Ok(());
         }
-        let wanted = alterations.to_vec();
-        let refused = self.block(move |client, limit| native::alter_topics(client, &wanted, limit)).await?;
-        if let Some(refusal) = refused.into_iter().next() {
+        if let Some(refusal) = self.alter_all(alterations).await?.into_iter().next() {
             return Err(CreateError::Alteration { topic: refusal.topic, reason: refusal.reason });
         }
-        // Kafka answers before its brokers have noticed, and a broker of ours that starts now would refuse the old values.
+        self.wait_until_shown(alterations).await;
+        Ok(())
+    }
+
+    /// Returns the topics that Kafka rejected.
+    async fn alter_all(&self, alterations: &[Alteration]) -> KafkaResult<Vec<TopicRefusal>> {
+        let wanted = alterations.to_vec();
+        self.block(move |client, limit| native::alter_topics(client, &wanted, limit)).await
+    }
+
+    /// Kafka responds before all its brokers have the change, and a broker that starts now would reject the old values.
+    async fn wait_until_shown(&self, alterations: &[Alteration]) {
         let deadline = Instant::now() + self.request_max;
         while self.shows(alterations).await.is_ok_and(|shown| !shown) && Instant::now() < deadline {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
-        Ok(())
     }
 
     async fn shows(&self, alterations: &[Alteration]) -> Result<bool, DescribeError> {
@@ -259,6 +287,22 @@ impl Admin {
         offsets.add_partition_offset(topic, partition, Offset::Offset(offset))?;
         let deleted = self.served().delete_records(&offsets, &self.options()).await?;
         deleted.elements().iter().try_for_each(TopicPartitionListElem::error)
+    }
+
+    /// Checks that records of `topic` can be deleted. It deletes those below offset 0, which are none.
+    ///
+    /// # Errors
+    ///
+    /// [`TrimError`] as described there.
+    pub async fn check_trim(&self, topic: &str) -> Result<(), TrimError> {
+        let Err(error) = self.delete_records(topic, 0, 0).await else { return Ok(()) };
+        Err(match error.rdkafka_error_code().or(admin_code(&error)) {
+            Some(code) if is_forbidden(code) => TrimError::Forbidden { topic: topic.to_owned() },
+            Some(RDKafkaErrorCode::UnsupportedFeature | RDKafkaErrorCode::UnsupportedVersion) => {
+                TrimError::Unsupported
+            }
+            Some(_) | None => TrimError::Request(error),
+        })
     }
 
     /// Waits until every partition of `topics` has a leader, at most for `limit`. Right after its creation a topic can
@@ -312,6 +356,11 @@ fn describe_error(operation: &'static str, topic: &str, code: RDKafkaErrorCode) 
         true => DescribeError::Forbidden { operation, resource: format!("topic {topic}") },
         false => DescribeError::Request(KafkaError::AdminOp(code)),
     }
+}
+
+/// `rdkafka_error_code` returns nothing for a failed admin request.
+fn admin_code(error: &KafkaError) -> Option<RDKafkaErrorCode> {
+    if let KafkaError::AdminOp(code) = error { Some(*code) } else { None }
 }
 
 fn is_forbidden(code: RDKafkaErrorCode) -> bool {

@@ -18,7 +18,7 @@ mod statistics;
 mod topics;
 mod transactions;
 
-pub use admin::{Admin, CreateError, DeleteError, DescribeError};
+pub use admin::{Admin, CreateError, DeleteError, DescribeError, TrimError};
 pub use admission::NotAdmitted;
 pub use consumer::{
     Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, meet_leader, restore_sight, serve,

@@ -152,31 +152,55 @@ pub async fn ensure_topics(
             }
         }
         alter(&admin, settings, &mut report).await?;
-    }
-    let connection = settings.connection_of_tools();
-    for command in commands(&report.improvements, &connection) {
-        tracing::info!(command, "Kafka would compact topics earlier with other settings");
+    } else {
+        suggest(settings, &report.improvements);
     }
     TopicsError::check(settings, &report)
 }
 
-/// Makes the changes of `report`, and takes out those that Kafka accepted.
+/// Logs one command for each setting, because Kafka rejects a whole command if it rejects one of its settings.
+fn suggest(settings: &ClientSettings, improvements: &[Alteration]) {
+    let mut single = Vec::new();
+    for improvement in improvements {
+        for (key, value) in &improvement.settings {
+            single.push(Alteration { settings: [(*key, value.clone())].into(), ..improvement.clone() });
+        }
+    }
+    for command in commands(&single, &settings.connection_of_tools()) {
+        tracing::info!(command, "Kafka would compact topics earlier with other settings");
+    }
+}
+
+/// Makes the changes of `report`, and removes the required ones from it if Kafka accepted them.
 async fn alter(
     admin: &Admin,
     settings: &ClientSettings,
     report: &mut TopicReport,
 ) -> Result<(), TopicsError> {
-    for changes in [&mut report.alterations, &mut report.improvements] {
-        match admin.alter(changes).await {
-            Ok(()) => {
-                for Alteration { topic, settings, .. } in changes.drain(..) {
-                    tracing::info!(topic, ?settings, "settings of a Kafka topic changed");
-                }
+    match admin.alter(&report.alterations).await {
+        Ok(()) => {
+            for Alteration { topic, settings, .. } in report.alterations.drain(..) {
+                tracing::info!(topic, ?settings, "settings of a Kafka topic changed");
             }
-            // Not everybody may do that. Whether the broker can start without it shows in the report.
-            Err(error @ CreateError::Alteration { .. }) => tracing::warn!(%error),
-            Err(error) => return Err(TopicsError::create(settings, error)),
         }
+        // Not everybody may do that. Whether the broker can start without it shows in the report.
+        Err(error @ CreateError::Alteration { .. }) => tracing::warn!(%error),
+        Err(error) => return Err(TopicsError::create(settings, error)),
+    }
+    let optional = [report.shortfalls.as_slice(), &report.improvements].concat();
+    let rejected = admin.improve(&optional).await;
+    for Alteration { topic, settings, .. } in &optional {
+        if rejected.iter().all(|rejection| rejection.topic != *topic) {
+            tracing::info!(topic, ?settings, "settings of a Kafka topic changed");
+        }
+    }
+    for Alteration { topic, settings, reasons } in rejected {
+        tracing::warn!(
+            topic,
+            ?settings,
+            reason = reasons.join("; "),
+            "Kafka rejected optional topic settings"
+        );
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
-use tidemill_contract::topics::TopicReport;
+use tidemill_contract::topics::{Alteration, TopicReport};
 use tidemill_kafka::{
     Admin, ClientSettings, CreateError, DeleteError, DescribeError, KafkaError, observe_topics,
 };
@@ -27,6 +27,8 @@ const REUSE_SILENCE: Duration = Duration::from_secs(5);
 /// What was seen of the topics `topics`.
 struct Look {
     access: KafkaAccess,
+    /// Of the cluster that the topics belong to.
+    names: Topics,
     topics: Vec<String>,
     at: Instant,
     seen: KafkaObservation,
@@ -67,7 +69,7 @@ impl KafkaObserver {
         if let Some(look) = self.looks.lock().iter().find(is_known) {
             return look.seen.clone();
         }
-        let (wanted, names) = (topics.clone(), names.clone());
+        let (wanted, of_cluster, names) = (topics.clone(), names.clone(), names.clone());
         let describe = move |admin: &Admin, settings: &ClientSettings, handle: &Handle| {
             let described = handle.block_on(observe_topics(admin, settings, &names, &wanted));
             described.map_err(|error| reason(error, settings, &names))
@@ -79,17 +81,29 @@ impl KafkaObserver {
         };
         let mut looks = self.looks.lock();
         looks.retain(Look::is_fresh);
-        looks.push(Look { access: access.clone(), topics, at: Instant::now(), seen: seen.clone() });
+        let at = Instant::now();
+        looks.push(Look { access: access.clone(), names: of_cluster, topics, at, seen: seen.clone() });
         seen
     }
 
+    /// Drops the cached topics of one cluster. A cached failure stays, because repeating it takes seconds.
+    pub fn forget(&self, names: &Topics) {
+        let is_dropped =
+            |look: &Look| look.names == *names && matches!(look.seen, KafkaObservation::Reached { .. });
+        self.looks.lock().retain(|look| !is_dropped(look));
+    }
+
     /// Creates the missing topics of `report` and makes its alterations. A topic that exists already counts as created,
-    /// and the next look compares it.
+    /// and the next look compares it. Returns the shortfalls and improvements that Kafka rejected.
     ///
     /// # Errors
     ///
     /// [`CreateError`]; what was done stays, and trying again is safe.
-    pub async fn change(&self, access: &KafkaAccess, report: TopicReport) -> Result<(), CreateError> {
+    pub async fn change(
+        &self,
+        access: &KafkaAccess,
+        report: TopicReport,
+    ) -> Result<Vec<Alteration>, CreateError> {
         let change = move |admin: &Admin, _: &ClientSettings, handle: &Handle| {
             handle.block_on(change_topics(admin, &report))
         };
@@ -145,17 +159,13 @@ fn reason(error: DescribeError, settings: &ClientSettings, names: &Topics) -> St
     }
 }
 
-async fn change_topics(admin: &Admin, report: &TopicReport) -> Result<(), CreateError> {
-    let TopicReport { missing, alterations, improvements, problems: _ } = report;
+async fn change_topics(admin: &Admin, report: &TopicReport) -> Result<Vec<Alteration>, CreateError> {
+    let TopicReport { missing, alterations, shortfalls, improvements, problems: _ } = report;
     if !missing.is_empty() {
         admin.create(missing).await?;
         // So that the next look does not miss them. They are created, whatever comes of the wait.
         let _ = admin.wait_for_leaders(missing, REQUEST_MAX).await;
     }
     admin.alter(alterations).await?;
-    // Some Kafkas do not let their users choose these settings. The cluster works without them.
-    if let Err(error) = admin.alter(improvements).await {
-        tracing::debug!(%error, "a Kafka topic keeps settings that make takeovers slower");
-    }
-    Ok(())
+    Ok(admin.improve(&[shortfalls.as_slice(), improvements].concat()).await)
 }

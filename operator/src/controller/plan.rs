@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeSet;
 use tidemill_contract::names;
-use tidemill_contract::topics::TopicReport;
+use tidemill_contract::topics::{Alteration, TopicReport};
 
 /// What happens to the brokers in this pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +63,8 @@ pub struct Plan {
     pub certificates: Option<CertificatePlan>,
     /// Topics that are missing or differ from the spec.
     pub topics: TopicReport,
+    /// Optional topic settings that Kafka rejected in this pass.
+    pub rejected_settings: Vec<Alteration>,
     /// What is wrong with the Secrets and ConfigMaps of listeners, `auth` and `acl`.
     pub unusable_files: Vec<String>,
     /// Running brokers keep their config and image, because they could not start with their topics or Secrets.
@@ -104,6 +106,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         granted_leases: granted_leases.into_iter().collect(),
         certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
         topics: topic_report(cluster, observed),
+        rejected_settings: Vec::new(),
         unusable_files: read_files(cluster, &observed.access).faults,
         holds_brokers: false,
         streams: None,
@@ -115,8 +118,9 @@ impl Plan {
     /// Whether the operator has to create or alter topics, and the spec lets it.
     #[must_use]
     pub fn changes_topics(&self, cluster: &ValidatedCluster) -> bool {
-        let TopicReport { missing, alterations, improvements, problems: _ } = &self.topics;
-        let differ = !(missing.is_empty() && alterations.is_empty() && improvements.is_empty());
+        let TopicReport { missing, alterations, shortfalls, improvements, problems: _ } = &self.topics;
+        let differ = !missing.is_empty()
+            || [alterations, shortfalls, improvements].iter().any(|list| !list.is_empty());
         differ && manages_topics(cluster)
     }
 

@@ -22,6 +22,7 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_contract::topics::Alteration;
 use tidemill_crds::{MqttCluster, MqttClusterStatus, condition};
 use tidemill_kafka::CreateError;
 use tokio::sync::Semaphore;
@@ -200,9 +201,15 @@ async fn change_topics(
         return Ok(());
     }
     match context.kafka.change(access, plan.topics.clone()).await {
-        Ok(()) => {
+        Ok(rejected) => {
             plan.topics.alterations.clear();
             plan.topics.improvements.clear();
+            let is_rejected = |low: &Alteration| {
+                let mut of_topic = rejected.iter().filter(|rejection| rejection.topic == low.topic);
+                of_topic.any(|rejection| rejection.settings.keys().any(|key| low.settings.contains_key(key)))
+            };
+            plan.topics.shortfalls.retain(is_rejected);
+            plan.rejected_settings = rejected;
             Ok(())
         }
         // Somebody else has to do it: the status says what.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tidemill_contract::names::Topics;
 use tidemill_contract::streams::MadeStream;
 use tidemill_contract::topics::{
-    self, ObservedTopic, Topic, TopicId, TopicNumbers, TopicReport, commands, compare_topics,
+    self, Alteration, ObservedTopic, Topic, TopicId, TopicNumbers, TopicReport, commands, compare_topics,
 };
 use tidemill_crds::{TopicManagement, TopicStatus};
 
@@ -118,6 +118,15 @@ pub fn refusal(report: &TopicReport, connection: &str) -> Option<String> {
         message = format!("{message}. This helps: {}", commands.join("; "));
     }
     (!message.is_empty()).then_some(message)
+}
+
+/// What to append to a message about the topics if Kafka rejected optional settings.
+pub(crate) fn rejections(rejected: &[Alteration]) -> String {
+    let describe = |Alteration { topic, settings, reasons }: &Alteration| {
+        let keys: Vec<_> = settings.keys().copied().collect();
+        format!("; Kafka rejected {} for {topic}: {}", keys.join(", "), reasons.join(", "))
+    };
+    rejected.iter().map(describe).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What the topics of a cluster lack, and whether it can be mended.
 
-use super::{ObservedTopic, TRANSACTION_STATE, Topic};
+use super::{FALLBACK_SEGMENT_BYTES_MAX, ObservedTopic, TRANSACTION_STATE, Topic};
 use std::collections::BTreeMap;
 
 /// The differences between the desired and the present topics.
@@ -10,6 +10,8 @@ pub struct TopicReport {
     pub missing: Vec<Topic>,
     /// Settings that brokers insist on.
     pub alterations: Vec<Alteration>,
+    /// Settings below the [`Topic::minimums`]. Brokers accept the topics and report them.
+    pub shortfalls: Vec<Alteration>,
     /// Settings with which the cluster does better. Brokers accept the topics as they are.
     pub improvements: Vec<Alteration>,
     /// Why brokers refuse the existing topics though no setting of a topic would help, one sentence each.
@@ -55,6 +57,20 @@ impl TopicReport {
     pub fn refusals(&self) -> Vec<String> {
         let reasons = self.alterations.iter().flat_map(|alteration| &alteration.reasons);
         self.problems.iter().chain(reasons).cloned().collect()
+    }
+
+    /// Describes the shortfalls, with the commands that correct them. `connection` is as for [`commands`].
+    #[must_use]
+    pub fn shortfall(&self, connection: &str) -> Option<String> {
+        let reasons: Vec<_> =
+            self.shortfalls.iter().flat_map(|shortfall| shortfall.reasons.clone()).collect();
+        (!reasons.is_empty()).then(|| {
+            format!(
+                "{}, so a retained message can return to an old value after a failure. Run: {}",
+                reasons.join("; "),
+                commands(&self.shortfalls, connection).join("; ")
+            )
+        })
     }
 }
 
@@ -117,7 +133,9 @@ fn compare_topic(topic: &Topic, existing: &ObservedTopic, report: &mut TopicRepo
     }
     report.problems.extend(few_replicas(name, topic, existing));
     let mut needed = Alteration::between(name, &topic.settings, existing);
-    let mut better = Alteration::between(name, &topic.preferences, existing);
+    let mut preferences = topic.preferences.clone();
+    preferences.retain(|key, _| !topic.minimums.contains(key));
+    let mut better = Alteration::between(name, &preferences, existing);
     // With more than there are replicas nothing could be written at all.
     if let Some(wanted) = needed.settings.get("min.insync.replicas")
         && wanted.parse().is_ok_and(|wanted: usize| wanted > existing.replication_factor)
@@ -125,6 +143,7 @@ fn compare_topic(topic: &Topic, existing: &ObservedTopic, report: &mut TopicRepo
         needed.settings.remove("min.insync.replicas");
     }
     compare_segments(topic, existing, &mut needed, &mut better);
+    report.shortfalls.extend(compare_minimums(topic, existing, &mut better));
     if needed.settings.is_empty() {
         report.problems.append(&mut needed.reasons);
     } else {
@@ -146,6 +165,32 @@ impl Alteration {
         }
         alteration
     }
+}
+
+/// Finds the settings that are below their minimum. Kafka rejects a maximum compaction lag below the minimum lag, so both
+/// are kept consistent.
+fn compare_minimums(topic: &Topic, existing: &ObservedTopic, better: &mut Alteration) -> Option<Alteration> {
+    const LAG_MIN: &str = "min.compaction.lag.ms";
+    const LAG_MAX: &str = "max.compaction.lag.ms";
+    let found = |key: &str| existing.settings.get(key)?.parse::<u64>().ok();
+    let wanted = |key: &str| topic.preferences.get(key)?.parse::<u64>().ok();
+    let name = &topic.name;
+    let mut low = Alteration { topic: name.clone(), settings: BTreeMap::new(), reasons: Vec::new() };
+    for key in topic.minimums {
+        if let (Some(found), Some(wanted)) = (found(key), wanted(key))
+            && found < wanted
+        {
+            low.settings.insert(key, wanted.to_string());
+            low.reasons.push(format!("{name} has {key}={found}, less than {wanted}"));
+        }
+    }
+    if low.settings.contains_key(LAG_MIN) && found(LAG_MAX).is_some_and(|max| Some(max) < wanted(LAG_MIN)) {
+        low.settings.extend(wanted(LAG_MAX).map(|max| (LAG_MAX, max.to_string())));
+    }
+    if topic.minimums.contains(&LAG_MIN) && found(LAG_MIN) > wanted(LAG_MAX) {
+        better.settings.remove(LAG_MAX);
+    }
+    (!low.settings.is_empty()).then_some(low)
 }
 
 fn few_replicas(name: &str, topic: &Topic, existing: &ObservedTopic) -> Option<String> {
@@ -174,12 +219,13 @@ fn compare_segments(
     let allowed = number(existing.settings.get("max.message.bytes")).unwrap_or_default();
     let wanted = preferred.max(allowed);
     let name = &topic.name;
+    let is_fallback = existing.own_settings.contains(KEY) && found <= FALLBACK_SEGMENT_BYTES_MAX;
     if found < record {
         needed.settings.insert(KEY, wanted.to_string());
         needed
             .reasons
             .push(format!("{name} has {KEY}={found}, less than the {record} of the largest record"));
-    } else if found > wanted {
+    } else if found > wanted && !is_fallback {
         better.settings.insert(KEY, wanted.to_string());
         better.reasons.push(format!("{name} has {KEY}={found}, more than {wanted}"));
     }
@@ -391,6 +437,27 @@ mod tests {
                 "segment.ms"
             ]
         );
+    }
+
+    #[test]
+    fn the_retained_topic_may_exceed_its_minimums_and_is_reported_below_them() {
+        let report = |settings: &[(&str, &str)]| {
+            let mut observed = all_created();
+            set(observed.get_mut("messaging.demo.retained").unwrap(), settings);
+            compare_topics(&desired(), &observed)
+        };
+
+        let low = report(&[("min.compaction.lag.ms", "0"), ("delete.retention.ms", "1000")]);
+        let high = report(&[
+            ("min.compaction.lag.ms", "86400000"),
+            ("max.compaction.lag.ms", "172800000"),
+            ("delete.retention.ms", "604800000"),
+        ]);
+
+        assert!(low.refusals().is_empty(), "brokers of an existing cluster still start");
+        let message = low.shortfall("").unwrap();
+        assert!(message.contains("delete.retention.ms=86400000,min.compaction.lag.ms=900000"), "{message}");
+        assert_eq!(high, TopicReport::default());
     }
 
     #[test]

@@ -112,6 +112,10 @@ impl Group {
     pub(super) fn handle_trimmed(&mut self, partition: Partition, result: Result<(), ReadError>) {
         match result {
             Ok(()) => debug!(partition = partition.0, "log trimmed"),
+            // The text of this error is about reading.
+            Err(ReadError::Unavailable { reason, .. }) => {
+                warn!(partition = partition.0, error = reason, "log was not trimmed");
+            }
             Err(error) => warn!(partition = partition.0, %error, "log was not trimmed"),
         }
     }

@@ -214,9 +214,8 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
             return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka cannot be asked");
         }
     }
-    if let Some(refusal) =
-        topics::refusal(&plan.topics, &format!("--bootstrap-server {}", kafka.bootstrap_servers))
-    {
+    let connection = format!("--bootstrap-server {}", kafka.bootstrap_servers);
+    if let Some(refusal) = topics::refusal(&plan.topics, &connection) {
         return finding(ConditionStatus::False, "Mismatch", &refusal);
     }
     if !plan.topics.missing.is_empty() {
@@ -230,10 +229,15 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
             }
         };
     }
-    match kafka.replication_factor {
-        1 => finding(ConditionStatus::True, "SingleReplica", NOT_POWER_LOSS_DURABLE),
-        _ => finding(ConditionStatus::True, "AsSpecified", "all topics are as specified"),
+    let rejected = topics::rejections(&plan.rejected_settings);
+    if let Some(shortfall) = plan.topics.shortfall(&connection) {
+        return finding(ConditionStatus::False, "BelowMinimum", &(shortfall + &rejected));
     }
+    let (reason, message) = match kafka.replication_factor {
+        1 => ("SingleReplica", NOT_POWER_LOSS_DURABLE),
+        _ => ("AsSpecified", "all topics are as specified"),
+    };
+    finding(ConditionStatus::True, reason, &format!("{message}{rejected}"))
 }
 
 fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
