@@ -227,6 +227,9 @@ spec:
                           rule: "!(self in [7883, 8080, 8081])"
                     type: object
                 type: object
+              allowRollback:
+                description: "Keeps storage format 1, so that `image` can be set back to the previous release. Features that need format 2 wait. It has no effect once format 2 is active. A change restarts the brokers one by one. Default: false."
+                type: boolean
               auth:
                 description: "Who may connect. Default: `MqttUser` resources, and one generated user whose Secret the status names. With `{}` only `MqttUser` resources."
                 properties:
@@ -656,7 +659,7 @@ spec:
                   message: "syncIntervalMs only has a meaning with durability: interval"
                   rule: "!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')"
               image:
-                description: "Image of the brokers. Default: the operator's default image at the creation of the cluster. It stays the same when the operator is upgraded, so that no broker restarts."
+                description: "Image of the brokers. Default: the operator's default image at the creation of the cluster. It stays the same when the operator is upgraded, so that no broker restarts. If the key is removed, the cluster returns to the last image that all its brokers ran."
                 maxLength: 512
                 minLength: 1
                 type: string
@@ -1178,6 +1181,96 @@ spec:
               paused:
                 description: Stops all changes by the operator. It still reports the status.
                 type: boolean
+              pod:
+                description: Scheduling, pull secrets, metadata, environment and volumes of the broker pods. A change restarts the brokers one by one.
+                properties:
+                  affinity:
+                    description: "Affinity, as in a Pod. Default: brokers prefer different zones. A `podAntiAffinity` replaces that default."
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  annotations:
+                    additionalProperties:
+                      description: A value of a map.
+                      maxLength: 4096
+                      minLength: 0
+                      type: string
+                    description: Additional annotations of the pods.
+                    type: object
+                  env:
+                    description: Additional environment variables of the broker container, as in a Pod.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 128
+                    type: array
+                  imagePullSecrets:
+                    description: Secrets in the cluster's namespace with credentials for the registry of the broker image.
+                    items:
+                      description: A Secret with registry credentials.
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                  labels:
+                    additionalProperties:
+                      description: A value of a map.
+                      maxLength: 4096
+                      minLength: 0
+                      type: string
+                    description: Additional labels of the pods.
+                    type: object
+                  nodeSelector:
+                    additionalProperties:
+                      description: A value of a map.
+                      maxLength: 4096
+                      minLength: 0
+                      type: string
+                    description: Labels that a node must have to run a broker.
+                    type: object
+                  priorityClassName:
+                    description: Name of a PriorityClass. The `system-` classes are rejected.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  serviceAccountAnnotations:
+                    additionalProperties:
+                      description: A value of a map.
+                      maxLength: 4096
+                      minLength: 0
+                      type: string
+                    description: Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker.
+                    type: object
+                  tolerations:
+                    description: Tolerations, as in a Pod.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  volumeMounts:
+                    description: Mounts of `pod.volumes` in the broker container, as in a Pod.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  volumes:
+                    description: Additional volumes, as in a Pod. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are allowed. The operator's chart can allow more with `extraVolumeTypes`.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 32
+                    type: array
+                type: object
               replicas:
                 default: 3
                 description: Number of brokers, 1 to 64.
@@ -1186,7 +1279,7 @@ spec:
                 minimum: 1
                 type: integer
               resources:
-                description: CPU and memory of each broker.
+                description: "CPU and memory of each broker. Default: requests of 100m and 256Mi, and no limits. `{}` requests nothing."
                 properties:
                   claims:
                     description: "Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.\n\nThis field depends on the DynamicResourceAllocation feature gate.\n\nThis field is immutable. It can only be set for containers."
@@ -1657,6 +1750,22 @@ spec:
               selector:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string
+              storageFormat:
+                description: The storage format, according to the member leases. Absent without leases, and until a broker has joined.
+                properties:
+                  active:
+                    description: "The format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 does not start."
+                    maximum: 65535
+                    minimum: 0
+                    type: integer
+                  waitingFor:
+                    description: "What the switch to the next format waits for: older brokers by name, or `allowRollback`."
+                    items:
+                      type: string
+                    type: array
+                required:
+                - active
+                type: object
               streams:
                 description: The streams of the spec.
                 items:

@@ -133,6 +133,7 @@ const CONTROLLER: &[&str] = &[
     "names",
     "platform",
     "validate",
+    "pod",
     "rules",
     "broker_config",
 ];

@@ -9,8 +9,13 @@ image:
 # Default: tidemill/broker with the chart's appVersion.
 brokerImage: ""
 
-# Secrets with credentials for the operator's image.
+# Secrets with credentials for the operator's image, as in `[{name: registry}]`. Broker pods use spec.pod.imagePullSecrets
+# of their MqttCluster.
 imagePullSecrets: []
+
+# Volume types that spec.pod.volumes may use besides configMap, secret, emptyDir and downwardAPI, such as csi or projected.
+# Every user who may write an MqttCluster can then mount them. hostPath gives these users access to the nodes.
+extraVolumeTypes: []
 
 # Namespaces whose MqttClusters are reconciled. Empty: all of them, with a ClusterRole, which lets the operator read and
 # write every Secret of the Kubernetes cluster (it keeps certificates in them). Name the namespaces to have a Role in each.

@@ -6,6 +6,7 @@ pub(crate) mod auth;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
+pub(crate) mod pod;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shared;
@@ -19,6 +20,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
 use listener::Listener;
+use pod::PodSettings;
 use serde::{Deserialize, Serialize};
 use sessions::Sessions;
 use settings::{Limits, Membership, Mqtt, Storage};
@@ -93,7 +95,8 @@ use stream::Stream;
 #[serde(rename_all = "camelCase")]
 pub struct MqttClusterSpec {
     /// Image of the brokers. Default: the operator's default image at the creation of the cluster. It stays the same
-    /// when the operator is upgraded, so that no broker restarts.
+    /// when the operator is upgraded, so that no broker restarts. If the key is removed, the cluster returns to the last
+    /// image that all its brokers ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
@@ -151,12 +154,20 @@ pub struct MqttClusterSpec {
     /// Lease timings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
-    /// CPU and memory of each broker.
+    /// CPU and memory of each broker. Default: requests of 100m and 256Mi, and no limits. `{}` requests nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// The volume of each broker: a volume claim with `embedded`, an emptyDir with `kafka`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
+    /// Scheduling, pull secrets, metadata, environment and volumes of the broker pods. A change restarts the brokers one
+    /// by one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodSettings>,
+    /// Keeps storage format 1, so that `image` can be set back to the previous release. Features that need format 2 wait.
+    /// It has no effect once format 2 is active. A change restarts the brokers one by one. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_rollback: bool,
     /// Stops all changes by the operator. It still reports the status.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,

@@ -24,11 +24,13 @@ pub use cluster::listener::{
     CertificateName, ClientCertificates, IpFamilyPolicy, Listener, ListenerProtocol, ListenerService,
     ListenerTls, ServiceType, TrafficPolicy,
 };
+pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};
 pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use cluster::settings::{Limits, Membership, Mqtt, Storage, Text};
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
-    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, StreamStatus, TopicStatus, condition,
+    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, StorageFormatStatus, StreamStatus,
+    TopicStatus, condition,
 };
 pub use cluster::stream::{Stream, StreamArchive, StreamRetention};
 pub use cluster::{MqttCluster, MqttClusterSpec};

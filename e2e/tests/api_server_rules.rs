@@ -3,6 +3,10 @@
 //! Needs `TIDEMILL_E2E_KUBECONFIG`, a kubeconfig with the right to create definitions and namespaces.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod api_server_rules {
+    mod operator;
+}
+
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;

@@ -3,12 +3,15 @@
 //! `make test` installs the operator and the charts before; each test applies its own `MqttCluster`.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use k8s_openapi::api::core::v1::Pod;
 use std::time::{Duration, Instant};
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load, Verdict};
 use tidemill_e2e::environment::{is_soak, kafka};
-use tidemill_e2e::kubernetes::{apply, broker_pods, client, kill_pod, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::kubernetes::{
+    apply, broker_pods, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready,
+};
 use tidemill_e2e::mosquitto::{Subscriber, publish};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{Admin, ClientSettings};
@@ -121,4 +124,56 @@ async fn audit_one_kill(kube: &kube::Client, cluster: &str, victim: &str) -> any
     wait_for_brokers(kube, NAMESPACE, cluster, 3, Some(&uid)).await?;
     println!("figure: three ready brokers again {:.1} s after the kill", killed.elapsed().as_secs_f64());
     audit.finish(Duration::from_secs(40)).await
+}
+
+/// One broker with additions to its pod. `more` has further lines of the spec.
+fn custom_yaml(more: &str) -> String {
+    let pod = "  pod:\n\
+               \x20   labels: {team: iot}\n\
+               \x20   nodeSelector: {kubernetes.io/os: linux}\n\
+               \x20   env: [{name: TIDEMILL_LOG, value: info}]\n\
+               \x20   volumes: [{name: scratch, emptyDir: {}}]\n\
+               \x20   volumeMounts: [{name: scratch, mountPath: /scratch}]\n";
+    let base = cluster_yaml().replace("{name: pods}", "{name: custom}").replace("replicas: 3", "replicas: 1");
+    format!("{base}    partitions: 2\n{pod}{more}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_with_spec_pod_recovers_from_a_wrong_image_and_from_being_applied_again()
+-> anyhow::Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(240);
+    let kube = client().await?;
+    let pods = kube::Api::<Pod>::namespaced(kube.clone(), NAMESPACE);
+    let name = apply(&kube, NAMESPACE, &custom_yaml("")).await?;
+    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    let pod = serde_json::to_value(pods.get("custom-0").await?)?;
+    assert_eq!(pod["metadata"]["labels"]["team"], "iot");
+    assert_eq!(pod["spec"]["nodeSelector"]["kubernetes.io/os"], "linux");
+    assert!(pod["spec"]["containers"][0]["volumeMounts"].to_string().contains("/scratch"), "{pod}");
+    assert_eq!(pod["status"]["qosClass"], "Burstable");
+
+    // An invalid name, so that the kubelet asks no registry.
+    apply(&kube, NAMESPACE, &custom_yaml("  image: localhost/NO-SUCH-IMAGE\n")).await?;
+    let is_stuck = async || {
+        let pod = serde_json::to_value(pods.get("custom-0").await?)?;
+        let state = &pod["status"]["containerStatuses"][0]["state"];
+        ensure!(state["waiting"]["reason"] == "InvalidImageName", "{state}");
+        Ok(Some(()))
+    };
+    until("a pod with the wrong image", PATIENCE, is_stuck).await?;
+    apply(&kube, NAMESPACE, &custom_yaml("")).await?;
+    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    let before = wait_for_brokers(&kube, NAMESPACE, &name, 1, None).await?;
+
+    kubectl("delete mqttcluster custom", "").await?;
+    let applied = Instant::now();
+    apply(&kube, NAMESPACE, &custom_yaml("")).await?;
+    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    println!("figure: delete and apply to Ready: {:.1} s", applied.elapsed().as_secs_f64());
+    let after = wait_for_brokers(&kube, NAMESPACE, &name, 1, Some(&before[0].uid)).await?;
+    let is_served = async || publish(&after[0].mqtt, "news/again", "served", 1, &[]).await.map(Some);
+    until("a publish", PATIENCE, is_served).await?;
+
+    kubectl("delete mqttcluster custom --wait=false", "").await?;
+    Ok(())
 }

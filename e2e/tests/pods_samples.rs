@@ -1,5 +1,5 @@
-//! The sample Kafka and the smallest sample cluster, applied as they are. Only Kafka's image is another one, made of the
-//! same jars, because the local cluster reaches no registry.
+//! The sample Kafka and the smallest sample cluster, applied as they are. Only Kafka's CPU request and image differ. The
+//! image is made of the same jars, because the local cluster reaches no registry.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::time::Duration;
@@ -14,7 +14,9 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_the_sample_kafka_loses_nothing_when_a_node_of_it_is_replaced() {
-    kubectl("apply -f -", &KAFKA.replace("apache/kafka:", "localhost/tidemill-kafka:")).await.unwrap();
+    // A node with two cores also has to fit the requests of the brokers.
+    let kafka = KAFKA.replace("apache/kafka:", "localhost/tidemill-kafka:").replace("cpu: 500m", "cpu: 100m");
+    kubectl("apply -f -", &kafka).await.unwrap();
     let rolled_out = "rollout status statefulset/kafka --namespace kafka --timeout=300s";
     kubectl(rolled_out, "").await.unwrap();
     let kube = client().await.unwrap();

@@ -12,6 +12,7 @@ pub(crate) mod names;
 pub mod ownership;
 pub mod plan;
 pub mod platform;
+pub mod pod;
 pub mod reconcile;
 pub mod rules;
 pub mod status;
@@ -91,7 +92,7 @@ pub async fn run(
     let passes = Arc::new(Passes { context: context.clone(), failures: Mutex::default() });
     let client = context.client.clone();
     let (reader, writer) = reflector::store::<Guarded>();
-    let clusters = watcher(scope.api::<Guarded>(&client), watcher::Config::default().any_semantic())
+    let clusters = watcher(scope.api::<Guarded>(&client), watcher::Config::default())
         .backoff(WatchPause)
         .reflect(writer)
         .inspect_ok({
@@ -225,7 +226,7 @@ async fn reconcile_guarded(guarded: Arc<Guarded>, passes: Arc<Passes>) -> Result
             return Ok(Action::await_change());
         }
     };
-    let again = reconcile::reconcile(cluster, &passes.context).instrument(span).await?;
+    let again = Box::pin(reconcile::reconcile(cluster, &passes.context)).instrument(span).await?;
     passes.failures.lock().remove(&ObjectRef::from_obj(guarded.as_ref()));
     Ok(again.map_or_else(Action::await_change, Action::requeue))
 }

@@ -43,6 +43,10 @@ enum Command {
             default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION"))
         )]
         broker_image: String,
+        /// Allow this volume type in spec.pod.volumes, such as csi; may be repeated. Always allowed: configMap, secret,
+        /// emptyDir and downwardAPI.
+        #[arg(long = "extra-volume-type", value_name = "TYPE")]
+        extra_volume_types: Vec<String>,
         /// Address of /healthz, /readyz and /metrics.
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
         admin: SocketAddr,
@@ -75,9 +79,9 @@ fn main() -> anyhow::Result<()> {
             print!("{}---\n{}", tidemill_crds::mqtt_cluster_yaml(), tidemill_crds::mqtt_user_yaml());
             Ok(())
         }
-        Command::Run { watch_namespaces, broker_image, admin } => {
+        Command::Run { watch_namespaces, broker_image, extra_volume_types, admin } => {
             start_logging()?;
-            runtime.block_on(run(watch_namespaces, broker_image, admin))
+            runtime.block_on(run(watch_namespaces, broker_image, extra_volume_types, admin))
         }
         Command::Leases { config, members, new_cluster } => {
             let history = if new_cluster { History::New } else { History::Unknown };
@@ -106,7 +110,12 @@ fn start_logging() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn run(watch_namespaces: Vec<String>, broker_image: String, admin: SocketAddr) -> anyhow::Result<()> {
+async fn run(
+    watch_namespaces: Vec<String>,
+    broker_image: String,
+    extra_volume_types: Vec<String>,
+    admin: SocketAddr,
+) -> anyhow::Result<()> {
     let scopes: Vec<_> = match watch_namespaces.is_empty() {
         true => vec![Scope::AllNamespaces],
         false => watch_namespaces.into_iter().map(Scope::Namespace).collect(),
@@ -122,6 +131,7 @@ async fn run(watch_namespaces: Vec<String>, broker_image: String, admin: SocketA
         client,
         kafka: KafkaObserver::default(),
         default_image: broker_image,
+        extra_volume_types,
         platform,
         hashing: tokio::sync::Semaphore::new(1),
         metrics: metrics.clone(),

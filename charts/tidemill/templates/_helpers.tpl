@@ -55,7 +55,7 @@ the grant: get, list, watch and update of leases, and get, list and watch of pod
   verbs: [get, list, watch, create, update]
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, delete]
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create, patch]

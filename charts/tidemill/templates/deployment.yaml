@@ -54,6 +54,10 @@ spec:
             - --watch-namespace
             - {{ . | quote }}
             {{- end }}
+            {{- range .Values.extraVolumeTypes }}
+            - --extra-volume-type
+            - {{ . | quote }}
+            {{- end }}
           env:
             - name: TIDEMILL_LOG
               value: {{ .Values.logLevel | quote }}

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub mod condition {
     /// Every broker is ready and runs the spec, and nothing is degraded.
     pub const READY: &str = "Ready";
-    /// At least one broker is ready: clients can connect.
+    /// At least one broker is ready and at least one partition group has an owner: clients can connect.
     pub const AVAILABLE: &str = "Available";
     /// Brokers are being added, removed or replaced.
     pub const PROGRESSING: &str = "Progressing";
@@ -71,6 +71,9 @@ pub struct MqttClusterStatus {
     /// Ownership of the partition groups. Absent without leases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<PartitionGroupsStatus>,
+    /// The storage format, according to the member leases. Absent without leases, and until a broker has joined.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_format: Option<StorageFormatStatus>,
     /// Conditions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -144,4 +147,15 @@ pub struct PartitionGroupsStatus {
     pub owned: i32,
     /// Groups without an owner.
     pub unowned: i32,
+}
+
+/// The format in which the brokers store data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StorageFormatStatus {
+    /// The format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 does not start.
+    pub active: u16,
+    /// What the switch to the next format waits for: older brokers by name, or `allowRollback`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_for: Vec<String>,
 }

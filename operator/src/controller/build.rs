@@ -6,6 +6,7 @@ pub(crate) mod config_map;
 pub(crate) mod disruption;
 pub(crate) mod files;
 pub(crate) mod leases;
+mod pod;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod stateful_set;

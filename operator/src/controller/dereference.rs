@@ -1,4 +1,4 @@
-//! All reads of a pass. They go to the API server and to Kafka, not to a cache: no decision rests on outdated objects.
+//! All reads of a pass. They go to the API server, not to a cache. Kafka's response is cached for some seconds.
 
 pub mod access;
 
@@ -67,6 +67,15 @@ pub async fn dereference(
     cluster: &ValidatedCluster,
     status: Option<&MqttClusterStatus>,
 ) -> Result<Observed, kube::Error> {
+    // The ids of topics are recorded permanently, and a new spec may restart brokers. Neither may rest on cached topics.
+    let is_settled = status.is_some_and(|status| {
+        !status.topics.is_empty() && status.observed_generation == Some(cluster.generation)
+    });
+    if let Store::Kafka { topics, .. } = &cluster.store
+        && !is_settled
+    {
+        kafka.forget(topics);
+    }
     let namespace = cluster.namespace.as_str();
     let of_cluster = ListParams::default().labels(&format!("{}={}", names::LABEL_CLUSTER, cluster.name));
     let stateful_sets = Api::<StatefulSet>::namespaced(client.clone(), namespace);

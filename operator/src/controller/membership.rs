@@ -19,6 +19,28 @@ pub struct MemberObservation {
     pub troubles: Vec<Trouble>,
     /// Of the streams that the holder captures; 0 if it does not say.
     pub streams_revision: u64,
+    pub formats: Formats,
+}
+
+/// The storage formats that a member announces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Formats {
+    /// The format that it writes.
+    pub active: u16,
+    /// The newest format that it agrees to switch to. `allowRollback` keeps it at `active`.
+    pub accepted: u16,
+    /// The newest format that it reads.
+    pub supported: u16,
+}
+
+impl Formats {
+    /// Of a broker that announces nothing.
+    const FIRST: Self = Self { active: 1, accepted: 1, supported: 1 };
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split('/').map(|number| number.parse().ok());
+        Some(Self { active: numbers.next()??, accepted: numbers.next()??, supported: numbers.next()?? })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -80,14 +102,21 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
         state: holder(spec).map(|_| written.unwrap_or_else(|| STATE_UNKNOWN.to_owned())),
         troubles: signed(lease, spec, names::ANNOTATION_TROUBLES).unwrap_or_default(),
         streams_revision: signed(lease, spec, names::ANNOTATION_STREAMS_REVISION).unwrap_or_default(),
+        formats: signed_text(lease, spec, names::ANNOTATION_STORAGE_FORMAT)
+            .and_then(Formats::parse)
+            .unwrap_or(Formats::FIRST),
     }
 }
 
-/// What the present holder wrote; a former one may have left its own.
 fn signed<T: DeserializeOwned>(lease: &Lease, spec: &LeaseSpec, annotation: &str) -> Option<T> {
+    serde_json::from_str(signed_text(lease, spec, annotation)?).ok()
+}
+
+/// What the present holder wrote; a former one may have left its own.
+fn signed_text<'a>(lease: &'a Lease, spec: &LeaseSpec, annotation: &str) -> Option<&'a str> {
     let (_, incarnation) = holder(spec)?.rsplit_once('_')?;
     let (by, text) = lease.annotations().get(annotation)?.split_once(' ')?;
-    (by == incarnation).then(|| serde_json::from_str(text).ok()).flatten()
+    (by == incarnation).then_some(text)
 }
 
 fn holder(spec: &LeaseSpec) -> Option<&str> {
@@ -128,6 +157,7 @@ mod tests {
             state: Some("Serving".to_owned()),
             troubles: Vec::new(),
             streams_revision: 0,
+            formats: Formats::FIRST,
         };
         assert_eq!(membership.members["demo-0"], serving);
         assert_eq!(

@@ -15,6 +15,12 @@ pub(crate) const ANNOTATION_AUTHORITY: &str = "tidemill.dev/peer-authority";
 /// Annotation of the Secret with the brokers' certificates: when each of them expires, as JSON
 /// `{"pod": "2027-01-01T00:00:00Z"}`.
 pub(crate) const ANNOTATION_EXPIRY: &str = "tidemill.dev/certificates-expire";
+/// Annotation of a pod: it has the default requests, the spread over zones and the annotation for the cluster autoscaler.
+pub(crate) const ANNOTATION_POD_DEFAULTS: &str = "tidemill.dev/pod-defaults";
+/// Annotation of a StatefulSet whose pods do not all have those defaults: hash of the pod template without them.
+pub(crate) const ANNOTATION_EARLIER_TEMPLATE: &str = "tidemill.dev/template-without-defaults";
+/// Annotation of the StatefulSet: the last image that was rolled out and became ready. Empty if there is none yet.
+pub(crate) const ANNOTATION_READY_IMAGE: &str = "tidemill.dev/last-ready-image";
 
 /// The Secret with the password of `user`. The name of a generated one ends like that of no Secret of a cluster.
 pub(crate) fn user_secret(user: &MqttUser) -> Option<String> {

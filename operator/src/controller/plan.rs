@@ -1,5 +1,7 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
+mod rollout;
+
 use crate::controller::broker_config::hash::ConfigHash;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
@@ -13,6 +15,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
+pub use rollout::PodDefaults;
 use std::collections::BTreeSet;
 use tidemill_contract::names;
 use tidemill_contract::topics::{Alteration, TopicReport};
@@ -46,6 +49,8 @@ pub enum Surplus {
     Service(String),
     /// Of a cluster with a single broker.
     DisruptionBudget(String),
+    /// It is stuck in an abandoned rollout. The StatefulSet replaces it.
+    Pod { name: String, uid: Option<String> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +60,9 @@ pub struct Plan {
     pub replicas: i32,
     pub image: String,
     pub config_hash: ConfigHash,
+    /// The image that the cluster returns to if its spec names none.
+    pub ready_image: Option<String>,
+    pub pod_defaults: PodDefaults,
     /// Existing leases are not in it: only brokers write them.
     pub missing_leases: Vec<LeaseToCreate>,
     /// Names of the leases that brokers may write.
@@ -74,19 +82,20 @@ pub struct Plan {
     pub streams: Option<StreamPlan>,
 }
 
-/// `default_image` is used by clusters that name no image and have no brokers yet.
+/// `default_image` is used by clusters that name no image and have never had a ready broker.
 #[must_use]
 pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str, now: Timestamp) -> Plan {
     let membership = Membership::from_leases(&cluster.name, &observed.leases);
     let current = observed.stateful_set.as_ref();
-    let image = cluster
-        .image
-        .clone()
-        .or_else(|| current.and_then(current_image))
-        .unwrap_or_else(|| default_image.to_owned());
+    let ready_image = current.and_then(|set| rollout::ready_image(set, &observed.pods));
+    let image =
+        cluster.image.as_ref().or(ready_image.as_ref()).map_or(default_image, String::as_str).to_owned();
     let replicas = next_replicas(cluster, observed, &membership);
-    let with_same_image = current.filter(|current| current_image(current).as_ref() == Some(&image));
+    let with_same_image = current.filter(|current| rollout::template_image(current) == Some(&image));
     let config_hash = ConfigHash::new(&cluster.config, with_same_image.zip(current.and_then(template_hash)));
+    let pod_defaults = current.map_or(PodDefaults::Applied, |set| {
+        rollout::pod_defaults(set, has_config_and_image(set, &config_hash, &image))
+    });
     let operation = match current {
         None => Operation::Create,
         Some(current) => operation(cluster, current, &image, &config_hash),
@@ -102,6 +111,8 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         replicas,
         image,
         config_hash,
+        ready_image,
+        pod_defaults,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
         certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
@@ -161,11 +172,6 @@ fn topic_report(cluster: &ValidatedCluster, observed: &Observed) -> TopicReport 
     }
 }
 
-/// The image of the present brokers. A cluster that names none keeps it when the operator's default changes.
-fn current_image(stateful_set: &StatefulSet) -> Option<String> {
-    stateful_set.spec.as_ref()?.template.spec.as_ref()?.containers.first()?.image.clone()
-}
-
 pub(crate) fn template_hash(stateful_set: &StatefulSet) -> Option<&String> {
     stateful_set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(ANNOTATION_CONFIG)
 }
@@ -198,8 +204,12 @@ fn operation(cluster: &ValidatedCluster, current: &StatefulSet, image: &str, has
     if cluster.replicas < present {
         return Operation::Shrink;
     }
-    let same = template_hash(current) == Some(&hash.text) && current_image(current).as_deref() == Some(image);
-    if same && is_settled(current) { Operation::Steady } else { Operation::Roll }
+    let is_same = has_config_and_image(current, hash, image);
+    if is_same && is_settled(current) { Operation::Steady } else { Operation::Roll }
+}
+
+fn has_config_and_image(set: &StatefulSet, hash: &ConfigHash, image: &str) -> bool {
+    template_hash(set) == Some(&hash.text) && rollout::template_image(set) == Some(image)
 }
 
 /// Whether all pods have the newest template.
@@ -250,7 +260,10 @@ fn surplus(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Surplus> {
     let services = services.filter(|name| !wanted.contains(name));
     let budgets = observed.disruption_budgets.iter().filter_map(|budget| own(&budget.metadata));
     let budgets = budgets.filter(|_| cluster.replicas < 2);
-    services.map(Surplus::Service).chain(budgets.map(Surplus::DisruptionBudget)).collect()
+    let pods = observed.stateful_set.iter().flat_map(|set| rollout::stuck_pods(set, &observed.pods));
+    let pods =
+        pods.map(|pod| Surplus::Pod { name: name(&pod.metadata).to_owned(), uid: pod.metadata.uid.clone() });
+    services.map(Surplus::Service).chain(budgets.map(Surplus::DisruptionBudget)).chain(pods).collect()
 }
 
 fn name(metadata: &ObjectMeta) -> &str {

@@ -43,6 +43,8 @@ pub struct Context {
     pub kafka: KafkaObserver,
     /// Image of new clusters whose spec names none.
     pub default_image: String,
+    /// Volume types that `spec.pod.volumes` may use besides the default ones.
+    pub extra_volume_types: Vec<String>,
     pub platform: Platform,
     /// One cluster at a time hashes passwords, because a hash takes 19 MiB.
     pub hashing: Semaphore,
@@ -54,6 +56,8 @@ pub struct Context {
 /// A pass failed. It is repeated with back-off.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
+    #[error("reading the MqttCluster failed: {0}")]
+    Resource(#[source] kube::Error),
     #[error("reading the cluster's objects failed: {0}")]
     Dereference(#[source] kube::Error),
     #[error(transparent)]
@@ -72,14 +76,26 @@ pub enum PassError {
     TimedOut,
 }
 
-/// Reconciles `cluster` once. Returns after which time to do it again; `None` when only a change of the cluster
-/// matters.
+/// Reconciles the cluster that `cached` names once. Returns after which time to do it again; `None` when only a change of
+/// the cluster matters.
+///
+/// The pass uses the resource as the API server has it now. An older spec from the watch cache would delete the streams
+/// and brokers that were added since, and an older status would lack the ids of the topics.
 ///
 /// # Errors
 ///
-/// [`PassError`], which has been reported in the status and as an event by then.
-pub async fn reconcile(cluster: &MqttCluster, context: &Context) -> Result<Option<Duration>, PassError> {
+/// [`PassError`], which has been reported in the status and as an event by then, unless the resource could not be read.
+pub async fn reconcile(cached: &MqttCluster, context: &Context) -> Result<Option<Duration>, PassError> {
     let started = Instant::now();
+    let clusters =
+        Api::<MqttCluster>::namespaced(context.client.clone(), &cached.namespace().unwrap_or_default());
+    let read = match tokio::time::timeout(PASS_TIMEOUT, clusters.get_opt(&cached.name_any())).await {
+        Ok(read) => read.map_err(PassError::Resource),
+        Err(_) => Err(PassError::TimedOut),
+    };
+    let count_failure =
+        |_: &PassError| context.metrics.count_pass(Outcome::Failed, started.elapsed().as_secs_f64());
+    let Some(cluster) = &read.inspect_err(count_failure)? else { return Ok(None) };
     let passed = match tokio::time::timeout(PASS_TIMEOUT, Box::pin(pass(cluster, context))).await {
         Ok(passed) => passed,
         Err(_) => Err(PassError::TimedOut),
@@ -88,7 +104,8 @@ pub async fn reconcile(cluster: &MqttCluster, context: &Context) -> Result<Optio
         Ok((outcome, _)) => *outcome,
         Err(PassError::TimedOut) => Outcome::TimedOut,
         Err(
-            PassError::Dereference(_)
+            PassError::Resource(_)
+            | PassError::Dereference(_)
             | PassError::Name(_)
             | PassError::Authority(_)
             | PassError::Apply(_)
@@ -113,8 +130,8 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         return Ok((Outcome::Done, None));
     }
     let now = Timestamp::now();
-    let mut validated = match validate(cluster) {
-        Ok(validated) => validated.on(context.platform),
+    let mut validated = match admit(cluster, context) {
+        Ok(validated) => validated,
         Err(refusal) => {
             refuse(cluster, context, &refusal, now).await?;
             return Ok((Outcome::Refused, None));
@@ -159,6 +176,13 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         ready && has_access && plan.operation == Operation::Steady && plan.topics.missing.is_empty();
     write_status(cluster, status, context).await.map_err(PassError::Status)?;
     Ok((Outcome::Done, Some(if is_steady { RECHECK_READY } else { RECHECK_UNSETTLED })))
+}
+
+/// Validates the spec, also against the operator's own settings.
+fn admit(cluster: &MqttCluster, context: &Context) -> Result<ValidatedCluster, Refusal> {
+    let validated = validate(cluster)?;
+    validated.pod.check_volume_types(&context.extra_volume_types)?;
+    Ok(validated.on(context.platform))
 }
 
 /// All writes of a pass but the status. Topics come first, because brokers wait for new ones and refuse weak ones. If Kafka
@@ -290,7 +314,9 @@ async fn write_status(
         return Ok(());
     }
     let namespace = cluster.namespace().unwrap_or_default();
+    // The UID makes the patch fail if the resource was deleted and created again during the pass.
     let patch = json!({
+        "metadata": {"uid": cluster.uid()},
         "apiVersion": MqttCluster::api_version(&()),
         "kind": MqttCluster::kind(&()),
         "status": status,

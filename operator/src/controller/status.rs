@@ -2,6 +2,7 @@
 //! write of the status triggers another pass.
 
 mod conditions;
+mod storage_format;
 
 use crate::controller::broker_config::access::alike;
 use crate::controller::dereference::Observed;
@@ -62,6 +63,11 @@ pub fn build_status(
         },
         members: members(cluster, &membership),
         partition_groups: cluster.has_leases().then(|| partition_groups(cluster, &membership)),
+        storage_format: storage_format::build_storage_format(
+            old.and_then(|old| old.storage_format.as_ref()),
+            cluster,
+            &membership,
+        ),
         conditions: merge_conditions(
             old.map_or(&[], |old| &old.conditions),
             findings,

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tidemill_contract::names;
 
-/// Finds changes of a lease's holder, epoch, state, troubles or streams, and deletions.
+/// Finds changes of a lease's holder, epoch, state, troubles, streams or storage format, and deletions.
 #[derive(Debug, Default)]
 pub struct LeaseChanges {
     /// A digest of each existing lease, by namespace and name.
@@ -60,6 +60,7 @@ fn digest(lease: &Lease) -> u64 {
     lease.annotations().get(names::ANNOTATION_STATE).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_TROUBLES).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_STREAMS_REVISION).hash(&mut hasher);
+    lease.annotations().get(names::ANNOTATION_STORAGE_FORMAT).hash(&mut hasher);
     lease.metadata.uid.hash(&mut hasher);
     hasher.finish()
 }

@@ -4,6 +4,7 @@
 use crate::controller::broker_config::access::{Mounts, sections};
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
+use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
 use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use tidemill_access::call::{CallTemplate, LOGIN, RIGHTS};
@@ -32,6 +33,8 @@ pub enum Refusal {
     Value { key: &'static str, reason: String },
     #[error(transparent)]
     Streams(#[from] StreamsError),
+    #[error(transparent)]
+    Pod(#[from] PodError),
     #[error("acl: {0}")]
     Rules(#[from] RulesError),
     #[error("exactly one of kafka and embedded must be given: it is where messages are kept")]
@@ -67,7 +70,7 @@ pub struct ValidatedCluster {
     pub generation: i64,
     /// 1 to [`REPLICAS_MAX`].
     pub replicas: i32,
-    /// `None`: the brokers keep their image; new ones get the operator's default.
+    /// `None`: the brokers keep the last image that ran; new ones get the operator's default.
     pub image: Option<String>,
     pub listeners: Vec<Listener>,
     /// Where other pods reach the admin API; `None` if they do not.
@@ -86,6 +89,8 @@ pub struct ValidatedCluster {
     pub resources: Option<ResourceRequirements>,
     /// Of one broker.
     pub storage: Storage,
+    pub pod: ValidatedPod,
+    pub allow_rollback: bool,
     /// The operator only reports and changes nothing.
     pub paused: bool,
     /// Kubernetes gives each pod a user id and admits none that asks for one.
@@ -141,6 +146,8 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         has_default_user: spec.auth.is_none(),
         resources: spec.resources.clone(),
         storage: spec.storage.clone().unwrap_or_default(),
+        pod: spec.pod.as_ref().map(validate_pod).transpose()?.unwrap_or_default(),
+        allow_rollback: spec.allow_rollback,
         paused: spec.paused,
         gives_user_ids: false,
     })

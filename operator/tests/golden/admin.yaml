@@ -235,6 +235,7 @@ kind: StatefulSet
 metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
+    tidemill.dev/last-ready-image: ""
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: solo
@@ -264,6 +265,7 @@ spec:
       annotations:
         tidemill.dev/config-hash: 90a7657083fb0d7299640dd9944f82e4
         tidemill.dev/peer-authority: d91503fbfa974cd28bb1bc3cc7942f92
+        tidemill.dev/pod-defaults: "1"
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: solo

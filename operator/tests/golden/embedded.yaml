@@ -124,6 +124,7 @@ kind: StatefulSet
 metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
+    tidemill.dev/last-ready-image: ""
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: solo
@@ -152,6 +153,7 @@ spec:
     metadata:
       annotations:
         tidemill.dev/config-hash: 9250bbf6b7ea6588bb30b9fc93f058a6
+        tidemill.dev/pod-defaults: "1"
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: solo

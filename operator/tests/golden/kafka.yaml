@@ -747,6 +747,7 @@ kind: StatefulSet
 metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
+    tidemill.dev/last-ready-image: ""
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -774,8 +775,10 @@ spec:
   template:
     metadata:
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: data
         tidemill.dev/config-hash: 94e30a03cff220e3686bfd22b37e9ccb
         tidemill.dev/peer-authority: d91503fbfa974cd28bb1bc3cc7942f92
+        tidemill.dev/pod-defaults: "1"
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: demo
@@ -783,6 +786,17 @@ spec:
         app.kubernetes.io/name: tidemill
         tidemill.dev/cluster: demo
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: broker
+                  app.kubernetes.io/name: tidemill
+                  tidemill.dev/cluster: demo
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: true
       containers:
       - args:
@@ -833,6 +847,10 @@ spec:
             port: admin
           periodSeconds: 2
           timeoutSeconds: 3
+        resources:
+          requests:
+            cpu: 100m
+            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:

@@ -88,6 +88,7 @@
   metadata:
     annotations:
       tidemill.dev/config-hash-version: "2"
+      tidemill.dev/last-ready-image: ""
     labels:
       app.kubernetes.io/component: broker
       app.kubernetes.io/instance: demo
@@ -115,7 +116,9 @@
     template:
       metadata:
         annotations:
+          cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: data
           tidemill.dev/config-hash: 34543ac41328f778d82434c6a1730294
+          tidemill.dev/pod-defaults: "1"
         labels:
           app.kubernetes.io/component: broker
           app.kubernetes.io/instance: demo
@@ -123,6 +126,17 @@
           app.kubernetes.io/name: tidemill
           tidemill.dev/cluster: demo
       spec:
+        affinity:
+          podAntiAffinity:
+            preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/component: broker
+                    app.kubernetes.io/name: tidemill
+                    tidemill.dev/cluster: demo
+                topologyKey: topology.kubernetes.io/zone
+              weight: 100
         automountServiceAccountToken: true
         containers:
         - args:
@@ -173,6 +187,10 @@
               port: admin
             periodSeconds: 2
             timeoutSeconds: 3
+          resources:
+            requests:
+              cpu: 100m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -116,6 +116,8 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         }
     }
 
+    // It reaches the brokers as an environment variable.
+    chosen.insert("allowRollback".to_owned());
     assert_eq!(chosen, shared, "the fixtures choose something at every key");
 }
 

@@ -6,11 +6,10 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
 
 pub(crate) fn build_service_account(cluster: &ValidatedCluster) -> ServiceAccount {
-    ServiceAccount {
-        metadata: metadata(cluster, cluster.name.clone()),
-        automount_service_account_token: Some(false),
-        ..ServiceAccount::default()
-    }
+    let mut metadata = metadata(cluster, cluster.name.clone());
+    metadata.annotations =
+        Some(cluster.pod.service_account_annotations.clone()).filter(|all| !all.is_empty());
+    ServiceAccount { metadata, automount_service_account_token: Some(false), ..ServiceAccount::default() }
 }
 
 /// Brokers may read all leases of the namespace, because a Role has no label selectors, and write those of their

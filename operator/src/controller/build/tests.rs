@@ -1,6 +1,8 @@
 //! The built objects, byte by byte. `TIDEMILL_UPDATE_GOLDEN=1` writes the files anew; a change in a pod template there
 //! restarts the brokers of every user, so look twice.
 
+mod pods;
+
 use super::*;
 use crate::clients::authority::issue;
 use crate::controller::certificates::{AdminCredentials, PEER_VALIDITY};

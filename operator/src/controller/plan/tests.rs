@@ -235,3 +235,20 @@ fn the_service_of_a_removed_listener_is_surplus_and_that_of_somebody_else_is_not
 
     assert_eq!(planned(&kafka_cluster(), &observed).surplus, [Surplus::Service("demo-old".to_owned())]);
 }
+
+#[test]
+fn a_wrong_image_that_an_earlier_operator_kept_is_replaced_by_that_of_the_ready_pods() {
+    let mut observed = healthy(3);
+    let set = observed.stateful_set.as_mut().unwrap();
+    set.metadata.annotations = None;
+    set.spec.as_mut().unwrap().template.spec.as_mut().unwrap().containers[0].image = Some("wrong".to_owned());
+    set.status.as_mut().unwrap().updated_replicas = Some(1);
+    observed.pods[0].spec =
+        serde_json::from_value(json!({"containers": [{"name": "broker", "image": "good"}]})).unwrap();
+    assert_eq!(planned(&kafka_cluster(), &observed).image, "wrong", "a rollout that is not stuck continues");
+
+    let status = json!({"containerStatuses": [{"state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
+    observed.pods[2].status = serde_json::from_value(status).unwrap();
+
+    assert_eq!(planned(&kafka_cluster(), &observed).image, "good");
+}

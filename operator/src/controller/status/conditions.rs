@@ -116,7 +116,7 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     .collect();
     let degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
     findings.push(ready(cluster, &progressing, &degraded, &membership, facts.replicas));
-    findings.push(available(facts.replicas));
+    findings.push(available(facts));
     findings.push(paused(cluster));
     findings.extend([progressing, membership, degraded, access_ready(facts)]);
     findings
@@ -349,11 +349,19 @@ fn ready(
     }
 }
 
-fn available(replicas: Replicas) -> Finding {
-    if replicas.ready > 0 {
-        Finding::new(condition::AVAILABLE, ConditionStatus::True, "BrokerReady", "clients can connect")
+/// Every CONNECT needs the owner of a partition group, so ready brokers alone serve no client.
+fn available(Facts { cluster, membership, replicas, .. }: &Facts<'_>) -> Finding {
+    let finding = |status, reason, message| Finding::new(condition::AVAILABLE, status, reason, message);
+    if replicas.ready == 0 {
+        finding(ConditionStatus::False, "NoBrokerReady", "no broker is ready")
+    } else if cluster.has_leases() && !(0..cluster.group_count()).any(|group| membership.is_owned(group)) {
+        finding(
+            ConditionStatus::False,
+            "NoGroupOwned",
+            "no partition group has an owner, so clients are rejected",
+        )
     } else {
-        Finding::new(condition::AVAILABLE, ConditionStatus::False, "NoBrokerReady", "no broker is ready")
+        finding(ConditionStatus::True, "BrokerReady", "clients can connect")
     }
 }
 

@@ -262,3 +262,83 @@ fn brokers_are_not_restarted_into_a_missing_secret() {
     assert!(condition_of(&status, condition::READY).message.contains("Secret web-tls does not exist"));
     assert_eq!(status.endpoints[0].url, "wss://demo-web.messaging.svc:443/mqtt");
 }
+
+#[test]
+fn a_cluster_is_not_available_while_no_partition_group_has_an_owner() {
+    let mut observed = healthy_with_kafka();
+    let release = |observed: &mut Observed, group: u16| {
+        let name = format!("demo.pg.{group}");
+        observed.leases.retain(|lease| lease.name_any() != name);
+        observed.leases.push(lease(&name, "", 0, None));
+    };
+    (1..16).for_each(|group| release(&mut observed, group));
+    let one_owned = status(&kafka_cluster(), &observed);
+    release(&mut observed, 0);
+
+    let none_owned = status(&kafka_cluster(), &observed);
+
+    assert_eq!(status_and_reason(&one_owned, condition::AVAILABLE), ("True", "BrokerReady"));
+    assert_eq!(status_and_reason(&none_owned, condition::AVAILABLE), ("False", "NoGroupOwned"));
+}
+
+#[test]
+fn a_retained_topic_below_its_minimum_is_reported_and_holds_no_broker() {
+    let cluster = validate(&kafka_cluster()).unwrap();
+    let mut topics = all_topics(&cluster);
+    let retained = topics.get_mut("messaging.demo.retained").unwrap();
+    retained.settings.insert("min.compaction.lag.ms".to_owned(), "0".to_owned());
+    let observed = Observed { kafka: Some(KafkaObservation::Reached { topics }), ..healthy(3) };
+    let mut plan = plan(&cluster, &observed, "tidemill/broker:0.1.0", now());
+    plan.decide_restarts(&cluster, &observed);
+
+    let status = build_status(None, &cluster, &plan, &observed, now());
+
+    assert!(plan.changes_topics(&cluster) && !plan.holds_brokers);
+    assert_eq!(status_and_reason(&status, condition::TOPICS_READY), ("False", "BelowMinimum"));
+}
+
+/// A healthy cluster whose brokers announce these storage formats. The holder's incarnation is `c`.
+fn announcing(formats: [&str; 3]) -> Observed {
+    let mut observed = healthy_with_kafka();
+    for (lease, text) in observed.leases.iter_mut().zip(formats) {
+        lease
+            .annotations_mut()
+            .insert(tidemill_contract::names::ANNOTATION_STORAGE_FORMAT.to_owned(), text.to_owned());
+    }
+    observed
+}
+
+#[test]
+fn the_status_shows_the_storage_format_and_waiting_for_the_next_one_is_healthy() {
+    for (allow_rollback, formats, active, waiting_for) in [
+        (
+            false,
+            ["", "former 2/2/2", "c 1/2/2"],
+            1,
+            &["demo-0 runs an older release", "demo-1 runs an older release"][..],
+        ),
+        (true, ["c 1/1/2"; 3], 1, &["allowRollback is set"]),
+        (false, ["c 1/1/2", "c 1/2/2", "c 1/2/2"], 1, &["demo-0 still runs with allowRollback"]),
+        (true, ["c 1/2/2", "c 2/2/2", "c 1/2/2"], 2, &[]),
+    ] {
+        let mut cluster = kafka_cluster();
+        cluster.spec.allow_rollback = allow_rollback;
+
+        let status = status(&cluster, &announcing(formats));
+
+        assert_eq!(status_and_reason(&status, condition::READY), ("True", "AllReady"));
+        let format = status.storage_format.unwrap();
+        assert_eq!(format.active, active);
+        assert_eq!(format.waiting_for, waiting_for);
+    }
+}
+
+#[test]
+fn the_storage_format_in_the_status_never_decreases() {
+    let mut cluster = kafka_cluster();
+    cluster.status = Some(status(&cluster, &announcing(["c 2/2/2"; 3])));
+
+    for restarted in [announcing(["c 1/2/2"; 3]), Observed::default()] {
+        assert_eq!(status(&cluster, &restarted).storage_format.unwrap().active, 2);
+    }
+}

@@ -55,7 +55,7 @@ const OF_THE_OPERATOR: [&str; 30] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 18] = [
+const OF_KUBERNETES: [&str; 19] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -70,6 +70,7 @@ const OF_KUBERNETES: [&str; 18] = [
     "listeners[].service",
     "listeners[].tls.secretName",
     "paused",
+    "pod",
     "replicas",
     "resources",
     "storage.size",
@@ -77,7 +78,7 @@ const OF_KUBERNETES: [&str; 18] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 9] = [
+const WHOLE: [&str; 10] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -86,6 +87,7 @@ const WHOLE: [&str; 9] = [
     "auth.jwt.claims",
     "kafka.client",
     "listeners[].service",
+    "pod",
     "resources",
 ];
 

@@ -1,0 +1,81 @@
+//! `spec.pod`: additions to the broker pods.
+//!
+//! Kubernetes' own types have no schema here, because theirs would double the size of the definition. The operator
+//! validates them.
+
+use super::file::OBJECT_NAME;
+use super::settings::Text;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Additions to the broker pods.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
+#[serde(rename_all = "camelCase")]
+pub struct PodSettings {
+    /// Secrets in the cluster's namespace with credentials for the registry of the broker image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub image_pull_secrets: Vec<PullSecret>,
+    /// Labels that a node must have to run a broker.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub node_selector: BTreeMap<String, Text>,
+    /// Tolerations, as in a Pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub tolerations: Vec<KubernetesObject>,
+    /// Affinity, as in a Pod. Default: brokers prefer different zones. A `podAntiAffinity` replaces that default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<KubernetesObject>,
+    /// Name of a PriorityClass. The `system-` classes are rejected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub priority_class_name: Option<String>,
+    /// Additional labels of the pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, Text>,
+    /// Additional annotations of the pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, Text>,
+    /// Additional environment variables of the broker container, as in a Pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 128))]
+    pub env: Vec<KubernetesObject>,
+    /// Additional volumes, as in a Pod. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are allowed. The
+    /// operator's chart can allow more with `extraVolumeTypes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub volumes: Vec<KubernetesObject>,
+    /// Mounts of `pod.volumes` in the broker container, as in a Pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub volume_mounts: Vec<KubernetesObject>,
+    /// Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_account_annotations: BTreeMap<String, Text>,
+}
+
+/// A Secret with registry credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PullSecret {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub name: String,
+}
+
+/// A value of one of Kubernetes' own types. The API server stores it without validation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct KubernetesObject(pub Map<String, Value>);
+
+impl JsonSchema for KubernetesObject {
+    fn schema_name() -> Cow<'static, str> {
+        "KubernetesObject".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+    }
+}
