@@ -146,9 +146,7 @@ fn wire(
     };
     tasks.spawn(serve_streams(&data_path.streams, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
-    let gaps = Arc::new(GapCloser::default());
-    tasks.spawn(Arc::clone(&gaps).run());
-    let broker = Arc::new(ClusterBridge::new(data_path, gaps));
+    let broker = Arc::new(ClusterBridge::new(data_path, GapCloser::start(&mut tasks)));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
     counts::register(registry, &node)?;
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 /// 500 connections a second.
 const BATCH: usize = 10;
@@ -21,13 +22,19 @@ pub(super) struct GapCloser {
 }
 
 impl GapCloser {
+    /// The closer works until `tasks` is dropped.
+    pub(super) fn start(tasks: &mut JoinSet<()>) -> Arc<Self> {
+        let closer = Arc::new(Self::default());
+        tasks.spawn(Arc::clone(&closer).run());
+        closer
+    }
+
     pub(super) fn add(&self, mailboxes: &[Arc<Mailbox>]) {
         self.waiting.lock().extend(mailboxes.iter().map(|mailbox| (mailbox.id(), Arc::downgrade(mailbox))));
         self.added.notify_one();
     }
 
-    /// Runs until it is dropped.
-    pub(super) async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         loop {
             self.added.notified().await;
             while self.close_batch() > 0 {
