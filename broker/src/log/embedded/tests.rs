@@ -189,10 +189,11 @@ async fn a_segment_is_removed_when_every_floor_is_beyond_it() {
     for _ in 0..50 {
         append(&*log, PARTITION, &[7; 100]);
     }
-    let before = scene.segments().len();
+    // The last append may still begin another segment.
+    let before = scene.segments();
 
     log.trim(PARTITION, 45).await.unwrap();
-    assert_eq!(scene.segments().len(), before, "another partition still has a record in the first");
+    assert!(scene.segments().starts_with(&before), "another partition still has a record in the first");
     log.trim(Partition(2), 1).await.unwrap();
 
     assert!(scene.segments().len() < 3, "{:?}", scene.segments());
