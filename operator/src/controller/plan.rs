@@ -230,6 +230,19 @@ fn lease_names(cluster: &ValidatedCluster) -> Vec<(String, &'static str)> {
     members.chain(groups).chain([(names::view_lease(&cluster.name), names::LEASE_VIEW)]).collect()
 }
 
+/// Whether the pods of a deleted cluster of the same name are still terminating. Nothing is created until they are gone,
+/// because brokers wait two lease durations for group leases that were created beside a running broker. A pod that
+/// outlasts its grace period, for example on a lost node, delays nothing further.
+#[must_use]
+pub fn awaits_former_pods(observed: &Observed, now: Timestamp) -> bool {
+    let is_ending = |pod: &Pod| match &pod.metadata.deletion_timestamp {
+        Some(deadline) => now < deadline.0,
+        // The garbage collector has not reached it yet. An orphaned pod has no owner, and keeps running.
+        None => pod.metadata.owner_references.as_ref().is_some_and(|owners| !owners.is_empty()),
+    };
+    observed.stateful_set.is_none() && observed.pods.iter().any(is_ending)
+}
+
 /// A group lease that is created while no broker exists starts at epoch 1, which lets brokers claim it at once.
 /// Otherwise it may replace a deleted lease whose owner still runs: it starts at epoch 0, and brokers wait before they
 /// claim it.

@@ -9,7 +9,7 @@ use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delet
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
-use crate::controller::plan::{Operation, Plan, plan};
+use crate::controller::plan::{Operation, Plan, awaits_former_pods, plan};
 use crate::controller::platform::Platform;
 use crate::controller::status::{NOT_POWER_LOSS_DURABLE, build_status, failed_status, refused_status};
 use crate::controller::streams::take_up;
@@ -34,6 +34,8 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 const RECHECK_READY: Duration = Duration::from_secs(60);
 /// Time to the next pass over a cluster that is changing or not healthy.
 const RECHECK_UNSETTLED: Duration = Duration::from_secs(15);
+/// The same while the pods of a deleted cluster terminate.
+const RECHECK_FORMER_PODS: Duration = Duration::from_secs(1);
 /// Deadline of an event and of a status that report a failure.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -165,7 +167,8 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
             return Ok((Outcome::Refused, Some(RECHECK_READY)));
         }
     }
-    if !validated.paused {
+    let is_waiting = awaits_former_pods(&observed, now);
+    if !validated.paused && !is_waiting {
         write_objects(&validated, &mut plan, &mut observed, context, now).await?;
     }
     let status = build_status(status, &validated, &plan, &observed, now);
@@ -175,7 +178,8 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     let is_steady =
         ready && has_access && plan.operation == Operation::Steady && plan.topics.missing.is_empty();
     write_status(cluster, status, context).await.map_err(PassError::Status)?;
-    Ok((Outcome::Done, Some(if is_steady { RECHECK_READY } else { RECHECK_UNSETTLED })))
+    let unsettled = if is_waiting { RECHECK_FORMER_PODS } else { RECHECK_UNSETTLED };
+    Ok((Outcome::Done, Some(if is_steady { RECHECK_READY } else { unsettled })))
 }
 
 /// Validates the spec, also against the operator's own settings.

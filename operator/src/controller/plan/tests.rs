@@ -252,3 +252,20 @@ fn a_wrong_image_that_an_earlier_operator_kept_is_replaced_by_that_of_the_ready_
 
     assert_eq!(planned(&kafka_cluster(), &observed).image, "good");
 }
+
+#[test]
+fn a_cluster_that_is_applied_again_waits_for_the_former_pods_during_their_grace_period() {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
+    let waits = |grace_left_secs: Option<i64>, has_owner: bool| {
+        let mut observed = Observed { pods: healthy(1).pods, ..Observed::default() };
+        let metadata = &mut observed.pods[0].metadata;
+        metadata.deletion_timestamp =
+            grace_left_secs.map(|secs| Time(Timestamp::from_second(now().as_second() + secs).unwrap()));
+        metadata.owner_references = has_owner.then(|| vec![OwnerReference::default()]);
+        awaits_former_pods(&observed, now())
+    };
+
+    assert!(waits(Some(20), true) && waits(None, true));
+    assert!(!waits(Some(-1), true) && !waits(None, false));
+    assert!(!awaits_former_pods(&healthy(3), now()));
+}
