@@ -20,6 +20,9 @@ use tidemill_contract::topics::{Alteration, ObservedTopic, TRANSACTION_STATE, To
 
 /// Pause between two looks whether a change can be seen.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// A Kafka broker that does not know a new topic yet returns no settings for it, and so does a denied request. The
+/// request counts as denied after this time.
+const SETTINGS_WAIT: Duration = Duration::from_secs(2);
 
 /// A client for administration. Dropping it can block for some milliseconds.
 pub struct Admin {
@@ -103,6 +106,19 @@ impl Admin {
     ///
     /// [`DescribeError`] as described there.
     pub async fn describe(&self, names: &[String]) -> Result<BTreeMap<String, ObservedTopic>, DescribeError> {
+        let deadline = Instant::now() + SETTINGS_WAIT;
+        loop {
+            let mut observed = self.layouts(names).await?;
+            match self.add_settings(&mut observed).await {
+                Err(DescribeError::Forbidden { .. }) if Instant::now() < deadline => {
+                    tokio::time::sleep(LOOK_PAUSE).await;
+                }
+                added => return added.map(|()| observed),
+            }
+        }
+    }
+
+    async fn layouts(&self, names: &[String]) -> Result<BTreeMap<String, ObservedTopic>, DescribeError> {
         let described = self.existing(names).await?.into_iter().map(|topic| {
             let replicas = topic.partitions.iter().map(|partition| partition.replicas);
             let observed = ObservedTopic {
@@ -113,9 +129,7 @@ impl Admin {
             };
             (topic.name, observed)
         });
-        let mut observed = described.collect();
-        self.add_settings(&mut observed).await?;
-        Ok(observed)
+        Ok(described.collect())
     }
 
     /// The ids of those of the topics `names` that exist. A topic that is missing in the answer does not exist; `None`
