@@ -26,7 +26,7 @@ pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
 
 use crate::access::LoginEnd;
-use crate::mailbox::{CloseReason, Mailbox, WriteBatch, monotonic_us};
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::metrics::{ClosedBy, Visitor};
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
@@ -113,7 +113,8 @@ struct Connection {
     /// Its mailbox has a guard.
     is_guarded: bool,
     pace: Pace,
-    /// Monotonic time at which everything from its socket was handled.
+    /// Everything that reached its socket before this monotonic time was handled. The time is taken before the read, because
+    /// the thread can stall at any point.
     heard_us: u64,
 }
 
@@ -127,7 +128,7 @@ impl Connection {
         origin: Origin,
         place: Place,
     ) -> Self {
-        let Connected { codec, connect, registered, mut grant, resumed } = connected;
+        let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
         let has_more = input.has_rest();
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
@@ -157,7 +158,7 @@ impl Connection {
             origin,
             place,
             pace: Pace::default(),
-            heard_us: monotonic_us(),
+            heard_us: began_us,
         };
         connection.forget_feeds(&grant.discarded);
         connection.resume_feeds(&mut grant.subscriptions);
@@ -327,6 +328,8 @@ impl Connection {
     /// One turn: handles buffered packets, or reads once if there are none, then writes to every mailbox that got
     /// something.
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<CloseReason>> {
+        let heard_us =
+            if self.has_more { self.heard_us } else { self.heard_us.max(stall::last_running_us()) };
         let (mut buffer, count) = if self.has_more {
             (self.input.take_rest(), 0)
         } else {
@@ -350,7 +353,7 @@ impl Connection {
         self.input.put_back(buffer);
         self.count_unfinished();
         if !self.has_more && self.input.is_drained() {
-            self.heard_us = batch.now_us();
+            self.heard_us = heard_us;
         }
         self.report_acked();
         // Messages that wait for a new member of a shared subscription follow its SUBACK.

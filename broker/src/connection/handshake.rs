@@ -7,7 +7,7 @@ use super::lobby::{Limit, Wait};
 use super::rights::judge_resumed;
 use super::{Origin, Services};
 use crate::access::{Certificate, Credentials, Gate, Guard, LoginError, publishing};
-use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch};
+use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
 use crate::metrics::Visitor;
 use crate::owner::OwnerSideExt;
 use crate::registry::{Registered, TakenOver};
@@ -37,6 +37,8 @@ pub(super) struct Connected {
     pub(super) registered: Arc<Registered>,
     pub(super) grant: AttachGrant,
     pub(super) resumed: Resumed,
+    /// Monotonic time after CONNECT and before CONNACK.
+    pub(super) began_us: u64,
 }
 
 /// What the connection continues with when it resumes a session.
@@ -143,10 +145,11 @@ impl Handshake<'_> {
         let mut connect =
             read.ok_or(HandshakeError::Silent)?.inspect_err(|error| self.refuse(error, &codec, None))?;
         self.wait.handle_connect();
+        let began_us = monotonic_us();
         let admitted = Box::pin(self.admit(&codec, &mut connect)).await;
         let (registered, grant, resumed) =
             admitted.inspect_err(|error| self.refuse(error, &codec, Some(&connect.client_id)))?;
-        Ok(Connected { codec, connect, registered, grant, resumed })
+        Ok(Connected { codec, connect, registered, grant, resumed, began_us })
     }
 
     async fn admit(

@@ -1,7 +1,7 @@
 //! Handles the packets of a connected client.
 
 use super::{Connection, stall};
-use crate::mailbox::{CloseReason, WriteBatch};
+use crate::mailbox::{CloseReason, WriteBatch, monotonic_us, unix_ms};
 use crate::router::PublishDone;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -109,10 +109,14 @@ impl Connection {
 
     fn message_of(&mut self, publish: PublishPacket, batch: &WriteBatch) -> Result<Message, PublishRefusal> {
         let can_be_overtaken = publish.retain && self.services.router.is_in_cluster();
-        let age_ms = if can_be_overtaken { stall::age_ms(self.heard_us, batch.now_us()) } else { 0 };
+        // Both clocks are read now, because the thread can have stalled since the batch began.
+        let publish_time_ms = if can_be_overtaken {
+            unix_ms().saturating_sub(stall::age_ms(self.heard_us, monotonic_us()))
+        } else {
+            batch.now_ms()
+        };
         let publisher = &self.registered.request.client_id;
-        let message =
-            self.inbound.handle_publish(publish, publisher, batch.now_ms().saturating_sub(age_ms))?;
+        let message = self.inbound.handle_publish(publish, publisher, publish_time_ms)?;
         if self.services.refuses_topic(message.topic.as_str()) {
             return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
         }

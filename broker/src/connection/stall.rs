@@ -29,6 +29,11 @@ pub(super) fn note_running(now_us: u64) {
     });
 }
 
+/// A recent time at which this thread was running. It is cheaper to read than the clock.
+pub(super) fn last_running_us() -> u64 {
+    PULSE.get().last_us.unwrap_or(0)
+}
+
 /// How old a packet may be by a stall, if its socket was last empty at `heard_us`.
 pub(super) fn age_ms(heard_us: u64, now_us: u64) -> u64 {
     note_running(now_us);
