@@ -106,6 +106,19 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_without_peers() {
+    for fixture in fixtures::unpack_all("kafka-fences") {
+        let prefix = topic_prefix();
+        topics::restore(&prefix, &std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap()).await;
+        let kafka = Some(serde_json::from_value(fences::kafka_section(&prefix)).unwrap());
+        let config = Config { kafka, ..Config::default() };
+        let broker = Broker::start(fixture.path(), config, &[]).await.unwrap();
+
+        fences::find(address(broker.mqtt())).await;
+    }
+}
+
 /// A topic prefix that no other run uses.
 fn topic_prefix() -> String {
     format!("e2e.{}.{}", unique("released"), std::time::UNIX_EPOCH.elapsed().unwrap().as_secs())

@@ -153,7 +153,8 @@ impl Connection {
         message: Arc<Message>,
         batch: &mut WriteBatch,
     ) {
-        if self.services.router.is_in_cluster() {
+        // A broker without peers can find a fenced attempt in the data of a cluster. Only the owner replaces its id.
+        if self.services.router.is_in_cluster() || stored.may_be_fenced() {
             return self.hold(packet_id, ticket, message, true);
         }
         self.exactly_once.0.get_or_insert_default().unsettled.insert(packet_id);

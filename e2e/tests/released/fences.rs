@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::message::publish_of;
 use crate::scenario::{PUBREC, message, session};
 use crate::write::{Released, STORED};
-use crate::{kafka_section, topic_prefix, topics};
+use crate::{topic_prefix, topics};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,6 +29,13 @@ fn publish(number: usize) -> PublishPacket {
 
 async fn connect(mqtt: SocketAddr, client_id: &str) -> Client {
     Client::connect_with(mqtt, session(Version::V3_1_1, client_id)).await.0
+}
+
+/// The `kafka` section of the config, with the partition numbers of `Processes`, which opens the fixture.
+pub(crate) fn kafka_section(prefix: &str) -> serde_json::Value {
+    let mut kafka = crate::kafka_section(prefix);
+    (kafka["partitions"], kafka["partitionGroups"]) = (json!(8), json!(6));
+    kafka
 }
 
 /// Returns the records. It repeats the scenario until the kill has interrupted a publish.
@@ -55,13 +62,10 @@ async fn kill_during_publishes(binary: &Path, prefix: &str) {
         (folder.path().join("broker.yaml"), format!("127.0.0.1:{}", free_port().unwrap()));
     let (tls, leases) =
         (Authority::create(folder.path()).unwrap().member("broker-0").unwrap(), quick_leases());
-    // The numbers of `Processes`, which opens the fixture.
-    let mut kafka = kafka_section(prefix);
-    (kafka["partitions"], kafka["partitionGroups"]) = (json!(8), json!(6));
     let config = json!({
         "cluster": unique("fences"),
         "coordination": "kubernetes",
-        "kafka": kafka,
+        "kafka": kafka_section(prefix),
         "peers": {"address": peers, "tls": tls},
         "membership": {"namespace": "default", "renewIntervalSecs": leases.renew_interval_secs,
             "stopAfterSecs": leases.stop_after_secs, "leaseDurationSecs": leases.lease_duration_secs},

@@ -98,17 +98,17 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Goes on with the searches of the former owner. What is under way stays so while its host lives.
     pub(super) fn restore_publishes(&mut self) {
-        for queues in self.queues.all_served().filter(|_| self.limits.has_peers) {
+        for queues in self.queues.all_served() {
             for client_id in queues.sessions.client_ids(|session| session.exactly_once.is_some()) {
                 let all = queues.sessions.get(&client_id).and_then(|session| session.exactly_once.as_ref());
                 let mut attempts = Vec::new();
                 for (_, publish) in all.iter().flat_map(|all| all.unsettled()) {
                     match publish.stage {
-                        PublishStage::UnderWay => {
+                        PublishStage::UnderWay if self.limits.has_peers => {
                             self.left_publishers.entry(publish.host()).or_default().insert(client_id.clone());
                         }
                         PublishStage::Abandoned => attempts.push(publish),
-                        PublishStage::Settled | PublishStage::Searched => {}
+                        PublishStage::UnderWay | PublishStage::Settled | PublishStage::Searched => {}
                     }
                 }
                 if !attempts.is_empty() {

@@ -206,6 +206,8 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
         let sessions = self.partitions.values().flat_map(|queues| queues.sessions.iter_unordered());
         let incoming =
             sessions.flat_map(|session| session.exactly_once.iter().flat_map(|one| one.unsettled()));
+        // The fence search handles the others. A record after a fence must not count as found.
+        let incoming = incoming.filter(|(_, incoming)| !incoming.may_be_fenced());
         incoming.map(|(_, incoming)| (incoming.attempt_id, incoming.since_ms)).collect()
     }
 

@@ -121,6 +121,12 @@ impl IncomingPublish {
         Incarnation(halves(self.attempt_id).0)
     }
 
+    /// Whether a fence can have invalidated the id of the last attempt.
+    #[must_use]
+    pub fn may_be_fenced(&self) -> bool {
+        matches!(self.stage, PublishStage::Abandoned | PublishStage::Searched)
+    }
+
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.stage == PublishStage::Settled
