@@ -130,8 +130,8 @@ impl Mailbox {
             return Vec::new();
         }
         for packet_id in packet_ids {
-            if inner.outbound.release_stored(*packet_id) {
-                self.answer(&mut inner, &Ack::new(AckKind::PubRel, *packet_id, ReasonCode::SUCCESS), batch);
+            for due in inner.outbound.release_stored(*packet_id) {
+                self.answer(&mut inner, &Ack::new(AckKind::PubRel, due, ReasonCode::SUCCESS), batch);
             }
         }
         packet_ids.iter().copied().filter(|packet_id| !inner.outbound.is_in_use(*packet_id)).collect()

@@ -1,6 +1,7 @@
 //! The offsets that a host has received from the queue of a session.
 
 use super::in_flight::SentFromQueue;
+use crate::packet::PacketId;
 use crate::partition::Offset;
 use crate::shared::ShareId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,6 +23,8 @@ pub(super) struct Offsets {
     done_order: VecDeque<Offset>,
     /// Deliveries from queues of groups that were acknowledged and are not reported yet.
     pub(super) of_groups: Vec<(ShareId, Offset)>,
+    /// QoS 2 deliveries between PUBREC and PUBREL, in the order of PUBREC, and whether the owner has stored that PUBREC.
+    pub(super) unreleased: VecDeque<(PacketId, bool)>,
 }
 
 impl Offsets {

@@ -3,6 +3,7 @@
 
 mod handover;
 mod lost;
+mod releases;
 mod reports;
 
 pub use lost::Lost;
@@ -243,21 +244,6 @@ impl Outbound {
         }
     }
 
-    /// The owner has stored that PUBREC was received. True if PUBREL must be sent now.
-    pub fn release_stored(&mut self, packet_id: PacketId) -> bool {
-        let is_due = match self.in_use.get(&packet_id) {
-            Some(Exchange::Received(_) | Exchange::Reserved) => true,
-            Some(Exchange::AtLeastOnce(_) | Exchange::ExactlyOnce(_) | Exchange::Released(_)) | None => false,
-        };
-        if is_due {
-            let order = self.next_order();
-            if let Some(Exchange::Reserved) = self.in_use.insert(packet_id, Exchange::Released(order)) {
-                self.reserved -= 1;
-            }
-        }
-        is_due
-    }
-
     /// Whether the owner must be told of PUBCOMP, because it has stored this delivery.
     #[must_use]
     pub fn is_stored(&self, packet_id: PacketId) -> bool {
@@ -288,6 +274,7 @@ impl Outbound {
             return Received::Release;
         };
         self.in_use.insert(packet_id, Exchange::Received(offset));
+        self.offsets.get_or_insert_default().unreleased.push_back((packet_id, false));
         Received::Store(offset)
     }
 

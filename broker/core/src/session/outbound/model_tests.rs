@@ -229,8 +229,8 @@ impl Model {
     fn store(&mut self) {
         if !self.unstored.is_empty() {
             let packet_id = self.store_one();
-            assert!(self.outbound.release_stored(packet_id));
-            assert!(!self.outbound.release_stored(packet_id), "PUBREL leaves once");
+            assert_eq!(self.outbound.release_stored(packet_id), [packet_id]);
+            assert_eq!(self.outbound.release_stored(packet_id), [], "PUBREL leaves once");
         }
     }
 

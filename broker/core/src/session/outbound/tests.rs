@@ -42,7 +42,7 @@ fn a_qos_2_delivery_holds_its_packet_id_and_its_place_until_pubcomp() {
     assert_eq!(outbound.handle_pubrec(id(1), false), Ok(Received::Store(5)));
     assert_eq!(outbound.handle_pubrec(id(1), false), Ok(Received::Waiting), "repeated");
     assert_eq!(outbound.handle_pubcomp(id(1)), Err(AckError::OutOfStep(id(1))), "nothing was released");
-    assert!(outbound.release_stored(id(1)));
+    assert_eq!(outbound.release_stored(id(1)), [id(1)]);
     assert_eq!(outbound.handle_pubrec(id(1), false), Ok(Received::Release), "repeated");
     assert_eq!((outbound.in_flight_offsets(), outbound.done_offsets()), (vec![6], vec![5]));
     assert_eq!(outbound.poll_pending(), None, "the id is in use");
@@ -117,7 +117,7 @@ fn a_resumed_session_goes_on_under_the_same_packet_ids() {
     assert_eq!(admit(&mut outbound, QoS::AtLeastOnce, Source::Live), first(QoS::AtLeastOnce, 5));
     for number in [4, 3] {
         outbound.handle_pubrec(id(number), false).unwrap();
-        assert!(outbound.release_stored(id(number)));
+        assert_eq!(outbound.release_stored(id(number)), [id(number)]);
     }
 
     let mut resumed = Outbound::resume(window(10), outbound.take_in_flight());
@@ -159,13 +159,29 @@ fn what_is_too_large_when_it_is_sent_again_is_released_and_else_ends() {
     let sending = Sending { qos: QoS::ExactlyOnce, packet_id: Some(id(1)), dup: true };
 
     assert_eq!(outbound.handle_not_written(sending), Some(Received::Store(0)));
-    assert!(outbound.release_stored(id(1)));
+    assert_eq!(outbound.release_stored(id(1)), [id(1)]);
     assert_eq!(outbound.released(), [id(1)]);
 
     admit(&mut outbound, QoS::ExactlyOnce, Source::Queue(1));
     let sending = Sending { packet_id: Some(id(2)), dup: false, ..sending };
     assert_eq!(outbound.handle_not_written(sending), Some(Received::Refused(Some(1))));
     assert_eq!(outbound.in_use_count(), 1);
+}
+
+#[test]
+fn a_pubrel_waits_for_those_of_earlier_pubrecs() {
+    let mut outbound = Outbound::new(window(10));
+    for number in 1..=3 {
+        admit(&mut outbound, QoS::ExactlyOnce, Source::Queue(number.into()));
+        outbound.handle_pubrec(id(number), false).unwrap();
+    }
+
+    assert_eq!(outbound.release_stored(id(2)), [], "the owner has missed the first PUBREC");
+    assert_eq!(outbound.received_offsets(), [1, 2, 3], "a re-attach reports it again");
+    assert_eq!(outbound.release_stored(id(1)), [id(1), id(2)]);
+    assert_eq!(outbound.release_stored(id(2)), [], "a re-attach repeats the release");
+    assert_eq!(outbound.release_stored(id(3)), [id(3)]);
+    assert_eq!(outbound.released(), [id(1), id(2), id(3)]);
 }
 
 #[test]
