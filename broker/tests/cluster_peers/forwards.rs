@@ -139,9 +139,14 @@ async fn a_stalled_data_lane_does_not_block_the_control_lane() {
     done(forward(&a, &b, "after")).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn many_large_messages_both_ways_never_block_each_other() {
     let [a, b, _c] = three(LONG).await;
+    // A busy machine must not cause a link timeout. Paused time does not advance while a blocking task runs, so the link
+    // times out only after the test's deadline.
+    let (_until_the_end, end) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || end.recv_timeout(LONG));
+    tokio::time::pause();
     let payload = "y".repeat(200_000);
     let (a, b) = (Arc::new(a), Arc::new(b));
     let senders = [(Arc::clone(&a), Arc::clone(&b)), (b, a)].map(|(from, to)| {
