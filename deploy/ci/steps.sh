@@ -26,6 +26,11 @@ seed=1
 [ "${TIDEMILL_SOAK:-}" != 1 ] || seed=$(date +%s)
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} TIDEMILL_CRASH_SEED=${TIDEMILL_CRASH_SEED:-$seed}
 
+# Simulations and property tests run three times as fast when their crate is optimised. Only long runs recover the compile time.
+if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
+  cargo() { command cargo --config profile.dev.package.tidemill-core.opt-level=1 "$@"; }
+fi
+
 # --- check ---
 
 step_setup() { deploy/local/packages.sh build check && bound_target; }
@@ -115,19 +120,30 @@ step_processes() { needs_processes; e2e processes; }
 step_released() { needs_released; e2e released; }
 # Repeats the tests without services while every core is busy, to find tests that depend on timing. Only in `make soak`.
 step_load() {
-  local runs=${TIDEMILL_LOAD_RUNS:-20} run core failed_runs=()
+  local runs=${TIDEMILL_LOAD_RUNS:-20} lanes=$(($(nproc) + 1)) lane run core logs pids=()
   [[ $runs =~ ^[1-9][0-9]*$ ]] || { echo "steps.sh: TIDEMILL_LOAD_RUNS must be a positive number, not '$runs'" >&2; return 2; }
   unset TIDEMILL_SOAK
   unit_tests --no-run
-  # Each loop ends when this process has exited.
+  # The loops keep every core busy while the runs wait. Each loop ends when this process has exited.
   for ((core = 0; core < $(nproc); core++)); do
-    while kill -0 $$; do :; done > /dev/null 2>&1 &
+    nice bash -c "while kill -0 $$; do :; done" > /dev/null 2>&1 &
   done
-  for ((run = 1; run <= runs; run++)); do
-    echo "--- run $run of $runs under CPU load"
-    unit_tests || failed_runs+=("$run")
+  logs=$(mktemp -d)
+  # Runs overlap, because a single one mostly waits.
+  for ((lane = 1; lane <= lanes; lane++)); do
+    for ((run = lane; run <= runs; run += lanes)); do
+      if unit_tests > "$logs/$run" 2>&1; then
+        echo "run $run of $runs passed"
+        rm "$logs/$run"
+      else
+        echo "run $run of $runs FAILED"
+      fi
+    done &
+    pids+=($!)
   done
-  [ ${#failed_runs[@]} -eq 0 ] || { echo "failed runs: ${failed_runs[*]}"; return 1; }
+  wait "${pids[@]}"
+  # Only the output of failed runs is left.
+  rmdir "$logs" 2>/dev/null || { tail --verbose --lines=+1 "$logs"/*; rm -r "$logs"; return 1; }
 }
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
 step_newcomer() { deploy/ci/newcomer.sh; }
