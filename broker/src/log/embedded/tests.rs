@@ -189,11 +189,12 @@ async fn a_segment_is_removed_when_every_floor_is_beyond_it() {
     for _ in 0..50 {
         append(&*log, PARTITION, &[7; 100]);
     }
-    // The last append may still begin another segment.
-    let before = scene.segments();
 
     log.trim(PARTITION, 45).await.unwrap();
-    assert!(scene.segments().starts_with(&before), "another partition still has a record in the first");
+    // The first segment must stay, unless its live record has been copied forward.
+    drop(log);
+    let log = scene.open();
+    assert_eq!(texts(&*log, Partition(2)).await, ["of another partition"]);
     log.trim(Partition(2), 1).await.unwrap();
 
     assert!(scene.segments().len() < 3, "{:?}", scene.segments());

@@ -50,6 +50,9 @@ fn one_damaged_frame_is_named_once_and_the_rest_is_counted_compared_and_followed
 fn damage_behind_damage_is_named_and_so_is_an_index_that_is_wrong_elsewhere() {
     let scene = closed_log();
     let path = scene.segment(1);
+    // The size of a segment depends on the times of its appends, so the index must come from this one.
+    let header = SegmentHeader::decode(&std::fs::read(&path).unwrap()).unwrap();
+    let found = recovery::scan(disk(), &File::open(&path).unwrap(), &header).unwrap();
     let places = [frame(&path, 1), frame(&path, 3)];
     for place in places {
         flip(&path, place + 5);
@@ -63,12 +66,6 @@ fn damage_behind_damage_is_named_and_so_is_an_index_that_is_wrong_elsewhere() {
     assert_eq!(report.records, 38);
     assert_eq!(damaged(&report).len(), 1, "{report:?}");
 
-    let bytes = std::fs::read(&path).unwrap();
-    let header = SegmentHeader::decode(&bytes).unwrap();
-    let whole = closed_log();
-    let file = File::open(whole.segment(1)).unwrap();
-    let whole = SegmentHeader::decode(&std::fs::read(whole.segment(1)).unwrap()).unwrap();
-    let found = recovery::scan(disk(), &file, &whole).unwrap();
     let runs: Vec<_> = found.runs.iter().cloned().collect();
     // Before the third record is the second, which is damaged: there the index may be right.
     for (change, told) in [(1_i64, "the segment has not"), (-1, "leaves out"), (0, "leaves out")] {

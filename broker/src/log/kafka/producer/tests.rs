@@ -42,6 +42,15 @@ impl Scene {
         self.appender.append(PARTITION, build, Box::new(move |result| answer.send(result).unwrap()));
         (place.unwrap(), answered)
     }
+
+    /// The pump replaces a producer independently of the answers to appends.
+    fn wait_for_replacement(&self) {
+        let started = std::time::Instant::now();
+        while self.metrics.producers_replaced.get() == 0 {
+            assert!(started.elapsed().as_secs() < 60, "the producer was not replaced within a minute");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
 }
 
 /// Answers of appends one after the other, which begin with sequence number `first`.
@@ -58,6 +67,12 @@ fn received(answers: &[mpsc::Receiver<Answer>]) -> Vec<Offset> {
     answers.iter().map(|answer| answer.recv().unwrap().unwrap()).collect()
 }
 
+/// Offsets can have gaps, because a replaced producer may still store its copy of a record.
+fn assert_stored_in_order(answers: &[mpsc::Receiver<Answer>]) {
+    let offsets = received(answers);
+    assert!(offsets[0] > 0 && offsets.is_sorted_by(|earlier, later| earlier < later), "{offsets:?}");
+}
+
 #[test]
 fn what_a_failed_producer_has_not_stored_is_appended_by_the_next_one() {
     let scene = Scene::new();
@@ -65,7 +80,10 @@ fn what_a_failed_producer_has_not_stored_is_appended_by_the_next_one() {
     let forbidden = RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED;
     scene.cluster.request_errors(RDKafkaApiKey::Produce, &[forbidden]);
 
+    // The records must share one request. Unlike Kafka, the mock accepts a request after a gap in the sequence.
+    scene.cluster.broker_down(1).unwrap();
     let answers = append_all(&scene, 1, 20);
+    scene.cluster.broker_up(1).unwrap();
 
     assert_eq!(received(&answers), (1..=20).collect::<Vec<_>>());
     assert_eq!(scene.metrics.producers_replaced.get(), 1);
@@ -81,12 +99,15 @@ fn a_producer_that_stands_still_while_kafka_answers_is_replaced() {
     });
     assert_eq!(received(&append_all(&scene, 0, 1)), [0]);
     let refused_for_now = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
-    scene.cluster.request_errors(RDKafkaApiKey::Produce, &[refused_for_now; 6]);
+    scene.cluster.request_errors(RDKafkaApiKey::Produce, &[refused_for_now; 1_000]);
 
-    let answers = append_all(&scene, 1, 20);
+    // One record only, because the mock accepts a request after a gap in the sequence.
+    let answers = append_all(&scene, 1, 1);
+    scene.wait_for_replacement();
+    scene.cluster.clear_request_errors(RDKafkaApiKey::Produce);
 
-    assert_eq!(received(&answers), (1..=20).collect::<Vec<_>>());
-    assert_eq!(scene.metrics.producers_replaced.get(), 1);
+    assert_stored_in_order(&answers);
+    assert_stored_in_order(&append_all(&scene, 2, 20));
 }
 
 #[test]
@@ -121,7 +142,8 @@ fn a_record_that_kafka_refuses_is_refused_alone() {
     for answer in [refused, refused_at_once] {
         assert!(matches!(answer, Err(AppendError::Refused { partition: 1, .. })), "{answer:?}");
     }
-    assert_eq!(received(&taken), (1..=20).collect::<Vec<_>>());
+    assert_stored_in_order(&taken);
+    scene.wait_for_replacement();
     assert_eq!(scene.metrics.producers_replaced.get(), 1);
 }
 
