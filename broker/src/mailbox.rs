@@ -115,6 +115,8 @@ struct Inner {
     is_room_awaited: bool,
     /// The in-flight state was handed to the owner. Publishes that complete later are not part of it.
     is_handed_over: bool,
+    /// The client may have missed a message and waits to be closed.
+    has_gap: bool,
 }
 
 /// What the connection's task has to react to.
@@ -156,6 +158,7 @@ impl Mailbox {
             is_blocked: false,
             is_room_awaited: false,
             is_handed_over: false,
+            has_gap: false,
             overtaken: None,
             guard: None,
             undecided: None,

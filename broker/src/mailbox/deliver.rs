@@ -48,7 +48,7 @@ impl Mailbox {
     /// can be told, is disconnected with 0x97.
     pub fn deliver(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) {
         let mut inner = self.lock_with_room(delivery.message.held_bytes());
-        if !inner.takes_messages() {
+        if !inner.takes_messages() || inner.has_gap {
             return;
         }
         if !inner.may_receive(delivery.message, delivery.qos) {
@@ -58,6 +58,12 @@ impl Mailbox {
             return self.handle_full(inner, delivery.qos);
         }
         self.take(&mut inner, delivery, Source::Live, batch);
+    }
+
+    /// The client may have missed a message. [`Self::deliver`] drops all later ones, so the client never sees a gap within
+    /// one connection. The caller must close the connection.
+    pub fn note_gap(&self) {
+        self.inner.lock().has_gap = true;
     }
 
     /// Locks the mailbox and tries to make room for `bytes`: if its buffer only waits for the end of a [`WriteBatch`], it is written now,
