@@ -12,8 +12,22 @@ use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
 const RSA_BYTES_MIN: usize = 256;
-const PUBLIC_KEY_MARKS: [&str; 7] =
-    ["-----BEGIN", "BEGIN SSH2", "ssh-rsa", "ssh-ed25519", "ecdsa-sha2-", "<RSAKeyValue", "X509Certificate>"];
+/// The DER object identifiers of RSA, elliptic-curve and Ed25519 keys. They also reveal a key in a container or a fragment.
+const KEY_ALGORITHMS: [&[u8]; 3] = [
+    b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01",
+    b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01",
+    b"\x30\x05\x06\x03\x2b\x65\x70",
+];
+const PUBLIC_KEY_MARKS: [&str; 8] = [
+    "-----BEGIN",
+    "Public-Key:",
+    "BEGIN SSH2",
+    "ssh-rsa",
+    "ssh-ed25519",
+    "ecdsa-sha2-",
+    "<RSAKeyValue",
+    "X509Certificate>",
+];
 /// Nested encodings that are decoded, such as base64 DER in a Kubernetes Secret.
 const ENCODINGS_MAX: u8 = 2;
 
@@ -66,7 +80,8 @@ fn has_public_key_within(bytes: &[u8], encodings: u8) -> bool {
     let words: Vec<_> = text.split(|letter| !is_base64(letter)).filter(|word| !word.is_empty()).collect();
     let has_word = |wanted| words.iter().any(|word| word.eq_ignore_ascii_case(wanted));
     let is_jwk = has_word("kty") && ["RSA", "EC", "OKP"].into_iter().any(has_word);
-    let is_der = SubjectPublicKeyInfo::from_der(bytes).is_ok()
+    let is_der = KEY_ALGORITHMS.iter().any(|id| bytes.windows(id.len()).any(|window| window == *id))
+        || SubjectPublicKeyInfo::from_der(bytes).is_ok()
         || X509Certificate::from_der(bytes).is_ok()
         || RSAPublicKey::from_der(bytes).is_ok_and(|(_, key)| key.modulus.len() >= 64);
     if is_jwk || is_der || PUBLIC_KEY_MARKS.iter().any(|mark| text.contains(mark)) {

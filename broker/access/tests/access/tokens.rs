@@ -165,6 +165,10 @@ fn a_public_key_is_recognized_in_any_encoding() {
         STANDARD.encode(&text),
         format!("{}\r\n{}", &text[..30], &text[30..]),
         der.iter().map(|byte| format!("{byte:02x}:")).collect(),
+        format!("# issuer key\n{}\n{}", &text[..32], &text[32..]),
+        format!(r"{}\n{}", &text[..32], &text[32..]),
+        STANDARD.encode([b"container", &der[..]].concat()),
+        "ED25519 Public-Key:\npub:\n    8a:88:e3".to_owned(),
         "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 anna@host".to_owned(),
         pem,
     ] {
