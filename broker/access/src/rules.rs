@@ -115,9 +115,11 @@ impl RuleSet {
         self.rules.push(Arc::new(rule));
     }
 
-    /// The names of listeners in the rules.
+    /// The names of listeners in the rules and their tests.
     pub fn listeners(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().flat_map(|rule| &rule.who.listeners).map(String::as_str)
+        let of_tests =
+            self.expectations.iter().map(|test| &*test.client.listener).filter(|name| !name.is_empty());
+        self.rules.iter().flat_map(|rule| &rule.who.listeners).map(String::as_str).chain(of_tests)
     }
 
     /// The rules that are about `client`, in their order.

@@ -28,7 +28,8 @@ pub fn of_rules(policy: &Policy) -> Vec<String> {
     rules.chain(tests).take(WARNINGS_MAX).collect()
 }
 
-/// Denied topics that a client can read from a stream, although no rule grants that stream by name.
+/// Denied topics that a client can read from a stream, although no rule grants that stream by name. Also `may not` tests
+/// whose client can read a stream of dead letters.
 #[must_use]
 pub fn of_streams(policy: &Policy, streams: &[Stream]) -> BTreeSet<String> {
     let named = policy.files.iter().flat_map(|file| file.by_user.keys()).map(|user| Some(user.as_str()));
@@ -41,7 +42,22 @@ pub fn of_streams(policy: &Policy, streams: &[Stream]) -> BTreeSet<String> {
             warnings.extend(stream_warnings(policy, &rules, stream).into_iter().take(room));
         }
     }
+    let room = WARNINGS_MAX - warnings.len();
+    warnings.extend(streams.iter().flat_map(|stream| dead_letter_warnings(policy, stream)).take(room));
     warnings
+}
+
+/// A dead letter can contain a message of any topic.
+fn dead_letter_warnings<'a>(policy: &'a Policy, stream: &'a Stream) -> impl Iterator<Item = String> + 'a {
+    let has_dead_letters = stream.filters.iter().any(|filter| filter.starts_with("$dead/"));
+    let tests = policy.files.iter().flat_map(|file| &file.expectations);
+    tests.filter(move |test| has_dead_letters && !test.may && !test.topic.starts_with('$')).filter_map(
+        |test| {
+            let capturing = Stream { filters: vec![test.topic.clone()], ..stream.clone() };
+            let verdict = test.failure(policy, &test.client, &[capturing])?;
+            Some(format!("the test '{}' does not hold for dead letters: it is {verdict}", test.sentence))
+        },
+    )
 }
 
 /// `rules` are those of one user.
@@ -110,10 +126,17 @@ fn test_warning(test: &Expectation, policy: &Policy) -> Option<String> {
     if let Some(mistake) = topic_mistake(&test.topic) {
         return Some(format!("has a topic that {mistake}"));
     }
+    if test.topic.contains(' ') {
+        return Some(format!(
+            "has the topic {:?}, which contains a space; all words after the action are the topic",
+            test.topic
+        ));
+    }
     if test.is_left_to_service(policy) {
         return Some("cannot fail: no rule applies, so auth.http.rights decides".to_owned());
     }
-    if test.names_client_id {
+    // A test that fails with its own client id is reported as an error.
+    if test.names_client_id || test.failure(policy, &test.client, &[]).is_some() {
         return None;
     }
     // Clients choose their ids. A level of the topic can fill `${clientid}`.

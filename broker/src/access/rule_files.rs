@@ -25,7 +25,7 @@ pub(super) fn load(config: &Config, former: Option<&Policy>) -> Result<Policy, F
         .map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
     let is_unknown = |name: &&str| config.listeners.0.iter().all(|listener| listener.name != *name);
     if let Some(listener) = policy.files.iter().flat_map(RuleSet::listeners).find(is_unknown) {
-        tracing::warn!(listener, "a rule names a listener that this broker does not have");
+        tracing::warn!(listener, "a rule names a listener that this broker does not have, or a test does");
     }
     Ok(policy)
 }

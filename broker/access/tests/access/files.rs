@@ -174,9 +174,11 @@ fn a_may_not_test_that_proves_less_than_it_says_gets_a_warning() {
     let warned = |policy: Policy| warnings::of_rules(&policy).concat();
 
     assert!(warned(with("a may not read d/b")).contains(r#"as "b" it is allowed"#));
+    assert!(warned(with("a may not read from d/a")).contains("contains a space"));
     assert!(warned(with("a may not read sec/*")).contains("a glob"));
     assert!(warned(Policy { has_service: true, ..with("a may not read x") }).contains("cannot fail"));
     assert_eq!(warned(with("a as a may not read d/b")), "");
+    assert_eq!(warned(with("a may not read d/a")), "", "it fails, which is an error");
 }
 
 #[test]
@@ -196,4 +198,23 @@ fn a_stream_is_reported_only_if_a_general_allow_exposes_a_denied_topic() {
             "{rules}"
         );
     }
+}
+
+#[test]
+fn a_may_not_test_gets_a_warning_if_its_client_can_read_a_stream_of_dead_letters() {
+    let streams = [serde_saphyr::from_str("{name: dl, filters: ['$dead/#']}").unwrap()];
+    for (sentence, count) in
+        [("a may not read sec/x", 1), ("b may not read sec/x", 0), ("a may not publish sec/x", 0)]
+    {
+        let policy =
+            policy(&format!("rules: [{{allow: read, users: a, topics: $stream/dl}}]\nexpect: {sentence}"));
+        assert_eq!(warnings::of_streams(&policy, &streams).len(), count, "{sentence}");
+    }
+}
+
+#[test]
+fn the_listeners_of_an_acl_file_include_those_of_its_tests() {
+    let policy =
+        policy("rules: [{allow: all, listeners: m}]\nexpect: [a on typo may not read x, a may not read y]");
+    assert_eq!(policy.files[0].listeners().collect::<Vec<_>>(), ["m", "typo"]);
 }
