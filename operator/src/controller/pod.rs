@@ -49,6 +49,9 @@ const OWN_DIRECTORIES: [&str; 10] = [
     "/var/lib/tidemill",
     "/var/run/secrets/kubernetes.io/serviceaccount",
 ];
+/// A mount here would replace the broker's binary or its libraries.
+const CODE_PATHS: [&str; 7] =
+    ["/etc/ld.so.cache", "/etc/ld.so.preload", "/lib", "/lib64", "/usr/bin", "/usr/lib", "/usr/lib64"];
 const SECURITY_ANNOTATIONS: [&str; 3] = [
     "container.apparmor.security.beta.kubernetes.io/*",
     "container.seccomp.security.alpha.kubernetes.io/*",
@@ -140,7 +143,7 @@ impl ValidatedPod {
                 return Err(invalid(key, "mountPath must be an absolute path without '..'"));
             }
             let overlaps = |own: &&&str| path.starts_with(own) || Path::new(own).starts_with(path);
-            if let Some(own) = OWN_DIRECTORIES.iter().find(overlaps) {
+            if let Some(own) = OWN_DIRECTORIES.iter().chain(&CODE_PATHS).find(overlaps) {
                 let reason = format!("{mount_path} overlaps the reserved path {own}; choose another path");
                 return Err(invalid(key, reason));
             }
@@ -292,6 +295,11 @@ mod tests {
             ),
             (mounted_at("/etc"), "pod.volumeMounts[0]: /etc overlaps"),
             (mounted_at("/etc//./tidemill/a"), "pod.volumeMounts[0]: /etc//./tidemill/a overlaps"),
+            (
+                mounted_at("/usr/bin/tidemill-broker"),
+                "pod.volumeMounts[0]: /usr/bin/tidemill-broker overlaps",
+            ),
+            (mounted_at("/etc/ld.so.preload"), "pod.volumeMounts[0]: /etc/ld.so.preload overlaps"),
             (mounted_at("/a/../etc/tidemill"), "pod.volumeMounts[0]: mountPath must be"),
             (mounted_at("etc/tidemill"), "pod.volumeMounts[0]: mountPath must be"),
         ] {
