@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, PodSpec, ServiceAccount};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::events::Recorder;
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
@@ -271,6 +271,26 @@ async fn spec_pod_becomes_a_pod_that_the_api_server_accepts() -> Result<()> {
     assert_eq!(created["spec"]["affinity"]["nodeAffinity"], pod["affinity"]["nodeAffinity"]);
     let account = world.api::<ServiceAccount>().get(NAME).await?;
     assert_eq!(json!(account.annotations()), pod["serviceAccountAnnotations"]);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_kubernetes_rejects_is_reported_and_changes_no_config() -> Result<()> {
+    let world = World::new("effect").await?;
+    world.apply(&embedded(&[])).await?;
+    let configs = async || {
+        let maps = world.api::<ConfigMap>().list(&ListParams::default()).await?;
+        anyhow::Ok(maps.into_iter().map(|map| map.data).collect::<Vec<_>>())
+    };
+    let before = configs().await?;
+
+    let pod = json!({"tolerations": [{"key": "a", "effect": "NoShedule"}]});
+    assert!(world.apply(&embedded(&[("pod", pod), ("limits", json!({"connections": 7}))])).await.is_err());
+
+    assert_eq!(configs().await?, before);
+    let conditions = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?.conditions;
+    let ready = conditions.iter().find(|condition| condition.type_ == "Ready").context("Ready")?;
+    assert!(ready.message.contains("NoShedule") && !ready.message.contains("Status {"), "{ready:?}");
     world.finish().await
 }
 

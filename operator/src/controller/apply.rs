@@ -19,13 +19,18 @@ pub const FIELD_MANAGER: &str = "tidemill-operator";
 
 /// One write failed. Earlier writes stay, and the next pass repeats all of them.
 #[derive(Debug, thiserror::Error)]
-#[error("{verb} of {kind} {name} failed: {source}")]
+#[error("{verb} of {kind} {name} failed: {}", describe(.source))]
 pub struct ApplyError {
     verb: &'static str,
     kind: String,
     name: String,
     #[source]
     source: Box<kube::Error>,
+}
+
+/// The text of `kube::Error` includes a debug dump of the API server's whole response.
+pub(super) fn describe(error: &kube::Error) -> String {
+    if let kube::Error::Api(status) = error { status.message.clone() } else { error.to_string() }
 }
 
 /// Whether brokers may restart with another config or image.
@@ -61,6 +66,12 @@ pub async fn apply(
         apply_object(client, namespace, secret).await?;
     }
     if restarts == Restarts::Allowed {
+        // The config must not change if the API server rejects the pods that belong to it.
+        let (wanted, dry_run) = (&objects.stateful_set, PatchParams::apply(FIELD_MANAGER).force().dry_run());
+        Api::<StatefulSet>::namespaced(client.clone(), namespace)
+            .patch(&wanted.name_any(), &dry_run, &Patch::Apply(wanted))
+            .await
+            .map_err(|source| failed("apply", wanted, source))?;
         apply_object(client, namespace, &objects.config_map).await?;
     }
     for service in &objects.services {

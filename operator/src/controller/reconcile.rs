@@ -5,7 +5,7 @@ mod streams;
 
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
-use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus};
+use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus, describe};
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
@@ -58,9 +58,9 @@ pub struct Context {
 /// A pass failed. It is repeated with back-off.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
-    #[error("reading the MqttCluster failed: {0}")]
+    #[error("reading the MqttCluster failed: {}", describe(.0))]
     Resource(#[source] kube::Error),
-    #[error("reading the cluster's objects failed: {0}")]
+    #[error("reading the cluster's objects failed: {}", describe(.0))]
     Dereference(#[source] kube::Error),
     #[error(transparent)]
     Name(#[from] NameConflict),
@@ -70,7 +70,7 @@ pub enum PassError {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     Topics(#[from] CreateError),
-    #[error("writing the status failed: {0}")]
+    #[error("writing the status failed: {}", describe(.0))]
     Status(#[source] kube::Error),
     #[error("the system gives no random numbers")]
     Random,
