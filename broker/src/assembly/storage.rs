@@ -59,11 +59,12 @@ pub(super) async fn open(
     // The members of a cluster switch together, by their leases.
     let switches = config.coordination == Coordination::Local && !config.allow_rollback;
     let wanted = if switches { StorageFormat::LATEST } else { StorageFormat::V1 };
-    let format = FormatGate::at(wanted);
+    let format = FormatGate::default();
     if config.allow_rollback {
         format.set_waiting_for(vec!["allowRollback is set".to_owned()]);
     }
     if let Some(kafka) = &config.kafka {
+        format.raise(wanted);
         let storage = connect(config, kafka, environment, format.clone()).await?;
         let metrics = Some(storage.metrics().clone());
         let retained = RetainedStorage::Shared(storage.retained());

@@ -207,6 +207,7 @@ async fn a_reused_idempotency_key_drops_only_the_same_message() {
     let early = json!({"topic": "chat/a", "payload": "early", "idempotencyKey": "e"});
     let first = site.call("messages", early.clone()).await;
     let site = site.stop().await.serve(CHAT).await;
+    site.line_with("storage format is active").await;
 
     assert_eq!(site.call("messages", early).await, first, "a retry across the switch of the format");
     let sends = [send("chat/a", "1"), send("chat/b", "1"), send("chat/a", "2"), send("chat/b", "1")];
