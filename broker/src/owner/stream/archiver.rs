@@ -115,8 +115,9 @@ async fn sweep(served: &Served, archive: &Archive) -> Result<Option<String>, Fet
     // For a former owner these are the files of its successor.
     served.commit().await;
     Ok(Some(format!(
-        "its archive has {} files that another copy of this broker's data wrote, such as {example}; no file is deleted until \
-         you stop using that copy and call POST /v1/streams/{}/confirm-restore",
+        "its archive has {} files that another copy of this broker's data wrote, such as {example}, so no file is \
+         deleted; if this broker replaces that copy for good, call POST /v1/streams/{}/confirm-restore to delete those files \
+         permanently; never call it on a test copy",
         sweep.unknown.len(),
         served.name
     )))
