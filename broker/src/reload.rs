@@ -58,6 +58,9 @@ pub(crate) fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, File
         .ok()
         .filter(|text| text.is_ascii() || str::from_utf8(&bytes).is_ok());
     let secret = text.map_or(bytes, |text| text.trim().into());
+    if secret.is_empty() {
+        return Err(FileError::new(path, "the secret is empty"));
+    }
     if secret.len() < bytes_min {
         return Err(FileError::new(path, format_args!("the secret has fewer than {bytes_min} bytes")));
     }

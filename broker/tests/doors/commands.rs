@@ -77,6 +77,7 @@ async fn check_config_names_the_key_the_file_and_the_line() {
         ("acl: {files: f}", "topic a", "belongs in auth.mosquitto.aclFile"),
         ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "put public keys in auth.jwt.keysFile"),
         ("admin: {tokenFile: f}", "short", "fewer than 16 bytes"),
+        ("auth: {jwt: {secretFile: f}}", " \n", "the secret is empty"),
         (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss need"),
         (&listener("protocol: mqtt, proxyProtocol: true"), "", "open to anybody"),
     ] {
