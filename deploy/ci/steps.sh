@@ -26,10 +26,8 @@ seed=1
 [ "${TIDEMILL_SOAK:-}" != 1 ] || seed=$(date +%s)
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} TIDEMILL_CRASH_SEED=${TIDEMILL_CRASH_SEED:-$seed}
 
-# Simulations and property tests run three times as fast when their crate is optimised. Only long runs recover the compile time.
-if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-  cargo() { command cargo --config profile.dev.package.tidemill-core.opt-level=1 "$@"; }
-fi
+# `make soak` starts the optimised binaries of `make run`. Debug builds are too slow for millions of messages.
+[ "${TIDEMILL_SOAK:-}" != 1 ] || export TIDEMILL_E2E_BINARIES=$TIDEMILL_CACHE/run/soak
 
 # --- check ---
 
@@ -84,8 +82,14 @@ step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
 }
-# With one test, so that dependencies have the same features as for the tests.
-step_binaries() { cargo build --workspace --bins --test standalone --locked; }
+step_binaries() {
+  # With one test, so that dependencies have the same features as for the tests.
+  cargo build --workspace --bins --test standalone --locked
+  [ "${TIDEMILL_SOAK:-}" = 1 ] || return 0
+  cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator
+  # A copy, because the job quick-build replaces these files while tests run.
+  install -D --target-directory "$TIDEMILL_E2E_BINARIES" "${CARGO_TARGET_DIR:-target}"/quick/tidemill-{broker,operator}
+}
 step_recipe() { deploy/local/selftest.sh; }
 step_standalone() { needs_standalone; e2e standalone; }
 # Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
@@ -106,7 +110,8 @@ step_fuzz() {
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
   # These count over all cases of a test, and their defaults are made for a few hundred.
   export PROPTEST_MAX_LOCAL_REJECTS=10000000 PROPTEST_MAX_GLOBAL_REJECTS=100000
-  PROPTEST_CASES=8000 cargo test --locked --quiet -p tidemill-core
+  # Simulations and property tests run three times as fast when their crate is optimised.
+  PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=1 test --locked --quiet -p tidemill-core
   cargo test --workspace --locked --quiet --lib --test owner_promises
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors

@@ -46,12 +46,17 @@ pub fn interop() -> Result<PathBuf> {
         .context("TIDEMILL_E2E_INTEROP is not set; run the test with `make e2e T=<its file>`")
 }
 
-/// The path of a binary of this workspace, built beside the test.
+/// The path of a binary of this workspace: in `TIDEMILL_E2E_BINARIES` if that is set, otherwise beside the test.
 ///
 /// # Errors
 ///
 /// When it does not exist: build the workspace first.
 pub fn binary(name: &str) -> Result<PathBuf> {
+    if let Some(directory) = std::env::var_os("TIDEMILL_E2E_BINARIES") {
+        let path = PathBuf::from(directory).join(name);
+        anyhow::ensure!(path.is_file(), "{} does not exist; run the step `binaries` first", path.display());
+        return Ok(path);
+    }
     let own = std::env::current_exe().context("path of the running program")?;
     // Tests lie in target/<profile>/deps, binaries one level up.
     let folders = own.ancestors().skip(1).take(2);
