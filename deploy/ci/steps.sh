@@ -275,7 +275,7 @@ test_targets() {
 run_file() {
   local name=${1:-} step
   for step in "${!TESTS[@]}"; do
-    if [ -n "$name" ] && test_files "$step" | grep -qxF -- "$name"; then
+    if [ -n "$name" ] && grep -qxF -- "$name" <<< "$(test_files "$step")"; then
       step_binaries
       "needs_$step"
       test_targets --test "$name" -- "${@:2}"

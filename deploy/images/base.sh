@@ -25,7 +25,7 @@ packages() {
 }
 
 # Whether an installed file of PACKAGE is not what Debian packed. Changed configuration files and missing files do not count.
-changed() { dpkg --verify "$1" | grep -v -e '^missing' -e ' c /' | grep -q .; }
+changed() { grep -qv -e '^$' -e '^missing' -e ' c /' <<< "$(dpkg --verify "$1")"; }
 
 # fetch PACKAGE FOLDER: unpacks it from Debian's archive, at the newest version of this release of Debian.
 fetch() {
