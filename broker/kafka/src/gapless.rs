@@ -7,7 +7,7 @@ use crate::statistics::Statistics;
 use rdkafka::ClientContext;
 use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::Message;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{
@@ -106,10 +106,7 @@ impl<R: RecordReports> GaplessProducer<R> {
             .name("kafka-reports".to_owned())
             .spawn(move || {
                 let _ = rustix::thread::set_current_timer_slack(POLL_SLACK_NANOS);
-                while !is_ending.load(Ordering::Acquire) {
-                    polled.poll(POLL_MAX);
-                    polled.context().context.restore_sight(polled.client());
-                }
+                poll_until_ending(&polled, &is_ending);
                 drop(polled);
                 has_ended.store(true, Ordering::Release);
             })
@@ -150,6 +147,20 @@ impl<R: RecordReports> GaplessProducer<R> {
             outgoing.payload(record)
         };
         self.client.send(outgoing).map_err(|(error, _)| error)
+    }
+}
+
+fn poll_until_ending<R: RecordReports>(producer: &BaseProducer<Reporting<R>>, is_ending: &AtomicBool) {
+    let Reporting { context, reports } = &**producer.context();
+    let mut has_failed = false;
+    while !is_ending.load(Ordering::Acquire) {
+        producer.poll(POLL_MAX);
+        context.restore_sight(producer.client());
+        // The error callback gets the code of the cause, so it cannot recognize a fatal error.
+        if !has_failed && let Some((_, reason)) = producer.client().fatal_error() {
+            has_failed = true;
+            reports.failed(&reason);
+        }
     }
 }
 
@@ -195,11 +206,7 @@ impl<R: RecordReports> ClientContext for Reporting<R> {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        if error.rdkafka_error_code() == Some(RDKafkaErrorCode::Fatal) {
-            self.reports.failed(reason);
-        } else {
-            self.context.error(error, reason);
-        }
+        self.context.error(error, reason);
     }
 }
 

@@ -148,6 +148,19 @@ fn a_record_that_kafka_refuses_is_refused_alone() {
 }
 
 #[test]
+fn a_failed_producer_is_replaced_although_no_append_waits() {
+    let scene = Scene::new();
+    let too_large = RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;
+    scene.cluster.request_errors(RDKafkaApiKey::Produce, &[too_large]);
+
+    let refused = scene.append(&vec![0; SHARED_REQUEST_BYTES_MAX + 1]).1.recv().unwrap();
+
+    assert!(matches!(refused, Err(AppendError::Refused { partition: 1, .. })), "{refused:?}");
+    scene.wait_for_replacement();
+    assert_eq!(received(&append_all(&scene, 1, 1)), [0]);
+}
+
+#[test]
 fn appends_wait_for_kafka_and_keep_their_order_beyond_what_the_client_takes() {
     const RECORDS: u32 = 110_000;
     let scene = Scene::new();
