@@ -56,15 +56,20 @@ step_charts() {
 step_lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
 # All but the files of e2e/tests, which need services. Leaving out that crate instead would change the features of dependencies, and
 # everything would be compiled again for the later steps.
-unit_tests() {
-  local targets
-  mapfile -t targets < <(git ls-files -co --exclude-standard ':!e2e' | sed -nE '\|/src/|d; s|.*/tests/([^/]+)(/main)?\.rs$|--test=\1|p')
-  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}" "$@"
-}
 step_unit() {
-  unit_tests
+  local targets
+  mapfile -t targets < <(test_options ':!e2e')
+  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}"
   cargo test --workspace --locked --quiet --doc
 }
+# The same without doc tests and without the crate core. Core has no clock and no I/O, so load cannot change its results.
+timed_unit_tests() {
+  local targets
+  mapfile -t targets < <(test_options ':!e2e' ':!broker/core')
+  cargo test --workspace --exclude tidemill-core --locked --quiet --no-fail-fast --lib --bins "${targets[@]}" "$@"
+}
+# test_options PATHSPEC...: the option --test for each integration test in these paths.
+test_options() { git ls-files -co --exclude-standard "$@" | sed -nE '\|/src/|d; s|.*/tests/([^/]+)(/main)?\.rs$|--test=\1|p'; }
 
 # A target folder that is kept between runs for years would fill the disk. People clean theirs themselves.
 bound_target() {
@@ -128,7 +133,7 @@ step_load() {
   local runs=${TIDEMILL_LOAD_RUNS:-20} lanes=$(($(nproc) + 1)) lane run core logs pids=()
   [[ $runs =~ ^[1-9][0-9]*$ ]] || { echo "steps.sh: TIDEMILL_LOAD_RUNS must be a positive number, not '$runs'" >&2; return 2; }
   unset TIDEMILL_SOAK
-  unit_tests --no-run
+  timed_unit_tests --no-run
   # The loops keep every core busy while the runs wait. Each loop ends when this process has exited.
   for ((core = 0; core < $(nproc); core++)); do
     nice bash -c "while kill -0 $$; do :; done" > /dev/null 2>&1 &
@@ -137,7 +142,7 @@ step_load() {
   # Runs overlap, because a single one mostly waits.
   for ((lane = 1; lane <= lanes; lane++)); do
     for ((run = lane; run <= runs; run += lanes)); do
-      if unit_tests > "$logs/$run" 2>&1; then
+      if timed_unit_tests > "$logs/$run" 2>&1; then
         echo "run $run of $runs passed"
         rm "$logs/$run"
       else
