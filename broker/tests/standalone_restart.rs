@@ -166,6 +166,8 @@ async fn wills_survive_kill_9() {
             connect.session_expiry_secs = Some(3_600);
             connect.clean_start = false;
             connect.will = will(&format!("will/{client_id}"), delay_secs);
+            // The delay can pass while the watcher is offline, and its session does not keep a message at QoS 0.
+            connect.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
             connect
         };
         let (_connected, _) = Client::connect_with(address, with_will("connected", 0)).await;
