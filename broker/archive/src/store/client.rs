@@ -7,6 +7,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use std::error::Error;
 use std::str::FromStr;
 use std::time::Duration;
 use tidemill_contract::streams::{Scheme, StreamArchive};
@@ -76,7 +77,7 @@ impl Recipe<'_> {
             .build()
         {
             // The parser's own words may quote the file.
-            Err(error) if self.credentials.is_some() && error.to_string().contains("credential") => {
+            Err(error) if self.credentials.is_some() && is_json_error(&error) => {
                 Err(CredentialsError::ServiceAccount.in_file_of(self.config))
             }
             built => boxed(built),
@@ -123,6 +124,12 @@ impl Recipe<'_> {
     }
 }
 
+/// The library's credential error types are private, but the parser's error is among their sources.
+fn is_json_error(error: &object_store::Error) -> bool {
+    std::iter::successors(error.source(), |&cause| cause.source())
+        .any(|cause| cause.is::<serde_json::Error>())
+}
+
 /// The library panics when it signs a request to what is no URL.
 fn check_url(url: &str) -> Result<(), StoreError> {
     let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:/[]".contains(&byte));
@@ -139,4 +146,22 @@ fn retries() -> RetryConfig {
 
 fn boxed(built: object_store::Result<impl ObjectStore>) -> Built {
     Ok(Box::new(built.map_err(|error| away(reason::of(&error)))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_google_key_is_reported_without_quoting_the_file() {
+        let config = r#"{"url": "gs://bucket", "credentialsFile": "/key.json"}"#;
+        let config: StreamArchive = serde_json::from_str(config).unwrap();
+        let expected = CredentialsError::ServiceAccount.in_file_of(&config).to_string();
+
+        for key in ["hush", r#""hush""#, r#"{"disable_oauth": "hush"}"#] {
+            let error = build(&config, Some(key)).unwrap_err();
+
+            assert_eq!(error.to_string(), expected);
+        }
+    }
 }
