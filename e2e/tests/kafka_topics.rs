@@ -259,7 +259,7 @@ async fn a_kafka_that_keeps_one_copy_of_its_transactions_is_refused_on_the_first
     let first = ensure_topics(&cluster.settings, &cluster.names, &wanted, TopicCreation::Create).await;
 
     let refusal = first.unwrap_err().to_string();
-    assert!(refusal.contains("__transaction_state has 1 replicas, less than 3"), "{refusal}");
+    assert!(refusal.contains("__transaction_state has 1 replicas, fewer than 3"), "{refusal}");
 }
 
 /// The configuration of `deploy/samples/kafka.yaml`, but for addresses and folders.

@@ -80,7 +80,8 @@ async fn a_topic_that_somebody_else_made_otherwise_is_told_and_altered_as_far_as
     let after = compared(&observer, &topics).await;
 
     let name = &topics[1].name;
-    let other_partitions = format!("{name} has 2 partitions instead of 4, and the number cannot change");
+    let other_partitions =
+        format!("{name} has 2 partitions instead of 4, and the partition count cannot be changed");
     assert_eq!(
         before.refusals(),
         [

@@ -55,10 +55,10 @@ pub enum CallError {
     #[error("{0}")]
     Template(String),
     /// It counts as a failure of the service.
-    #[error("it answers with the status {0}, expected is 200 or 204")]
+    #[error("the service returned HTTP status {0}; expected 200 or 204")]
     Status(u16),
     /// The same.
-    #[error("its answer is not understood: {0}")]
+    #[error("the service returned an invalid response: {0}")]
     Answer(String),
 }
 
@@ -144,7 +144,7 @@ impl Answer {
         let document: Value = serde_json::from_slice(body).ok().or_else(form).unwrap_or_default();
         match document["result"].as_str() {
             Some("allow") => Ok(Self::Allow(Grant {
-                rules: rules_of(&document, "acl", "the answer of auth.http.login")
+                rules: rules_of(&document, "acl", "the auth.http.login response")
                     .map_err(CallError::Answer)?,
                 ends_ms: time_ms(&document, "expire_at").map_err(CallError::Answer)?,
                 ..Grant::default()
@@ -152,7 +152,7 @@ impl Answer {
             Some("deny") => Ok(Self::Deny),
             Some("ignore") => Ok(Self::Ignore),
             _ => Err(CallError::Answer(
-                r#"expected JSON such as {"result": "allow"}, or deny or ignore"#.to_owned(),
+                r#"expected a JSON object whose "result" is "allow", "deny" or "ignore""#.to_owned(),
             )),
         }
     }

@@ -28,22 +28,18 @@ pub(crate) fn rules_of(document: &Value, key: &str, source: &str) -> Result<Opti
             }
             set.push(
                 &[],
-                Rule::general(
-                    format!("{source}, whose {key} does not list it"),
-                    Permission::Deny,
-                    Cases::ALL,
-                ),
+                Rule::general(format!("{source} (not listed in {key})"), Permission::Deny, Cases::ALL),
             );
         }
         Value::Array(entries) => {
             for (entry, number) in entries.iter().zip(1..) {
-                for rule in listed(entry.as_object().ok_or("a rule is no object")?)? {
+                for rule in listed(entry.as_object().ok_or("each rule must be an object")?)? {
                     push(&mut set, &rule, format!("{source}, rule {number}"))?;
                 }
             }
         }
         Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            return Err(format!("{key} is no object and no list"));
+            return Err(format!("{key} must be an object or a list"));
         }
     }
     Ok(Some(set))
@@ -59,7 +55,10 @@ pub(crate) fn time_ms(document: &Value, key: &str) -> Result<Option<u64>, String
     // Issuers that write milliseconds by mistake must not make tokens that last for millennia.
     let secs = secs.map(|secs| if secs >= 1e12 { secs / 1e3 } else { secs });
     let time = secs.and_then(|secs| std::time::Duration::try_from_secs_f64(secs).ok());
-    Ok(Some(u64::try_from(time.ok_or_else(|| format!("{key} is no time"))?.as_millis()).unwrap_or(u64::MAX)))
+    Ok(Some(
+        u64::try_from(time.ok_or_else(|| format!("{key} must be a Unix timestamp"))?.as_millis())
+            .unwrap_or(u64::MAX),
+    ))
 }
 
 /// Here an empty list of topics means none.
@@ -74,7 +73,7 @@ fn push(set: &mut RuleSet, rule: &rules::Rule, origin: String) -> Result<(), Str
 fn listed(fields: &Map<String, Value>) -> Result<Vec<rules::Rule>, String> {
     let (mut rule, mut permission, mut named) = (rules::Rule::default(), None, None);
     for (key, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
-        let wrong = || format!("{key} of a rule is not understood");
+        let wrong = || format!("a rule has an unknown field or invalid value: {key}");
         let text = || value.as_str().map(str::to_owned).ok_or_else(wrong);
         match key.as_str() {
             "permission" => permission = Some(text()?),
@@ -99,7 +98,7 @@ fn listed(fields: &Map<String, Value>) -> Result<Vec<rules::Rule>, String> {
         match permission.as_deref() {
             Some("allow") => Ok(rules::Rule { allow: vec![action], ..rule }),
             Some("deny") => Ok(rules::Rule { deny: vec![action], ..rule }),
-            _ => Err("the permission of a rule is not allow or deny".to_owned()),
+            _ => Err("the permission of a rule must be allow or deny".to_owned()),
         }
     };
     named.ok_or("a rule has no action")?.into_iter().map(of_action).collect()
@@ -110,7 +109,7 @@ fn actions(word: &str) -> Result<Vec<Action>, String> {
         "pub" | "publish" => Ok(vec![Action::Publish]),
         "sub" | "subscribe" => Ok(vec![Action::Subscribe]),
         "all" => Ok(vec![Action::Publish, Action::Subscribe]),
-        _ => Err(format!("{word:?} is no action")),
+        _ => Err(format!("unknown action {word:?}; expected publish, subscribe or all")),
     }
 }
 
@@ -122,7 +121,7 @@ fn one_or_more(value: &Value) -> &[Value] {
 fn filters(value: &Value) -> Result<Vec<String>, String> {
     let texts: Option<Vec<_>> = one_or_more(value).iter().map(Value::as_str).collect();
     let plain = texts
-        .ok_or("a topic is no text")?
+        .ok_or("each topic must be a string")?
         .into_iter()
         .filter(|text| !SubscriptionTarget::is_shared_text(text));
     // EMQX 4 wrote placeholders as mosquitto does.

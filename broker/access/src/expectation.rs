@@ -29,7 +29,7 @@ pub(crate) struct Expectation {
 
 /// The rules do not do what one of their tests says.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("expected is '{sentence}', but it is {verdict}")]
+#[error("the test '{sentence}' failed: it is {verdict}")]
 pub struct Unmet {
     sentence: String,
     verdict: String,
@@ -204,7 +204,7 @@ fn parse_client(mut who: &str) -> Result<(Client, bool), String> {
         match word {
             "as" => client.client_id = value.into(),
             "from" => {
-                client.address = Some(value.parse().map_err(|_| format!("{value:?} is no IP address"))?)
+                client.address = Some(value.parse().map_err(|_| format!("{value:?} is not an IP address"))?)
             }
             "on" => client.listener = value.into(),
             _ => break,

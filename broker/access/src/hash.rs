@@ -51,11 +51,11 @@ enum Digest {
 /// The text is no hash. It is never quoted: it may be a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
-    #[error("the password is not hashed, or in an unknown way")]
+    #[error("the password is not hashed, or the hash format is not supported")]
     Unknown,
-    #[error("the hash is damaged or cut off")]
+    #[error("the hash is malformed or truncated")]
     Damaged,
-    #[error("the hash would take too much time or memory at each login")]
+    #[error("the hash parameters require too much time or memory per login")]
     TooCostly,
 }
 

@@ -40,10 +40,13 @@ pub fn parse(text: &str, source: &str) -> Result<RuleSet, LineError> {
     let subscribing = Cases { subscribe: Cases::ANY, ..Cases::default() };
     set.push(
         &[],
-        Rule::general(format!("{source}, which grants every SUBSCRIBE"), Permission::Allow, subscribing),
+        Rule::general(format!("{source}, which allows every SUBSCRIBE"), Permission::Allow, subscribing),
     );
     lines.into_iter().for_each(|(user, rule)| set.push(user.as_slice(), rule));
-    set.push(&[], Rule::general(format!("{source}, where no line allows it"), Permission::Deny, Cases::ALL));
+    set.push(
+        &[],
+        Rule::general(format!("{source}, because no line allows it"), Permission::Deny, Cases::ALL),
+    );
     Ok(set)
 }
 
@@ -65,7 +68,7 @@ fn rule(origin: String, who: Who, rest: &str, marks: &[(&str, &'static str)]) ->
         "write" => (Permission::Allow, Cases::ANY, 0),
         "readwrite" => (Permission::Allow, Cases::ANY, Cases::ANY),
         "deny" => (Permission::Deny, Cases::ANY, Cases::ANY),
-        _ => return Err(format!("the access is {access:?}, allowed is read, write, readwrite, deny")),
+        _ => return Err(format!("unknown access type {access:?}; expected read, write, readwrite or deny")),
     };
     let topics = vec![Pattern::new(Template::with_marks(filter, marks), false)?];
     Ok(Rule { origin, permission, cases: Cases { publish, subscribe: 0, receive }, who, topics })

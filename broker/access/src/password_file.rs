@@ -16,7 +16,7 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, PasswordHash>, LineError> {
         let (user, hash) = split(entry).ok_or_else(|| wrong("expected USER:HASH".to_owned()))?;
         let hash = PasswordHash::parse(hash).map_err(|error| wrong(error.to_string()))?;
         if users.insert(user.to_owned(), hash).is_some() {
-            return Err(wrong(format!("user {user:?} is there twice")));
+            return Err(wrong(format!("duplicate user {user:?}")));
         }
     }
     Ok(users)

@@ -153,7 +153,7 @@ impl Rule {
         let (permission, actions) = match (rule.allow.is_empty(), rule.deny.is_empty()) {
             (false, true) => (Permission::Allow, &rule.allow),
             (true, false) => (Permission::Deny, &rule.deny),
-            _ => return Err("it needs either allow or deny".to_owned()),
+            _ => return Err("a rule must have exactly one of allow and deny".to_owned()),
         };
         let who = Who {
             anonymous: rule.anonymous,
@@ -171,7 +171,7 @@ impl Rule {
 
 fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {
     if rule.qos.iter().any(|qos| *qos > 2) {
-        return Err("qos is 0, 1 or 2".to_owned());
+        return Err("qos must be 0, 1 or 2".to_owned());
     }
     let pairs = (0..3).flat_map(|qos| [(qos, false), (qos, true)]);
     let bits = pairs
@@ -182,7 +182,7 @@ fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {
     let of = |wanted: &[Action]| if actions.iter().any(|action| wanted.contains(action)) { bits } else { 0 };
     let subscribe = of(&[Action::Subscribe, Action::All]);
     if subscribe != 0 && rule.retain.is_some() {
-        return Err("retain is for publish and receive; a subscription has no such flag".to_owned());
+        return Err("retain applies only to publish and receive, not to subscribe".to_owned());
     }
     // A subscription brings messages at any lower QoS, so refusing one QoS of it says nothing about a message.
     let is_about_messages = if rule.deny.is_empty() { subscribe != 0 } else { subscribe == Cases::ANY };
@@ -193,7 +193,7 @@ fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {
 fn regex(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
         let error = error.to_string();
-        format!("{text:?} is no regular expression ({})", error.lines().last().unwrap_or_default())
+        format!("{text:?} is not a valid regular expression ({})", error.lines().last().unwrap_or_default())
     })
 }
 
@@ -233,11 +233,12 @@ impl Pattern {
         let filter = literal.unwrap_or(text);
         if SubscriptionTarget::is_shared_text(filter) {
             return Err(format!(
-                "{text:?}: a shared subscription is judged by its filter; leave out the name of the group"
+                "{text:?}: rules match the topic filter of a shared subscription; remove the prefix and \
+                 the share name"
             ));
         }
         if has_mistaken_placeholder(filter) {
-            return Err(format!("{text:?}: placeholders are written ${{username}} and ${{clientid}}"));
+            return Err(format!("{text:?}: invalid placeholder; use ${{username}} or ${{clientid}}"));
         }
         Self::new(Template::parse(filter, NAMES)?, literal.is_some())
             .map_err(|reason| format!("{text:?}: {reason}"))

@@ -13,7 +13,7 @@ impl Template {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((before, after)) = rest.split_once("${") {
             let (name, after) = after.split_once('}').ok_or("a placeholder has no closing brace")?;
-            let unknown = || format!("there is no placeholder ${{{name}}}, there are {}", names.join(", "));
+            let unknown = || format!("unknown placeholder ${{{name}}}; expected one of {}", names.join(", "));
             parts.push((before.into(), *names.iter().find(|known| **known == name).ok_or_else(unknown)?));
             rest = after;
         }

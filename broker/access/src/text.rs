@@ -27,7 +27,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, LineError> {
     let text = text.replace('\u{FEFF}', "").replace("\r\n", "\n").replace('\r', "\n");
     let broken = entries(&text).find(|(_, entry)| entry.contains([char::REPLACEMENT_CHARACTER, '\0']));
     match broken {
-        Some((line, _)) => Err(LineError { line, reason: "it is not UTF-8".to_owned() }),
+        Some((line, _)) => Err(LineError { line, reason: "invalid UTF-8".to_owned() }),
         None => Ok(text),
     }
 }

@@ -32,9 +32,9 @@ pub enum TokenError {
     Expired,
     #[error("the token is not valid yet")]
     Early,
-    #[error("the claim {0} of the token is missing or not as the config wants it")]
+    #[error("the token claim {0} is missing or does not match the configuration")]
     Claim(String),
-    #[error("the token is not understood: {0}")]
+    #[error("the token is invalid: {0}")]
     Content(String),
 }
 

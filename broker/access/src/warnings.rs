@@ -55,7 +55,7 @@ fn dead_letter_warnings<'a>(policy: &'a Policy, stream: &'a Stream) -> impl Iter
         |test| {
             let capturing = Stream { filters: vec![test.topic.clone()], ..stream.clone() };
             let verdict = test.failure(policy, &test.client, &[capturing])?;
-            Some(format!("the test '{}' does not hold for dead letters: it is {verdict}", test.sentence))
+            Some(format!("the test '{}' fails for dead letters: it is {verdict}", test.sentence))
         },
     )
 }
@@ -99,7 +99,7 @@ fn user_warnings(file: &RuleSet) -> impl Iterator<Item = String> {
         file.by_user.iter().flat_map(move |(user, all)| all.iter().map(move |at| (user, &file.rules[*at])));
     rules.filter_map(|(user, rule)| {
         let mistake = if user == ANONYMOUS && rule.permission == Permission::Deny {
-            "is a user name; for clients without a user, write anonymous: true"
+            "is treated as a username; for clients without a username, use anonymous: true"
         } else {
             name_mistake(user, rule.permission)?
         };
@@ -110,7 +110,7 @@ fn user_warnings(file: &RuleSet) -> impl Iterator<Item = String> {
 fn rule_warnings(rule: &Rule) -> impl Iterator<Item = String> {
     let ids = rule.who.client_ids.iter();
     let ids =
-        ids.filter_map(|id| Some(format!("the client id {id:?} {}", name_mistake(id, rule.permission)?)));
+        ids.filter_map(|id| Some(format!("the client ID {id:?} {}", name_mistake(id, rule.permission)?)));
     let topics = rule.topics.iter().filter_map(|pattern| {
         let mistake = topic_mistake(&pattern.filter.fill(|_| Some("x"))?)?;
         Some(format!("the topic {:?} {mistake}", pattern.filter.fill(|name| Some(format!("${{{name}}}")))?))
@@ -146,7 +146,7 @@ fn test_warning(test: &Expectation, policy: &Policy) -> Option<String> {
     let levels = test.topic.split('/').filter(|level| !["", "+", "#"].contains(level));
     ["other"].into_iter().chain(levels).chain(listed).take(CLIENT_IDS_MAX).find_map(|id| {
         let verdict = test.failure(policy, &Client { client_id: id.into(), ..test.client.clone() }, &[])?;
-        Some(format!("depends on the client id, which the client chooses: as {id:?} it is {verdict}"))
+        Some(format!("depends on the client ID, which the client chooses: as {id:?} it is {verdict}"))
     })
 }
 
@@ -168,13 +168,14 @@ fn topic_mistake(filter: &str) -> Option<&'static str> {
     if filter.contains([',', ';', '|']) || filter.split(' ').filter(|word| word.contains('/')).count() > 1 {
         Some("looks like a list but is one filter; write a list as [a, b]")
     } else if looks_like_placeholder(filter) {
-        Some("looks like a placeholder but is compared literally; rules have ${username} and ${clientid}")
+        Some("looks like a placeholder but is compared literally; rules support ${username} and ${clientid}")
     } else if filter.contains(['*', '?']) || filter.ends_with(['/', '>']) {
         Some("looks like a glob or a prefix but is compared literally; the wildcards are + and #")
     } else if filter.trim_matches([' ', '\t', '"', '\'']) != filter {
         Some("begins or ends with a space or a quote, which is compared literally")
     } else {
-        is_part_of_stream.then_some("names a part of a stream, but permissions apply to all of $stream/NAME")
+        is_part_of_stream
+            .then_some("refers to a part of a stream, but permissions apply to all of $stream/NAME")
     }
 }
 

@@ -11,7 +11,7 @@ pub struct Network(IpNet);
 
 /// The text is no [`Network`].
 #[derive(Debug, thiserror::Error)]
-#[error("'{0}' is no IP address and no range such as 10.0.0.0/8")]
+#[error("'{0}' is not an IP address or a CIDR range such as 10.0.0.0/8")]
 pub struct NetworkError(String);
 
 impl Network {

@@ -16,7 +16,7 @@ pub struct Span(u64);
 
 /// The text is no [`Span`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected a length of time such as 500ms, 30s, 5m, 6h or 7d, up to 36500d")]
+#[error("expected a duration such as 500ms, 30s, 5m, 6h or 7d, up to 36500d")]
 pub struct SpanError;
 
 impl Span {

@@ -101,7 +101,8 @@ impl Stream {
 
     fn check(&self, partitions_max: u16) -> Result<(), ConfigError> {
         if !is_stream_name(&self.name) {
-            let allowed = "1 to 63 of a-z, 0-9 and -, with no - at an end";
+            let allowed =
+                "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
             return Err(ConfigError::Name {
                 key: "streams[].name".into(),
                 value: self.name.clone(),
@@ -109,7 +110,7 @@ impl Stream {
             });
         }
         if let Some(filter) = self.filters.iter().find(|filter| !is_capturable(filter)) {
-            let allowed = "a topic filter of up to 256 bytes, not below $share, $queue, $stream or $SYS";
+            let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
             return Err(ConfigError::Name {
                 key: self.key_of("filters").into(),
                 value: filter.clone(),
@@ -118,30 +119,26 @@ impl Stream {
         }
         let second = Span::from_secs(1);
         let rules = [
-            (
-                "filters",
-                (1..=FILTERS_MAX).contains(&self.filters.len()),
-                "a stream has 1 to 64 topic filters",
-            ),
+            ("filters", (1..=FILTERS_MAX).contains(&self.filters.len()), "must have 1 to 64 topic filters"),
             (
                 "partitions",
                 (1..=partitions_max).contains(&self.partitions),
-                "at least 1, and at most as many as the log of sessions has",
+                "must be at least 1 and at most the partition count of the session message log",
             ),
-            ("maxAttempts", self.max_attempts > 0, "at least 1"),
+            ("maxAttempts", self.max_attempts > 0, "must be at least 1"),
             (
                 "visibilityTimeout",
                 self.visibility_timeout.ms() > 0 && self.visibility_timeout <= VISIBILITY_MAX,
-                "1ms to 12h",
+                "must be 1ms to 12h",
             ),
-            ("consumerExpiry", self.consumer_expiry >= second, "at least 1s"),
-            ("hotBytes", self.hot_bytes >= 1 << 20, "at least 1048576"),
-            ("purgeEvery", self.purge_every >= second, "at least 1s"),
-            ("retention.time", self.retention.time.is_none_or(|time| time >= second), "at least 1s"),
+            ("consumerExpiry", self.consumer_expiry >= second, "must be at least 1s"),
+            ("hotBytes", self.hot_bytes >= 1 << 20, "must be at least 1048576"),
+            ("purgeEvery", self.purge_every >= second, "must be at least 1s"),
+            ("retention.time", self.retention.time.is_none_or(|time| time >= second), "must be at least 1s"),
             (
                 "retention.bytes",
                 self.retention.bytes.is_none_or(|bytes| bytes >= 1 << 20),
-                "at least 1048576",
+                "must be at least 1048576",
             ),
         ];
         self.hold(rules)?;
@@ -175,8 +172,8 @@ pub fn check_all<'a>(
     for stream in streams {
         stream.check(partitions_max)?;
         stream.hold([
-            ("name", names.insert(&stream.name), "two streams have it"),
-            ("name", names.len() <= STREAMS_MAX, "there are at most 256 streams"),
+            ("name", names.insert(&stream.name), "duplicate stream name"),
+            ("name", names.len() <= STREAMS_MAX, "at most 256 streams are allowed"),
         ])?;
     }
     Ok(())

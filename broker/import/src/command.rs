@@ -7,49 +7,49 @@ use clap::{ArgGroup, Args, Subcommand};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Translate the users and rights of another broker.
+/// Import users and ACLs from another broker.
 #[derive(Debug, Args)]
 pub struct Import {
     #[command(subcommand)]
     source: Source,
-    /// Where to write `passwords` and `rules.yaml`. Existing files are never replaced.
+    /// Output directory for `passwords` and `rules.yaml`. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
     out: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Source {
-    /// EMQX's users and acl.conf.
+    /// Import EMQX users and acl.conf.
     #[command(group(ArgGroup::new("files").required(true).multiple(true)))]
     Emqx {
         /// Users of the built-in database, as CSV or JSON.
         #[arg(long, value_name = "FILE", group = "files")]
         users: Option<PathBuf>,
-        /// acl.conf.
+        /// The EMQX acl.conf file.
         #[arg(long, value_name = "FILE", group = "files")]
         acl: Option<PathBuf>,
         #[command(flatten)]
         hashing: emqx::users::Hashing,
-        /// EMQX's authorization.no_match [default: deny].
+        /// The authorization.no_match setting of EMQX [default: deny].
         #[arg(long)]
         no_match: Option<emqx::NoMatch>,
     },
-    /// mosquitto's dynamic-security.json. Its password_file and acl_file need no import.
+    /// Import Mosquitto dynamic-security.json. The broker reads password_file and acl_file directly.
     DynamicSecurity { file: PathBuf },
-    /// credentials.xml of HiveMQ's file extension.
+    /// Import credentials.xml of the HiveMQ File RBAC extension.
     Hivemq {
         file: PathBuf,
-        /// As in extension-config.xml.
+        /// The password-type setting in extension-config.xml.
         #[arg(long, default_value = "hashed", ignore_case = true)]
         password_type: hivemq::PasswordType,
     },
-    /// RabbitMQ's definitions.json.
+    /// Import RabbitMQ definitions.json.
     Rabbitmq {
         file: PathBuf,
         #[command(flatten)]
         plugin: rabbitmq::Plugin,
     },
-    /// VerneMQ's vmq.acl. Its vmq.passwd needs no import.
+    /// Import VerneMQ vmq.acl. The broker reads vmq.passwd directly.
     Vernemq { file: PathBuf },
 }
 
@@ -60,11 +60,11 @@ pub enum ImportError {
     Read(PathBuf, #[source] io::Error),
     #[error("{}: {}", .0.display(), .1)]
     Malformed(PathBuf, Malformed),
-    #[error("{} exists already: remove it, or choose another folder with --out", .0.display())]
+    #[error("{} already exists; remove it, or choose another directory with --out", .0.display())]
     Exists(PathBuf),
     #[error("{} cannot be written", .0.display())]
     Write(PathBuf, #[source] io::Error),
-    #[error("the files are written, but the report cannot be printed")]
+    #[error("the files were written, but the report cannot be printed")]
     Report(#[source] io::Error),
 }
 

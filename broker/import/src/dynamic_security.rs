@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::rules::{Action, Rule};
 
 const DEFAULTS: &str = "defaultACLAccess";
-const UNSUBSCRIBE: &str = "UNSUBSCRIBE cannot be denied, and is allowed";
+const UNSUBSCRIBE: &str = "UNSUBSCRIBE is always allowed; rules cannot deny it";
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with clients and roles")]
@@ -108,14 +108,14 @@ pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malfor
     for client in &file.clients {
         let place = format!("user {:?}", client.username);
         if client.disabled {
-            into.note(&place, "left out: it is disabled");
+            into.note(&place, "skipped: the user is disabled");
             continue;
         }
         into.add_user(&client.username, client.password(), "set a new password")?;
         if client.clientid.is_some() {
             into.note(
                 "clientid",
-                "users that have one can now log in with others, too, but have no rights then",
+                "users with a clientid can also log in with other client IDs, but then have no permissions",
             );
         }
         let inherited = roles_by_group.remove(client.username.as_str()).unwrap_or_default();
@@ -128,7 +128,7 @@ pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malfor
     }
     let anonymous = file.groups.iter().find(|group| Some(&group.groupname) == file.anonymous_group.as_ref());
     if anonymous.is_some() {
-        into.note("anonymousGroup", "clients without a user get in only with auth.anonymous: true");
+        into.note("anonymousGroup", "clients without a username can connect only with auth.anonymous: true");
     }
     let anonymous = look_up(anonymous.iter().flat_map(|group| names(&group.roles)).collect(), &roles, into);
     add_block(&Rule { anonymous: Some(true), ..Rule::default() }, &anonymous, &file.defaults, into);
@@ -187,7 +187,10 @@ fn look_up<'a>(names: Vec<&str>, roles: &BTreeMap<&str, &'a Role>, into: &mut Tr
     for name in names.into_iter().filter(|name| seen.insert(*name)) {
         match roles.get(name) {
             Some(role) => found.push(*role),
-            None => into.note(&format!("role {name}"), "users have it, but the file does not define it"),
+            None => into.note(
+                &format!("role {name}"),
+                "the role is assigned to users but is not defined in the file",
+            ),
         }
     }
     found
@@ -227,7 +230,7 @@ fn add_block(who: &Rule, roles: &[&Role], defaults: &Defaults, into: &mut Transl
 }
 
 fn banned(topic: &str) -> Filter {
-    Filter::Foreign { text: topic.to_owned(), reason: "rules cannot ban wildcards as allowwildcardsubs does" }
+    Filter::Foreign { text: topic.to_owned(), reason: "rules have no equivalent of allowwildcardsubs" }
 }
 
 impl Acl {
@@ -248,7 +251,7 @@ impl Acl {
             return Filter::All;
         }
         if replace_percent_levels(&self.topic) != self.topic {
-            into.note("%u and %c", "taken as user name and client id, as in mosquitto 2.1");
+            into.note("%u and %c", "interpreted as username and client ID, as in Mosquitto 2.1");
         }
         Filter::pattern(&self.topic)
     }

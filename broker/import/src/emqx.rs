@@ -26,8 +26,9 @@ pub(crate) fn end_rules(no_match: Option<NoMatch>, into: &mut Translation) {
     match no_match {
         Some(NoMatch::Allow) => into.rules.push(Rule { allow: vec![Action::All], ..rule_named("no_match") }),
         Some(NoMatch::Deny) => {}
-        None => {
-            into.note("no_match", "what no rule allows is refused; if EMQX allowed it, use --no-match allow")
-        }
+        None => into.note(
+            "no_match",
+            "requests that match no rule are denied; if EMQX allowed them, use --no-match allow",
+        ),
     }
 }

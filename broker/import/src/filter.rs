@@ -5,7 +5,7 @@ use tidemill_core::topic::TopicFilter;
 
 pub(crate) const USER_NAME: &str = "${username}";
 pub(crate) const CLIENT_ID: &str = "${clientid}";
-const PLACEHOLDER: &str = "it has a placeholder without a counterpart";
+const PLACEHOLDER: &str = "it contains an unsupported placeholder";
 
 pub(crate) enum Filter {
     /// Also the topics that begin with `$`.
@@ -43,9 +43,9 @@ impl Filter {
             if filled.contains("${") || has_mistaken_placeholder(ours.strip_prefix("eq ").unwrap_or(&ours)) {
                 PLACEHOLDER
             } else if without_share(text) != text {
-                "rules do not tell shared subscriptions from others"
+                "rules do not distinguish shared subscriptions from other subscriptions"
             } else if text.starts_with("eq ") || TopicFilter::parse(filled).is_err() {
-                "it is not a filter that a rule can have"
+                "it is not a valid topic filter for a rule"
             } else {
                 return Self::Exact(ours);
             };

@@ -29,7 +29,7 @@ pub(crate) fn translate(
     for user in entries(root, "users", "user") {
         let name = required(user, "name")?;
         if name.contains(['+', '#']) {
-            into.note(&format!("user {name:?}"), "left out: HiveMQ refuses names with + or #");
+            into.note(&format!("user {name:?}"), "skipped: HiveMQ rejects usernames that contain + or #");
             continue;
         }
         let password = children(user, "password").next().map(text_of);
@@ -48,7 +48,7 @@ pub(crate) fn translate(
         }
     }
     for id in members.keys() {
-        into.note(&format!("role {id}"), "users have it, but the file does not define it");
+        into.note(&format!("role {id}"), "the role is assigned to users but is not defined in the file");
     }
     Ok(())
 }
@@ -83,12 +83,13 @@ fn add_permission(permission: Node<'_, '_>, mut rule: Rule, into: &mut Translati
                 rule.qos = levels.ok_or_else(|| fault(setting, "expected a QoS such as ONE or ZERO_ONE"))?;
             }
             ("shared-subscription" | "shared-group", _) => limits_sharing = true,
-            (name, _) => return Err(fault(setting, &format!("<{name}> or its value is unknown"))),
+            (name, _) => return Err(fault(setting, &format!("unknown element or value in <{name}>"))),
         }
     }
     if limits_sharing && action != Action::Publish {
         let note = format!(
-            "subscribing to {topic:?} is not allowed: rules do not tell shared subscriptions from others"
+            "subscribing to {topic:?} is not allowed: rules do not distinguish shared subscriptions from \
+             other subscriptions"
         );
         into.note(rule.name.as_deref().unwrap_or_default(), &note);
         if action == Action::Subscribe {
@@ -127,7 +128,7 @@ fn required(node: Node<'_, '_>, name: &'static str) -> Result<String, Malformed>
     let texts: Vec<_> = children(node, name).map(text_of).collect();
     match &texts[..] {
         [text] if !text.trim().is_empty() => Ok(text.trim().to_owned()),
-        _ => Err(fault(node, &format!("<{}> needs one <{name}>", node.tag_name().name()))),
+        _ => Err(fault(node, &format!("<{}> must contain exactly one <{name}>", node.tag_name().name()))),
     }
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Malformed
             Some((_, "u32" | "i64")) => "expected a whole number".to_owned(),
             Some((_, expected)) => format!("expected {expected}"),
             None if error.is_data() => message.to_owned(),
-            None => format!("not JSON: {message}"),
+            None => format!("invalid JSON: {message}"),
         };
         Malformed::at(format!("line {}, column {}", error.line(), error.column()), reason)
     })

@@ -50,8 +50,8 @@ fn build_passwords(translation: &Translation) -> io::Result<String> {
     for (name, password) in &translation.users {
         let hash = match password {
             Password::Plain(password) => {
-                let salt =
-                    generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?;
+                let salt = generate(&SystemRandom::new())
+                    .map_err(|_| io::Error::other("cannot generate a random salt"))?;
                 &hash_chosen(password.as_bytes(), &salt.expose())
             }
             Password::Hashed(hash) => hash,

@@ -17,8 +17,9 @@ pub(crate) fn find(rules: &[Rule]) -> Vec<String> {
                 let mut allowed = allowed.map(|topic| topic.strip_prefix("eq ").unwrap_or(topic));
                 if let Some(allowed) = allowed.find(|allowed| overlaps_partly(allowed, denied)) {
                     notes.push(format!(
-                        "{first} and {second}: a subscription such as {allowed:?} is now refused, because it overlaps \
-                         {denied:?}; to grant it without those messages, deny receive instead of subscribe"
+                        "{first} and {second}: a subscription such as {allowed:?} is now denied, because \
+                         it overlaps {denied:?}; to allow it without those messages, deny receive instead \
+                         of subscribe"
                     ));
                 }
             }

@@ -15,10 +15,10 @@ const SALT_BYTES: usize = 4;
 /// The settings of the MQTT plugin, which the file does not have.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Plugin {
-    /// RabbitMQ's mqtt.vhost; users without permissions there are left out.
+    /// The mqtt.vhost setting of RabbitMQ. Users without permissions in this virtual host are skipped.
     #[arg(long, default_value = "/")]
     vhost: String,
-    /// RabbitMQ's mqtt.exchange.
+    /// The mqtt.exchange setting of RabbitMQ.
     #[arg(long, default_value = "amq.topic")]
     exchange: String,
 }
@@ -65,7 +65,7 @@ pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> 
     if permissions.is_empty() {
         return Err(Malformed::at(
             format!("virtual host {:?}", plugin.vhost),
-            "nobody has permissions there: see --vhost",
+            "no user has permissions in this virtual host; check --vhost",
         ));
     }
     let topics = file
@@ -76,11 +76,14 @@ pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> 
     for user in &file.users {
         let place = format!("user {:?}", user.name);
         let Some(permission) = permissions.get(&user.name) else {
-            into.note(&place, "left out: it has no permissions in this virtual host");
+            into.note(&place, "skipped: the user has no permissions in this virtual host");
             continue;
         };
         if user.name == "guest" {
-            into.note(&place, "left out: by default RabbitMQ admits it only from its own machine");
+            into.note(
+                &place,
+                "skipped: by default, RabbitMQ allows this user to connect only from localhost",
+            );
             continue;
         }
         into.add_user(&user.name, user.password(), "set a new password")?;
@@ -136,7 +139,7 @@ impl Permission {
         for pattern in [&self.configure, &self.write, &self.read] {
             if !matches_all(pattern, &["mqtt-subscription-qos0", &odd])? {
                 return Err(format!(
-                    "subscribing is not allowed: {pattern:?} does not admit the queue of every client id"
+                    "subscribing is not allowed: {pattern:?} does not match the queue name of every client ID"
                 ));
             }
         }
@@ -146,8 +149,9 @@ impl Permission {
 
 /// To RabbitMQ the empty expression matches nothing.
 fn matches_all(pattern: &str, names: &[&str]) -> Result<bool, String> {
-    let regex = Regex::new(pattern)
-        .map_err(|_| format!("{pattern:?} allows nothing: the expression is not understood"))?;
+    let regex = Regex::new(pattern).map_err(|_| {
+        format!("{pattern:?} allows nothing: the regular expression is invalid or unsupported")
+    })?;
     Ok(!pattern.is_empty() && names.iter().all(|name| regex.is_match(name)))
 }
 
@@ -156,7 +160,7 @@ fn filters_of(pattern: &str, action: Action) -> Vec<Filter> {
         return Vec::new();
     }
     let filters: Option<_> = pattern.split('|').map(|branch| filter_of(branch, action)).collect();
-    let reason = "the expression has no equal among filters";
+    let reason = "the regular expression has no equivalent topic filter";
     filters.unwrap_or_else(|| vec![Filter::Foreign { text: pattern.to_owned(), reason }])
 }
 

@@ -34,12 +34,12 @@ impl Translation {
     pub(crate) fn add_user(&mut self, name: &str, password: Password, advice: &str) -> Result<(), Malformed> {
         let place = format!("user {name:?}");
         if !self.seen_users.insert(name.to_owned()) {
-            return Err(Malformed::at(place, "the user is there twice"));
+            return Err(Malformed::at(place, "duplicate user"));
         }
         let reason = match &password {
-            _ if !takes_name(name) => Some("a password file cannot hold this name".to_owned()),
+            _ if !takes_name(name) => Some("the username is not valid in a password file".to_owned()),
             Password::Plain(text) if !text.is_empty() => None,
-            Password::Plain(_) | Password::Missing => Some("it has no password".to_owned()),
+            Password::Plain(_) | Password::Missing => Some("the user has no password".to_owned()),
             Password::Hashed(text) => PasswordHash::parse(text).err().map(|error| {
                 let reason = format!("{error}; {advice}");
                 self.first_bad_password.get_or_insert_with(|| Malformed::at(&place, &reason));
@@ -47,7 +47,7 @@ impl Translation {
             }),
         };
         match reason {
-            Some(reason) => self.note(&place, &format!("left out of the password file: {reason}")),
+            Some(reason) => self.note(&place, &format!("omitted from the password file: {reason}")),
             None => drop(self.users.insert(name.to_owned(), password)),
         }
         Ok(())

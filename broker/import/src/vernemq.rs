@@ -7,8 +7,8 @@ use crate::translation::{Translation, rule_named};
 use tidemill_contract::rules::{Action, Rule};
 
 const LINE: &str = "expected user NAME, topic [read|write] FILTER or pattern [read|write] FILTER";
-const MOSQUITTO: &str =
-    "VerneMQ has no deny and no readwrite; auth.mosquitto.aclFile reads mosquitto's file as it is";
+const MOSQUITTO: &str = "VerneMQ does not support deny or readwrite; for a Mosquitto ACL file, use \
+     auth.mosquitto.aclFile without importing";
 
 pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malformed> {
     let mut users = Vec::new();
@@ -31,7 +31,7 @@ pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malfor
             "pattern" if text.split('/').any(|level| level == "%m") => {
                 into.add_rule(
                     rule,
-                    &[Filter::Foreign { text: text.into(), reason: "there are no mount points" }],
+                    &[Filter::Foreign { text: text.into(), reason: "mount points are not supported" }],
                 );
             }
             "pattern" => into.add_rule(rule, &[Filter::pattern(text)]),

@@ -111,7 +111,7 @@ fn nothing_is_written_if_one_of_the_files_exists() {
 
         let error = import_into(folder.path(), "emqx --users", USERS.as_bytes()).unwrap_err();
 
-        assert!(error.contains("exists already"), "{error}");
+        assert!(error.contains("already exists"), "{error}");
         assert_eq!(fs::read_to_string(folder.path().join(there)).unwrap(), "mine");
         assert!(!folder.path().join(other).exists());
     }
@@ -128,8 +128,12 @@ fn an_error_names_its_place_and_no_password() {
         ("emqx --users", "a,4711471,false", "CSV header"),
         ("emqx --users", "user_id,password\n,4711471", "line 2: user_id is empty"),
         ("emqx --users", "user_id,password\na,b,4711471", "line 2: the row has 3 fields"),
-        ("emqx --users", "user_id,password\na,\"4711471\nb,c", "line 2: a name or password has a line break"),
-        ("emqx --users", "user_id,password\na,4711471\na,b", "twice"),
+        (
+            "emqx --users",
+            "user_id,password\na,\"4711471\nb,c",
+            "line 2: a username or password contains a line break",
+        ),
+        ("emqx --users", "user_id,password\na,4711471\na,b", "duplicate user"),
         ("emqx --users", "user_id,password,is_superuser\na,true,4711471", "is_superuser"),
         ("emqx --users", "user_id,password_hash\na,4711471", "--hash"),
         ("emqx --users", r#"[{"user_id": "a", "password": 4711471}]"#, "expected a string"),

@@ -42,7 +42,7 @@ async fn check_acl_says_which_rule_decides() {
     for (question, status, told) in [
         ("u c publish up/u/c", 0, "allowed by acl, line 2"),
         ("u c subscribe a/#", 1, "denied by rules, rule 1 (lab)"),
-        ("u c read x", 1, "receive x: denied by acl, where no line"),
+        ("u c read x", 1, "receive x: denied by acl, because no line"),
         ("u c publish a/#", 2, "wildcard"),
     ] {
         let answer = folder.run(&format!("check-acl {question} --config config"), "").await;
@@ -55,31 +55,31 @@ async fn check_config_names_the_key_the_file_and_the_line() {
     let listener = |keys: &str| format!("listeners: [{{name: a, address: '127.0.0.1:1', {keys}}}]");
     for (config, file, told) in [
         ("auth: {passwordFiles: ~/f}", "", "only a shell knows ~"),
-        ("data: {directory: ~/x}", "", "only a shell knows ~"),
+        ("data: {directory: ~/x}", "", "~ is not expanded"),
         (
             "auth: {passwordFiles: f}",
             "\nanna:secret",
             "auth.passwordFiles: f: line 2: the password is not hashed",
         ),
         ("auth: {passwordFile: f}", "", "there is no key auth.passwordFile,"),
-        ("auth: {mosquitto: {aclFile: f}}", "topic reed a", "f: line 1: the access is"),
+        ("auth: {mosquitto: {aclFile: f}}", "topic reed a", "f: line 1: unknown access type"),
         ("acl: {files: f}", "rules:\n- {allow: all, user: a}", "there is no key rules[0].user,"),
         ("acl: {files: f}", "rules:\n- {allow: all, users: []}", "the list is empty"),
         ("acl: {files: f}", "rules:\n- allow: all\n  topics: #\n", "rules[0].topics"),
         (
             "acl: {files: f}",
             "rules: [{allow: all, topics: '${user}'}]",
-            "rule 1: there is no placeholder ${user}",
+            "rule 1: unknown placeholder ${user}",
         ),
         ("auth: {jwt: {keysFile: f}}", "{}", "expected JWKS or PEM"),
         ("auth: {http: {login: {url: 'http://${username}/'}}}", "", "auth.http.login.url"),
-        ("acl: {files: f}", "rules: [{deny: all, topics: a/%u}]", "placeholders are written"),
+        ("acl: {files: f}", "rules: [{deny: all, topics: a/%u}]", "invalid placeholder"),
         ("acl: {files: f}", "topic a", "belongs in auth.mosquitto.aclFile"),
         ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "put public keys in auth.jwt.keysFile"),
         ("admin: {tokenFile: f}", "short", "fewer than 16 bytes"),
         ("auth: {jwt: {secretFile: f}}", " \n", "the secret is empty"),
-        (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss need"),
-        (&listener("protocol: mqtt, proxyProtocol: true"), "", "open to anybody"),
+        (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss require"),
+        (&listener("protocol: mqtt, proxyProtocol: true"), "", "accepts remote clients"),
     ] {
         let answer = Folder::with(&[("config", config), ("f", file)]).run("check-config config", "").await;
         assert!(answer.0 == 1 && answer.1.contains(told), "{config}: {answer:?}");

@@ -169,7 +169,7 @@ async fn rules_that_break_their_own_test_are_not_taken_and_the_status_says_so_un
     assert_eq!(site.enter(user("anna")).await.ask_for("t/secret").await, 0x87);
     site.until_shown(
         "/v1/status",
-        "expected is 'anna may not read t/secret', but it is allowed by rules, rule 1",
+        "the test 'anna may not read t/secret' failed: it is allowed by rules, rule 1",
     )
     .await;
     site.replace("rules", OPEN).await;

@@ -57,7 +57,7 @@ async fn a_user_that_is_removed_or_changed_is_closed_and_a_broken_file_changes_n
 
     assert_eq!([gone.farewell().await, changed.farewell().await], [0x87; 2]);
     site.replace("users", &users(&["twice", "twice"])).await;
-    site.line_with("users: line 2: user").await;
+    site.line_with("users: line 2: duplicate user").await;
     assert_eq!(
         [site.answer(user("new")).await, site.answer(user("changed")).await, stays.put("t").await],
         [0, 0x86, 0]

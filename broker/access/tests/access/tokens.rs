@@ -64,7 +64,7 @@ fn claims_say_when_a_token_holds_and_who_its_user_is() {
         ("{}", json!({}), Ok(None)),
         ("{}", json!({"exp": "1000"}), Err(TokenError::Expired)),
         ("{}", json!({"nbf": 1_100}), Err(TokenError::Early)),
-        ("{}", json!({"exp": "soon"}), Err(TokenError::Content("exp is no time".to_owned()))),
+        ("{}", json!({"exp": "soon"}), Err(TokenError::Content("exp must be a Unix timestamp".to_owned()))),
         ("trustUserName: true", json!({"sub": "anna"}), Ok(Some("root"))),
         ("userClaim: name", json!({"sub": "anna"}), claim("name")),
         ("claims: {aud: mqtt}", json!({"aud": ["web", "mqtt"]}), Ok(None)),

@@ -69,9 +69,11 @@ impl fmt::Display for Trouble {
             | Affected::Access
             | Affected::Memory
             | Affected::Streams => {}
-            Affected::Appends => formatter.write_str("publishes that must be stored wait: ")?,
-            Affected::PartitionGroups => write!(formatter, "sessions of partition groups {numbers} wait: ")?,
-            Affected::Partitions => write!(formatter, "sessions of partitions {numbers} wait: ")?,
+            Affected::Appends => formatter.write_str("durable publishes are blocked: ")?,
+            Affected::PartitionGroups => {
+                write!(formatter, "sessions in partition groups {numbers} are blocked: ")?
+            }
+            Affected::Partitions => write!(formatter, "sessions in partitions {numbers} are blocked: ")?,
         }
         write!(formatter, "{} (since {})", self.reason, self.since)
     }
@@ -96,7 +98,7 @@ mod tests {
         );
         assert_eq!(
             trouble(Affected::PartitionGroups, &[0, 3], "the state is being loaded").to_string(),
-            "sessions of partition groups 0, 3 wait: the state is being loaded (since 2026-11-30T18:02:11Z)"
+            "sessions in partition groups 0, 3 are blocked: the state is being loaded (since 2026-11-30T18:02:11Z)"
         );
     }
 

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A number is too small or too large.
-    #[error("{key} is {value}, allowed is {allowed}")]
+    #[error("{key} is {value}, but must be {allowed}")]
     OutOfRange {
         /// The key as written in the file.
         key: &'static str,
@@ -37,7 +37,7 @@ pub enum ConfigError {
         reason: &'static str,
     },
     /// An address that is not `host:port`.
-    #[error("{key} is '{value}', expected host:port with an IP address")]
+    #[error("{key} is '{value}', but must be host:port with an IP address")]
     Address {
         /// The key as written in the file.
         key: String,
@@ -45,7 +45,7 @@ pub enum ConfigError {
         value: String,
     },
     /// A name is not valid.
-    #[error("{key} is '{value}', allowed is {allowed}")]
+    #[error("{key} is '{value}', but must be {allowed}")]
     Name {
         /// The key as written in the file.
         key: Cow<'static, str>,
@@ -55,7 +55,7 @@ pub enum ConfigError {
         allowed: &'static str,
     },
     /// A time of the Kafka client is too short or too long.
-    #[error("{key} is '{value}', allowed is {least} to {most} milliseconds")]
+    #[error("{key} is '{value}', but must be {least} to {most} milliseconds")]
     Milliseconds {
         /// The key as written in the file.
         key: String,
@@ -67,7 +67,7 @@ pub enum ConfigError {
         most: u32,
     },
     /// Two names or addresses are the same and must differ.
-    #[error("{key} is '{value}', as {other} is; they must differ")]
+    #[error("{key} is '{value}', the same as {other}; they must differ")]
     Same {
         /// The key as written in the file.
         key: String,
@@ -78,7 +78,8 @@ pub enum ConfigError {
     },
     /// A listener is reachable from other machines, and the config does not say who may connect.
     #[error(
-        "{key} is {address}, open to anybody: configure auth, or allow it with auth.anonymous (--allow-anonymous)"
+        "{key} is {address}, which accepts remote clients without authentication: configure auth, or set \
+         auth.anonymous (--allow-anonymous)"
     )]
     OpenListener {
         /// The key as written in the file.
@@ -103,7 +104,7 @@ impl Config {
         self.shared_subscriptions.check()?;
         crate::streams::check_all(&self.streams, self.partition_count())?;
         if self.streams_file.is_some() && !self.streams.is_empty() {
-            return Err(conflict("streamsFile", "not together with streams"));
+            return Err(conflict("streamsFile", "cannot be combined with streams"));
         }
         self.check_limits()?;
         self.sessions.check()?;
@@ -164,11 +165,14 @@ impl Config {
     fn check_embedded(&self) -> Result<(), ConfigError> {
         let Some(embedded) = &self.embedded else { return Ok(()) };
         if self.kafka.is_some() {
-            return Err(conflict("embedded", "with kafka everything is in Kafka; leave one of them out"));
+            return Err(conflict(
+                "embedded",
+                "cannot be combined with kafka; remove one of the two sections",
+            ));
         }
         let Some(interval) = embedded.sync_interval_ms else { return Ok(()) };
         if embedded.durability != Durability::Interval {
-            let reason = "it only has a meaning with embedded.durability: interval";
+            let reason = "requires embedded.durability: interval";
             return Err(conflict("embedded.syncIntervalMs", reason));
         }
         range("embedded.syncIntervalMs", u64::from(interval), 1..=60_000, "1 to 60000")
@@ -179,7 +183,7 @@ impl Config {
         let packet = u64::from(self.maximum_packet_bytes());
         range("limits.maximumPacketBytes", packet, 128..=268_435_455, "128 to 268435455")?;
         if self.kafka.is_some() {
-            let allowed = "128 to 103809024 with kafka, which refuses requests above 100 MiB";
+            let allowed = "128 to 103809024 with kafka, because Kafka rejects requests above 100 MiB";
             range("limits.maximumPacketBytes", packet, 128..=PACKET_BYTES_MAX_KAFKA, allowed)?;
         }
         for (key, value) in
@@ -217,7 +221,10 @@ impl Config {
         if let Some(text) = &self.mqtt.response_information
             && (text.is_empty() || text.len() > RESPONSE_INFORMATION_BYTES_MAX || text.contains('\0'))
         {
-            return Err(conflict("mqtt.responseInformation", "1 to 1024 bytes, without U+0000"));
+            return Err(conflict(
+                "mqtt.responseInformation",
+                "must be 1 to 1024 bytes and must not contain U+0000",
+            ));
         }
         Ok(())
     }
@@ -240,11 +247,11 @@ impl Config {
 
     fn check_paths(&self) -> Result<(), ConfigError> {
         if self.data.directory.as_os_str().is_empty() {
-            let reason = "what clients must not lose is kept there";
+            let reason = "the broker stores durable data in this directory";
             return Err(ConfigError::Missing { key: "data.directory", reason });
         }
         if self.data.directory.starts_with("~") {
-            return Err(conflict("data.directory", "only a shell knows ~; write the whole path"));
+            return Err(conflict("data.directory", "~ is not expanded; use the full path"));
         }
         let Some(tls) = self.peers.as_ref().map(|peers| &peers.tls) else { return Ok(()) };
         for (key, file) in [
@@ -253,7 +260,10 @@ impl Config {
             ("peers.tls.keyFile", &tls.key_file),
         ] {
             if file.as_os_str().is_empty() {
-                return Err(ConfigError::Missing { key, reason: "links between brokers are mutual TLS" });
+                return Err(ConfigError::Missing {
+                    key,
+                    reason: "connections between brokers require mutual TLS",
+                });
             }
         }
         Ok(())
@@ -264,13 +274,13 @@ impl Config {
             if self.kafka.is_none() {
                 return Err(ConfigError::Missing {
                     key: "kafka",
-                    reason: "coordination: kubernetes shares one log",
+                    reason: "coordination: kubernetes requires a message log that all brokers share",
                 });
             }
             if self.peers.is_none() {
                 return Err(ConfigError::Missing {
                     key: "peers",
-                    reason: "coordination: kubernetes links the brokers",
+                    reason: "coordination: kubernetes requires connections between brokers",
                 });
             }
         }
@@ -282,7 +292,7 @@ impl Config {
                 return Err(conflict(
                     "membership",
                     "membership.stopAfterSecs must exceed twice membership.renewIntervalSecs, and \
-                     membership.leaseDurationSecs must exceed membership.stopAfterSecs by 3",
+                     membership.leaseDurationSecs must exceed membership.stopAfterSecs by at least 3",
                 ));
             }
             return Ok(());
@@ -295,8 +305,8 @@ impl Config {
         match timings.iter().find(|(_, secs)| secs.is_none()) {
             Some((key, _)) if timings.iter().any(|(_, secs)| secs.is_some()) => Err(ConfigError::Missing {
                 key,
-                reason: "membership.renewIntervalSecs, membership.stopAfterSecs and membership.leaseDurationSecs come \
-                         together",
+                reason: "membership.renewIntervalSecs, membership.stopAfterSecs and membership.leaseDurationSecs \
+                         must be set together",
             }),
             Some(_) | None => Ok(()),
         }
@@ -306,8 +316,8 @@ impl Config {
 /// 1 MiB below `socket.request.max.bytes`, which nobody changes: a record carries more than the packet.
 const PACKET_BYTES_MAX_KAFKA: u64 = 99 << 20;
 const RESPONSE_INFORMATION_BYTES_MAX: usize = 1_024;
-const PLAIN_NAME: &str = "1 to 253 letters, digits, '-', '_' and '.', the first a letter or a digit";
-const DNS_NAME: &str = "1 to 63 of a-z, 0-9 and '-', a letter or a digit at both ends";
+const PLAIN_NAME: &str = "1 to 253 letters, digits, '-', '_' or '.', starting with a letter or digit";
+const DNS_NAME: &str = "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
 
 fn is_plain_name(name: &str) -> bool {
     name.len() <= 253

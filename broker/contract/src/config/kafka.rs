@@ -211,7 +211,7 @@ impl Kafka {
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         if self.bootstrap_servers.trim().is_empty() {
-            return Err(missing("kafka.bootstrapServers", "the brokers of Kafka"));
+            return Err(missing("kafka.bootstrapServers", "set it to the addresses of the Kafka brokers"));
         }
         if !self.bootstrap_servers.split(',').all(is_host_and_port) {
             return Err(ConfigError::Name {
@@ -224,7 +224,7 @@ impl Kafka {
             return Err(ConfigError::Name {
                 key: "kafka.topicPrefix".into(),
                 value: prefix.to_owned(),
-                allowed: "at most 240 letters, digits, '.', '_' and '-', which is what Kafka takes in names of topics",
+                allowed: "at most 240 letters, digits, '.', '_' or '-', because it is part of Kafka topic names",
             });
         }
         self.check_replicas()?;
@@ -237,7 +237,7 @@ impl Kafka {
         if self.rack.as_deref().is_some_and(|rack| rack.trim().is_empty()) {
             return Err(conflict(
                 "kafka.rack",
-                "it is empty; leave it out, or name it as broker.rack of Kafka does",
+                "must not be empty; remove it, or set it to a broker.rack value of the Kafka cluster",
             ));
         }
         client::check(&self.client)
@@ -247,11 +247,11 @@ impl Kafka {
         let (replicas, in_sync) = (self.replication_factor, self.min_in_sync_replicas);
         for (key, value) in [("kafka.replicationFactor", replicas), ("kafka.minInSyncReplicas", in_sync)] {
             if value < 1 {
-                return Err(conflict(key, "it must be at least 1"));
+                return Err(conflict(key, "must be at least 1"));
             }
         }
         if in_sync > replicas {
-            let reason = "it must not exceed kafka.replicationFactor, or nothing could be written";
+            let reason = "must not exceed kafka.replicationFactor, or Kafka would reject every write";
             return Err(conflict("kafka.minInSyncReplicas", reason));
         }
         Ok(())
@@ -267,12 +267,14 @@ impl KafkaTls {
             ("kafka.tls.keyPasswordFile", self.key_password_file.as_deref()),
         ])?;
         match (&self.certificate_file, &self.key_file, &self.key_password_file) {
-            (Some(_), None, _) => Err(missing("kafka.tls.keyFile", "the key of kafka.tls.certificateFile")),
+            (Some(_), None, _) => {
+                Err(missing("kafka.tls.keyFile", "kafka.tls.certificateFile requires a private key"))
+            }
             (None, Some(_), _) => {
-                Err(missing("kafka.tls.certificateFile", "the certificate for kafka.tls.keyFile"))
+                Err(missing("kafka.tls.certificateFile", "kafka.tls.keyFile requires a certificate"))
             }
             (None, None, Some(_)) => {
-                Err(missing("kafka.tls.keyFile", "the key that kafka.tls.keyPasswordFile is for"))
+                Err(missing("kafka.tls.keyFile", "kafka.tls.keyPasswordFile requires a private key"))
             }
             (Some(_), Some(_), _) | (None, None, None) => Ok(()),
         }
@@ -305,22 +307,22 @@ impl KafkaSasl {
             if let Some(key) = given(&for_password) {
                 return Err(conflict(
                     key,
-                    "OAUTHBEARER takes kafka.sasl.clientId and .clientSecretFile instead",
+                    "is not used with OAUTHBEARER; set kafka.sasl.clientId and kafka.sasl.clientSecretFile instead",
                 ));
             }
             return self.check_token_source(&for_token);
         }
         if let Some(key) = given(&for_token) {
-            return Err(conflict(key, "it is only for kafka.sasl.mechanism: OAUTHBEARER"));
+            return Err(conflict(key, "requires kafka.sasl.mechanism: OAUTHBEARER"));
         }
         match (self.username.as_deref(), &self.username_file) {
             (Some(_), Some(_)) => {
-                Err(conflict("kafka.sasl.usernameFile", "kafka.sasl.username is there, too"))
+                Err(conflict("kafka.sasl.usernameFile", "cannot be combined with kafka.sasl.username"))
             }
-            (None, None) => Err(missing("kafka.sasl.username", "who the password is for (or .usernameFile)")),
-            (Some(""), None) => Err(conflict("kafka.sasl.username", "it is empty")),
+            (None, None) => Err(missing("kafka.sasl.username", "set it or kafka.sasl.usernameFile")),
+            (Some(""), None) => Err(conflict("kafka.sasl.username", "must not be empty")),
             (Some(_), None) | (None, Some(_)) if self.password_file.is_none() => {
-                Err(missing("kafka.sasl.passwordFile", "the file with the password"))
+                Err(missing("kafka.sasl.passwordFile", "this SASL mechanism requires a password"))
             }
             (Some(_), None) | (None, Some(_)) => Ok(()),
         }
@@ -329,7 +331,7 @@ impl KafkaSasl {
     /// The first three of `keys` must be there.
     fn check_token_source(&self, keys: &[(&'static str, bool)]) -> Result<(), ConfigError> {
         if let Some((key, _)) = keys.iter().take(3).find(|(_, given)| !given) {
-            return Err(missing(key, "OAUTHBEARER gets its tokens with client credentials"));
+            return Err(missing(key, "OAUTHBEARER requires it to request tokens with client credentials"));
         }
         let endpoint = self.token_endpoint.as_deref().unwrap_or_default();
         let authority = endpoint.strip_prefix("https://").or_else(|| endpoint.strip_prefix("http://"));
@@ -351,7 +353,7 @@ fn is_topic_prefix(prefix: &str) -> bool {
 
 fn check_paths(files: &[(&'static str, Option<&Path>)]) -> Result<(), ConfigError> {
     match files.iter().find(|(_, file)| file.is_some_and(|file| file.as_os_str().is_empty())) {
-        Some((key, _)) => Err(missing(key, "the path of a file; leave the key out if there is none")),
+        Some((key, _)) => Err(missing(key, "the path is empty; set a file path or remove the key")),
         None => Ok(()),
     }
 }

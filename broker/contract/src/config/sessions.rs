@@ -111,15 +111,15 @@ impl Sessions {
         let is_of_broker = topic == "$SYS" || topic.starts_with("$SYS/");
         let is_name = (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains(['+', '#', '\0']);
         if !is_name || is_of_broker {
-            return refused("a topic name of 1 to 1024 bytes, not $SYS or below");
+            return refused("a topic name of 1 to 1024 bytes outside $SYS");
         }
         if topic.starts_with("$share/") || topic.starts_with("$queue/") {
             return refused(
-                "a topic that can be subscribed to: $share/ and $queue/ begin shared subscriptions",
+                "a topic that does not start with $share/ or $queue/, which are reserved for shared subscriptions",
             );
         }
         if has_word_in_braces(&topic.replace("{clientId}", "")) {
-            return refused("no word in braces but {clientId}");
+            return refused("a topic with no placeholder other than {clientId}");
         }
         Ok(())
     }

@@ -61,12 +61,15 @@ impl SharedSubscriptions {
         for (index, group) in self.groups.iter().enumerate() {
             let key = || format!("sharedSubscriptions.groups[{index}].name");
             if group.name.is_empty() || group.name.contains(['/', '+', '#', '\0']) {
-                return Err(conflict(key(), "a ShareName is not empty and has no /, + or #"));
+                return Err(conflict(key(), "a share name must not be empty or contain /, + or #"));
             }
             // The later name may contain stars itself. The earlier pattern can match those only with a star of its own,
             // so it then matches whatever they stand for.
             if self.groups[..index].iter().any(|earlier| matches(&earlier.name, &group.name)) {
-                return Err(conflict(key(), "an earlier name takes every group of this one"));
+                return Err(conflict(
+                    key(),
+                    "this entry is never used, because an earlier pattern matches all of its share names",
+                ));
             }
         }
         Ok(())

@@ -67,39 +67,43 @@ impl StreamArchive {
 
     pub(super) fn rules(&self) -> Vec<(&'static str, bool, &'static str)> {
         let Some(Location { scheme, authority, path }) = self.location() else {
-            return vec![("archive.url", false, "begins with file:///, s3://, gs://, az:// or hdfs://")];
+            return vec![("archive.url", false, "must start with file:///, s3://, gs://, az:// or hdfs://")];
         };
         let (names_store, store) = match scheme {
-            Scheme::File => (!path.is_empty(), "names a folder, as in file:///var/archive"),
+            Scheme::File => (!path.is_empty(), "must include a directory, as in file:///var/archive"),
             Scheme::S3 | Scheme::Google | Scheme::Azure => (
                 is_name(authority),
-                "names a bucket or container; the address of the store is archive.endpoint",
+                "must include a bucket or container name; set the server address in archive.endpoint",
             ),
-            Scheme::Hdfs => (is_address(authority), "names a name node as HOST:PORT, or a name service"),
+            Scheme::Hdfs => (is_address(authority), "must include a NameNode as HOST:PORT, or a nameservice"),
         };
         let is_bucket = !matches!(scheme, Scheme::File | Scheme::Hdfs);
-        let only_buckets = "only for s3://, gs:// and az://";
+        let only_buckets = "is supported only for s3://, gs:// and az://";
         vec![
-            ("archive.url", self.url.len() <= URL_BYTES_MAX, "at most 512 bytes"),
+            ("archive.url", self.url.len() <= URL_BYTES_MAX, "must be at most 512 bytes"),
             (
                 "archive.url",
                 !self.url.contains('?') && (scheme == Scheme::File || !self.url.contains('@')),
-                "has no user, password or query; secrets belong in archive.credentialsFile",
+                "must not contain a username, password or query; put secrets in archive.credentialsFile",
             ),
             ("archive.url", names_store, store),
             (
                 "archive.url",
                 path.is_empty() || path.split('/').all(is_level),
-                "its path is written without escapes, and has no %, #, \\, // or levels . and ..",
+                "the path must be unescaped and must not contain %, #, \\, // or the segments . and ..",
             ),
             ("archive.endpoint", is_bucket || self.endpoint.is_none(), only_buckets),
             (
                 "archive.endpoint",
                 self.endpoint.as_deref().is_none_or(is_endpoint),
-                "http:// or https://, a host, and perhaps a port and a path; no user, password or query",
+                "must be an http:// or https:// URL without a username, password or query",
             ),
-            ("archive.region", scheme == Scheme::S3 || self.region.is_none(), "only for s3://"),
-            ("archive.region", self.region.as_deref().is_none_or(is_name), "a name such as eu-central-1"),
+            ("archive.region", scheme == Scheme::S3 || self.region.is_none(), "is supported only for s3://"),
+            (
+                "archive.region",
+                self.region.as_deref().is_none_or(is_name),
+                "must be a region name such as eu-central-1",
+            ),
             ("archive.credentialsFile", is_bucket || self.credentials_file.is_none(), only_buckets),
         ]
     }

@@ -63,9 +63,13 @@ impl Catalog {
                         (
                             "partitions",
                             before.partitions == definition.partitions,
-                            "fixed when the stream is made",
+                            "cannot be changed after the stream is created",
                         ),
-                        ("key", before.key == definition.key, "fixed when the stream is made"),
+                        (
+                            "key",
+                            before.key == definition.key,
+                            "cannot be changed after the stream is created",
+                        ),
                         (
                             "archive",
                             before.archive.is_none() || definition.archive.is_some(),
@@ -100,7 +104,7 @@ impl Catalog {
         self.deleted.iter().try_for_each(|gone| {
             gone.definition.check(partitions_max)?;
             let is_served = self.streams.iter().any(|made| made.id() == gone.id());
-            gone.definition.hold([("generation", !is_served, "is among the deleted ones")])
+            gone.definition.hold([("generation", !is_served, "is also listed as deleted")])
         })
     }
 }

@@ -31,7 +31,7 @@ impl TryFrom<String> for StreamKey {
                 .strip_prefix("level:")
                 .and_then(|level| level.parse().ok())
                 .map(Self::Level)
-                .ok_or("expected topic, clientId, none, or a level of the topic such as level:2"),
+                .ok_or("expected topic, clientId, none, or a topic level such as level:2"),
         }
     }
 }

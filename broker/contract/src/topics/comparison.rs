@@ -66,7 +66,7 @@ impl TopicReport {
             self.shortfalls.iter().flat_map(|shortfall| shortfall.reasons.clone()).collect();
         (!reasons.is_empty()).then(|| {
             format!(
-                "{}, so a retained message can return to an old value after a failure. Run: {}",
+                "{}, so a retained message can revert to an old value after a failure; to fix this, run: {}",
                 reasons.join("; "),
                 commands(&self.shortfalls, connection).join("; ")
             )
@@ -127,7 +127,7 @@ fn compare_topic(topic: &Topic, existing: &ObservedTopic, report: &mut TopicRepo
     // Partitions that somebody has added stay unused: nobody can take them away.
     if usize::try_from(topic.partitions).is_ok_and(|wanted| existing.partitions < wanted) {
         report.problems.push(format!(
-            "{name} has {} partitions instead of {}, and the number cannot change",
+            "{name} has {} partitions instead of {}, and the partition count cannot be changed",
             existing.partitions, topic.partitions
         ));
     }
@@ -196,7 +196,7 @@ fn compare_minimums(topic: &Topic, existing: &ObservedTopic, better: &mut Altera
 fn few_replicas(name: &str, topic: &Topic, existing: &ObservedTopic) -> Option<String> {
     let (wanted, found) = (topic.replication_factor, existing.replication_factor);
     let is_less = i32::try_from(found).is_ok_and(|found| found < wanted);
-    is_less.then(|| format!("{name} has {found} replicas, less than {wanted}"))
+    is_less.then(|| format!("{name} has {found} replicas, fewer than {wanted}"))
 }
 
 /// Segments should be small, but a record that is larger than a segment cannot be stored. The topic may take larger records
@@ -222,9 +222,9 @@ fn compare_segments(
     let is_fallback = existing.own_settings.contains(KEY) && found <= FALLBACK_SEGMENT_BYTES_MAX;
     if found < record {
         needed.settings.insert(KEY, wanted.to_string());
-        needed
-            .reasons
-            .push(format!("{name} has {KEY}={found}, less than the {record} of the largest record"));
+        needed.reasons.push(format!(
+            "{name} has {KEY}={found}, less than the {record} required for the largest record"
+        ));
     } else if found > wanted && !is_fallback {
         better.settings.insert(KEY, wanted.to_string());
         better.reasons.push(format!("{name} has {KEY}={found}, more than {wanted}"));
@@ -244,7 +244,7 @@ fn difference(topic: &str, key: &str, wanted: &str, existing: &ObservedTopic) ->
     };
     is_different.then(|| match key {
         "max.message.bytes" => {
-            format!("{topic} has {key}={found}, less than the {wanted} of the largest packet")
+            format!("{topic} has {key}={found}, less than the {wanted} required for the largest packet")
         }
         _ => format!("{topic} has {key}={found}{relation} {wanted}"),
     })
@@ -350,16 +350,16 @@ mod tests {
         assert_eq!(
             report.problems,
             [
-                "messaging.demo.log has 8 partitions instead of 32, and the number cannot change",
-                "messaging.demo.log has 1 replicas, less than 3",
-                "__transaction_state has 1 replicas, less than 3",
+                "messaging.demo.log has 8 partitions instead of 32, and the partition count cannot be changed",
+                "messaging.demo.log has 1 replicas, fewer than 3",
+                "__transaction_state has 1 replicas, fewer than 3",
             ]
         );
         assert_eq!(
             report.alterations[0].reasons,
             [
                 "messaging.demo.log has cleanup.policy=compact instead of delete",
-                "messaging.demo.log has max.message.bytes=1048588, less than the 1114112 of the largest packet",
+                "messaging.demo.log has max.message.bytes=1048588, less than the 1114112 required for the largest packet",
                 "messaging.demo.log has min.insync.replicas=1, less than 2",
                 "messaging.demo.log has retention.ms=604800000 instead of -1",
                 "messaging.demo.log has unclean.leader.election.enable=true instead of false",

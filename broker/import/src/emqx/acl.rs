@@ -8,8 +8,9 @@ use crate::translation::{Translation, rule_named, with_action};
 use tidemill_contract::rules::{Action, Rule};
 
 const RULE: &str = "expected {allow or deny, WHO, ACTION, TOPICS} or {allow or deny, all}";
-const ACTION: &str = "the action is publish, subscribe or all, or one with options such as {publish, [{qos, 1}, {retain, false}]}";
-const TOPIC: &str = "a topic is \"FILTER\" or {eq, \"FILTER\"}";
+const ACTION: &str = "the action must be publish, subscribe or all, or an action with options such as \
+     {publish, [{qos, 1}, {retain, false}]}";
+const TOPIC: &str = "a topic must be \"FILTER\" or {eq, \"FILTER\"}";
 
 pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malformed> {
     terms::parse(text)?.iter().try_for_each(|(line, term)| {
@@ -74,7 +75,7 @@ fn filter_of(topic: &Term, rule: &Rule, into: &mut Translation) -> Option<Filter
     }
     let ours = replace_percent_levels(text);
     if ours != text {
-        into.note("%u and %c", "taken as user name and client id, as in EMQX 4");
+        into.note("%u and %c", "interpreted as username and client ID, as in EMQX 4");
     }
     Some(Filter::template(&ours))
 }

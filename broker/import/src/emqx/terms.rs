@@ -47,7 +47,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(usize, Term)>, Malformed> {
         let line = reader.line;
         terms.push((line, reader.term(0)?));
         if !reader.take(".") {
-            return Err(Malformed::at_line(line, "expected a rule in braces, and a full stop behind it"));
+            return Err(Malformed::at_line(line, "expected a rule in braces, followed by a period"));
         }
     }
 }

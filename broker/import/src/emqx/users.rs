@@ -26,13 +26,13 @@ const HEADER: &str =
 /// EMQX's `password_hash_algorithm`, which the file does not name.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Hashing {
-    /// How password_hash was made [default: sha256].
+    /// Hash algorithm of password_hash [default: sha256].
     #[arg(long, value_parser = HASHES)]
     hash: Option<String>,
-    /// Where the salt stands beside the password [default: prefix].
+    /// Position of the salt relative to the password [default: prefix].
     #[arg(long, value_parser = ["prefix", "suffix", "disable"])]
     salt_position: Option<String>,
-    /// Iterations of pbkdf2.
+    /// Number of PBKDF2 iterations.
     #[arg(long, value_name = "N", required_if_eq_any = HASHES.iter().filter(|name| name.starts_with("pbkdf2")).map(|name| ("hash", *name)))]
     iterations: Option<u32>,
 }
@@ -60,7 +60,7 @@ pub(crate) fn translate(text: &str, hashing: &Hashing, into: &mut Translation) -
             (Some(hash), _) => hashing.password(&hash, &user.salt.unwrap_or_default(), into),
             (None, plain) => plain.map_or(Password::Missing, Password::Plain),
         };
-        into.add_user(&user.user_id, password, "does --hash fit the file?")?;
+        into.add_user(&user.user_id, password, "check that --hash matches the file")?;
         match user.is_superuser.to_string().trim_matches(['"', ' ']).to_lowercase().as_str() {
             // The right comes with the login: a namesake from another source of users does not inherit it.
             "true" | "1" => {
@@ -70,7 +70,7 @@ pub(crate) fn translate(text: &str, hashing: &Hashing, into: &mut Translation) -
             _ => {
                 return Err(Malformed::at(
                     format!("user {:?}", user.user_id),
-                    "is_superuser is true or false",
+                    "is_superuser must be true or false",
                 ));
             }
         }
@@ -95,8 +95,8 @@ impl Hashing {
         }
         if self.hash.is_none() || (self.salt_position.is_none() && !salt.is_empty()) {
             let position = self.salt_position.as_deref().unwrap_or("prefix");
-            let advice = "if EMQX has other settings nobody can log in: see --hash and --salt-position";
-            into.note("passwords", &format!("taken as {name} with the salt position {position}; {advice}"));
+            let advice = "if EMQX uses other settings, no user can log in: see --hash and --salt-position";
+            into.note("passwords", &format!("assumed {name} with the salt position {position}; {advice}"));
         }
         let (position, salt) = match self.salt_position.as_deref() {
             Some("disable") => ("prefix", ""),
@@ -141,17 +141,17 @@ fn parse_row(header: &[String], row: &csv::StringRecord) -> Result<User, Malform
     let fault = |reason: &str| Malformed::at_line(row.position().map_or(0, csv::Position::line), reason);
     let named = header.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
     if row.len() < named || row.iter().skip(named).any(|field| !field.trim().is_empty()) {
-        return Err(fault(&format!("the row has {} fields, the header {named}", row.len())));
+        return Err(fault(&format!("the row has {} fields, but the header has {named}", row.len())));
     }
     let field = |wanted| header.iter().zip(row).find(|(name, _)| *name == wanted).map(|(_, field)| field);
     let trimmed = |wanted| field(wanted).map(|field| field.trim().to_owned());
     if ["userid", "password", "passwordhash"].into_iter().filter_map(field).any(|field| field.contains('\n'))
     {
-        return Err(fault("a name or password has a line break: is a quote not closed?"));
+        return Err(fault("a username or password contains a line break; check for an unclosed quote"));
     }
     if field("password").is_some_and(|password| password.trim() != password) {
         return Err(fault(
-            "the password has spaces around it: remove them, or use JSON if they belong to it",
+            "the password has leading or trailing spaces; remove them, or use JSON if they are part of the password",
         ));
     }
     Ok(User {

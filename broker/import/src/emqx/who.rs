@@ -29,9 +29,9 @@ pub(super) fn narrow(rule: &Rule, who: &Term, into: &mut Translation) -> Vec<Rul
     narrowed.unwrap_or_else(|| {
         let tag = who.tagged().map_or("the client", |(tag, _)| tag);
         let (rules, effect) = if rule.deny.is_empty() {
-            (Vec::new(), "it allows nobody")
+            (Vec::new(), "it matches no client")
         } else {
-            (vec![rule.clone()], "the rule denies as if it held for everybody")
+            (vec![rule.clone()], "the rule denies as if every client met the condition")
         };
         let place = rule.name.as_deref().unwrap_or_default();
         into.note(place, &format!("the condition on {tag} cannot be translated: {effect}"));

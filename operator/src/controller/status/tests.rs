@@ -219,7 +219,7 @@ fn a_cluster_with_sessions_that_wait_is_not_ready_and_says_which_and_why() {
     assert_eq!(status_and_reason(&status, condition::READY), ("False", "UsersNotServed"));
     assert_eq!(
         condition_of(&status, condition::DEGRADED).message,
-        "demo-1: sessions of partition groups 3, 5 wait: damaged (since 2026-11-30T18:02:11Z)"
+        "demo-1: sessions in partition groups 3, 5 are blocked: damaged (since 2026-11-30T18:02:11Z)"
     );
 }
 

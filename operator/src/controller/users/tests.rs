@@ -155,8 +155,8 @@ fn a_bad_user_is_told_why_and_changes_no_file() {
         (allowing("a/#/b"), "SpecInvalid: rule 1: \"a/#/b\""),
         (allowing("${nobody}"), "nobody"),
         (allowing("a\u{FEFF}"), "SpecInvalid"),
-        (json!({"rules": [{"topics": ["a"]}]}), "either allow or deny"),
-        (json!({"rules": [{"allow": ["all"], "addresses": ["here"]}]}), "'here' is no IP address"),
+        (json!({"rules": [{"topics": ["a"]}]}), "exactly one of allow and deny"),
+        (json!({"rules": [{"allow": ["all"], "addresses": ["here"]}]}), "'here' is not an IP address"),
         (json!({"rules": [{"allow": ["all"], "listeners": ["web"]}]}), "no listener web"),
         (json!({"username": "a\nb"}), "no control characters"),
         (json!({"username": "good"}), "taken by MqttUser good"),
@@ -270,7 +270,7 @@ fn a_missing_or_broken_file_is_named_and_not_quoted() {
             "ConfigMap rules does not exist",
             "Secret files has no key absent",
             "plain of Secret files: line 1 does not fit a file of rules",
-            "plain of Secret files: line 1: the password is not hashed, or in an unknown way",
+            "plain of Secret files: line 1: the password is not hashed, or the hash format is not supported",
             "tls.key of Secret tls: it is not the key of the certificate",
         ]
     );

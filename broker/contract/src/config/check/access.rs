@@ -12,7 +12,7 @@ impl Config {
                 return Err(match listener.anonymous {
                     Some(_) => conflict(
                         format!("listeners[{index}].anonymous"),
-                        "nobody could connect: configure auth",
+                        "no client could connect; configure auth",
                     ),
                     None => ConfigError::OpenListener {
                         key: format!("listeners[{index}].address"),
@@ -29,12 +29,12 @@ impl Config {
                     (
                         files.password_file.is_none() && files.acl_file.is_none(),
                         "mosquitto",
-                        "it needs passwordFile or aclFile",
+                        "requires passwordFile or aclFile",
                     ),
                     (
                         files.acl_file.is_some() && asks_rights,
                         "http.rights",
-                        "auth.mosquitto.aclFile leaves nothing to ask",
+                        "cannot be combined with auth.mosquitto.aclFile, which decides every request",
                     ),
                 ],
             )?;
@@ -59,25 +59,25 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
             (
                 has_tls && listener.tls.is_none(),
                 "tls",
-                "https, mqtts and wss need tls.certificateFile and tls.keyFile",
+                "https, mqtts and wss require tls.certificateFile and tls.keyFile",
             ),
-            (!has_tls && listener.tls.is_some(), "tls", "it needs the protocol https, mqtts or wss"),
-            (!is_websocket && listener.path.is_some(), "path", "it needs the protocol ws or wss"),
-            (listener.path.as_ref().is_some_and(|path| !path.starts_with('/')), "path", "it begins with /"),
+            (!has_tls && listener.tls.is_some(), "tls", "requires the protocol https, mqtts or wss"),
+            (!is_websocket && listener.path.is_some(), "path", "requires the protocol ws or wss"),
+            (listener.path.as_ref().is_some_and(|path| !path.starts_with('/')), "path", "must start with /"),
             (
                 !has_headers && !listener.allowed_origins.is_empty(),
                 "allowedOrigins",
-                "it needs the protocol ws, wss, http or https",
+                "requires the protocol ws, wss, http or https",
             ),
             (
                 !listener.allowed_origins.iter().all(is_origin),
                 "allowedOrigins",
-                "each is * or SCHEME://HOST[:PORT]",
+                "each origin must be * or SCHEME://HOST[:PORT]",
             ),
             (
                 ignores_proxies && !listener.trusted_proxies.is_empty(),
                 "trustedProxies",
-                "it needs proxyProtocol, ws, wss, http or https",
+                "requires proxyProtocol, or the protocol ws, wss, http or https",
             ),
         ],
     )?;
@@ -87,12 +87,12 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
     refuse_first(
         key,
         &[
-            (tls.certificate_file.as_os_str().is_empty(), "tls.certificateFile", "it is missing"),
-            (tls.key_file.as_os_str().is_empty(), "tls.keyFile", "it is missing"),
+            (tls.certificate_file.as_os_str().is_empty(), "tls.certificateFile", "is required"),
+            (tls.key_file.as_os_str().is_empty(), "tls.keyFile", "is required"),
             (
                 needs_authority && tls.ca_file.is_none(),
                 "tls.caFile",
-                "crlFile, clientCertificates and userName need it",
+                "is required by crlFile, clientCertificates and userName",
             ),
         ],
     )
@@ -104,13 +104,13 @@ fn check_jwt(jwt: &Jwt) -> Result<(), ConfigError> {
     refuse_first(
         "auth",
         &[
-            (!has_keys, "jwt", "it needs jwksUrl, keysFile or secretFile"),
+            (!has_keys, "jwt", "requires jwksUrl, keysFile or secretFile"),
             (!jwt.jwks_url.as_deref().is_none_or(is_url), "jwt.jwksUrl", URL),
-            (jwt.ca_file.is_some() && jwt.jwks_url.is_none(), "jwt.caFile", "it needs jwksUrl"),
+            (jwt.ca_file.is_some() && jwt.jwks_url.is_none(), "jwt.caFile", "requires jwksUrl"),
             (
                 jwt.trust_user_name && has_other_user,
                 "jwt.trustUserName",
-                "not with userClaim or from: username",
+                "cannot be combined with userClaim or from: username",
             ),
         ],
     )
@@ -120,7 +120,7 @@ fn check_http(http: &AuthHttp) -> Result<(), ConfigError> {
     refuse_first(
         "auth",
         &[
-            (http.login.is_none() && http.rights.is_none(), "http", "it needs login or rights"),
+            (http.login.is_none() && http.rights.is_none(), "http", "requires login or rights"),
             (http.login.as_ref().is_some_and(|call| !is_url(&call.url)), "http.login.url", URL),
             (http.rights.as_ref().is_some_and(|call| !is_url(&call.url)), "http.rights.url", URL),
         ],
@@ -129,7 +129,7 @@ fn check_http(http: &AuthHttp) -> Result<(), ConfigError> {
     range("auth.http.cacheSecs", http.cache_secs.map_or(1, u64::from), 1..=86_400, "1 to 86400")
 }
 
-const URL: &str = "expected http:// or https:// and a host, without a password or a placeholder in it";
+const URL: &str = "must be an http:// or https:// URL with no password and no placeholder in the host";
 
 fn is_url(text: &str) -> bool {
     let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));

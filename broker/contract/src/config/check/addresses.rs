@@ -28,7 +28,10 @@ impl Config {
 
     pub(super) fn check_addresses(&self) -> Result<(), ConfigError> {
         if self.listeners.0.is_empty() {
-            return Err(ConfigError::Missing { key: "listeners", reason: "clients could not connect" });
+            return Err(ConfigError::Missing {
+                key: "listeners",
+                reason: "at least one listener is required",
+            });
         }
         let mut taken =
             vec![("admin.address".to_owned(), parse_address("admin.address", &self.admin.address)?)];
@@ -48,7 +51,7 @@ impl Config {
                 return Err(ConfigError::Name {
                     key: key("name").into(),
                     value: listener.name.clone(),
-                    allowed: "a name that is not empty",
+                    allowed: "a non-empty name",
                 });
             }
             let earlier = self.listeners.0[..index].iter().position(|earlier| earlier.name == listener.name);

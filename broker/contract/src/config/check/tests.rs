@@ -130,7 +130,7 @@ fn names_and_addresses_that_must_differ_are_told_with_both_keys() {
         (
             "name: a, address: '127.0.0.1:1'",
             "name: b, address: '0.0.0.0:2'",
-            "listeners[1].address is 0.0.0.0:2, open to anybody",
+            "listeners[1].address is 0.0.0.0:2, which accepts remote clients",
         ),
     ];
 
@@ -152,9 +152,9 @@ fn there_are_no_more_groups_than_partitions_unless_one_asks_for_them() {
         assert_eq!(counts(&config("partitions: 64")), (64, 16));
         assert_eq!(counts(&config("partitions: 8, partitionGroups: 3")), (8, 3));
         let error = config("partitionGroups: 33").check().unwrap_err().to_string();
-        assert_eq!(error, format!("{section}.partitionGroups is 33, allowed is 1 to {section}.partitions"));
+        assert_eq!(error, format!("{section}.partitionGroups is 33, but must be 1 to {section}.partitions"));
         let error = config("partitions: 65").check().unwrap_err().to_string();
-        assert_eq!(error, format!("{section}.partitions is 65, allowed is 1 to 64"));
+        assert_eq!(error, format!("{section}.partitions is 65, but must be 1 to 64"));
     }
 }
 

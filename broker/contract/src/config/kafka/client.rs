@@ -3,33 +3,34 @@
 use super::super::check::{ConfigError, conflict};
 use std::collections::BTreeMap;
 
-const ORDER: &str = "it would lose, repeat or reorder acknowledged messages; the broker sets it itself";
-const POSITION: &str =
-    "the broker keeps its place in every partition itself; this would skip or hide records";
-const GROUP: &str = "the broker joins no consumer group";
-const TRANSACTION: &str = "the state of sessions is written in transactions of the broker's own";
-const PACKET: &str = "it follows limits.maximumPacketBytes";
-const TLS: &str = "use kafka.tls, whose files are read again when they change";
-const VERIFIED: &str =
-    "whoever answers could read and change all messages; trust an authority with kafka.tls.caFile";
-const SASL: &str = "use kafka.sasl, whose secrets are files";
-const EVENTS: &str = "the broker relies on the client's events as they are";
-const VERSIONS: &str = "Kafka tells its version; transactions need a newer one than this would assume";
+const ORDER: &str =
+    "the broker sets this property; another value could lose, duplicate or reorder acknowledged messages";
+const POSITION: &str = "the broker manages its own offsets; this property could skip or hide records";
+const GROUP: &str = "the broker does not join a consumer group";
+const TRANSACTION: &str = "the broker manages the transactions that store session state";
+const PACKET: &str = "the broker derives this property from limits.maximumPacketBytes";
+const TLS: &str = "use kafka.tls, which reloads its files when they change";
+const VERIFIED: &str = "without certificate verification, an attacker could read and modify all messages; set \
+     kafka.tls.caFile to trust a CA";
+const SASL: &str = "use kafka.sasl, which reads secrets from files";
+const EVENTS: &str = "the broker depends on its own settings for Kafka client events";
+const VERSIONS: &str =
+    "the client detects the Kafka version; transactions require a newer version than the fallback";
 
 /// A setting by its full name, or by the beginning of its name if that ends with `.` or `_`.
 const REFUSED: &[(&[&str], &str)] = &[
     (&["bootstrap.servers", "metadata.broker.list"], "use kafka.bootstrapServers"),
-    (&["client.id"], "it names the broker, so that Kafka's logs and quotas can tell brokers apart"),
+    (&["client.id"], "the broker sets this property so that Kafka logs and quotas can identify each broker"),
     (&["client.rack"], "use kafka.rack"),
     (&["compression.codec", "compression.type"], "use kafka.compression"),
-    (&["security.protocol"], "it follows from kafka.tls and kafka.sasl"),
+    (&["security.protocol"], "the broker derives this property from kafka.tls and kafka.sasl"),
     (&["enable.ssl.certificate.verification", "ssl.endpoint.identification.algorithm"], VERIFIED),
     (&["ssl.ca.", "ssl.certificate.", "ssl.key.", "ssl.keystore.", "ssl_", "https.ca."], TLS),
     (&["sasl.", "enable.sasl.oauthbearer.unsecure.jwt"], SASL),
     (&["acks", "request.required.acks", "enable.idempotence", "enable.gapless.guarantee"], ORDER),
     (&["max.in.flight", "max.in.flight.requests.per.connection", "queuing.strategy"], ORDER),
     (&["retries", "message.send.max.retries", "message.timeout.ms", "delivery.timeout.ms"], ORDER),
-    (&["socket.max.fails"], "a connection that owes an answer cannot be used again"),
+    (&["socket.max.fails"], "a connection cannot be reused after a request times out"),
     (&["transactional.id", "transaction.timeout.ms"], TRANSACTION),
     (&["isolation.level", "auto.offset.reset", "enable.partition.eof", "check.crcs"], POSITION),
     (&["offset.store.", "topic.blacklist"], POSITION),
@@ -40,14 +41,14 @@ const REFUSED: &[(&[&str], &str)] = &[
     (&["queue.buffering.max.messages", "queue.buffering.max.kbytes"], PACKET),
     (
         &["allow.auto.create.topics"],
-        "a topic that Kafka makes by itself loses messages; see kafka.createTopics",
+        "an automatically created topic can lose messages; see kafka.createTopics",
     ),
     (&["api.version.", "broker.version.fallback"], VERSIONS),
     (&["log_level", "log.queue"], "use the environment variable TIDEMILL_LOG"),
     (&["statistics.interval.ms", "enabled_events", "delivery.report.only.error"], EVENTS),
     (&["internal.termination.signal"], EVENTS),
-    (&["plugin.library.paths", "ssl.engine."], "it would load foreign code into the broker"),
-    (&["test."], "it is for tests of the client library"),
+    (&["plugin.library.paths", "ssl.engine."], "loading external code into the broker is not supported"),
+    (&["test."], "this property is only for testing the client library"),
 ];
 
 /// `(name, least, most)` in milliseconds.

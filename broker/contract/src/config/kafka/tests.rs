@@ -32,7 +32,7 @@ fn what_is_missing_or_does_not_go_together_is_told_by_its_key() {
         ("tls: {keyPasswordFile: a}", "kafka.tls.keyFile is missing"),
         ("tls: {caFile: ''}", "kafka.tls.caFile is missing"),
         ("sasl: {mechanism: PLAIN, passwordFile: p}", "kafka.sasl.username is missing"),
-        ("sasl: {mechanism: PLAIN, username: '', passwordFile: p}", "kafka.sasl.username: it is empty"),
+        ("sasl: {mechanism: PLAIN, username: '', passwordFile: p}", "kafka.sasl.username: must not be empty"),
         ("sasl: {mechanism: PLAIN, username: u}", "kafka.sasl.passwordFile is missing"),
         (
             "sasl: {mechanism: PLAIN, username: u, usernameFile: f, passwordFile: p}",
@@ -40,18 +40,18 @@ fn what_is_missing_or_does_not_go_together_is_told_by_its_key() {
         ),
         (
             "sasl: {mechanism: PLAIN, username: u, passwordFile: p, scope: s}",
-            "kafka.sasl.scope: it is only for",
+            "kafka.sasl.scope: requires kafka.sasl.mechanism",
         ),
-        ("sasl: {mechanism: OAUTHBEARER, username: u}", "kafka.sasl.username: OAUTHBEARER takes"),
+        ("sasl: {mechanism: OAUTHBEARER, username: u}", "kafka.sasl.username: is not used with OAUTHBEARER"),
         ("sasl: {mechanism: OAUTHBEARER, clientId: i}", "kafka.sasl.tokenEndpoint is missing"),
         (
             "sasl: {mechanism: OAUTHBEARER, tokenEndpoint: 'idp/token', clientId: i, clientSecretFile: s}",
-            "kafka.sasl.tokenEndpoint is 'idp/token', allowed is https://HOST/PATH",
+            "kafka.sasl.tokenEndpoint is 'idp/token', but must be https://HOST/PATH",
         ),
-        ("rack: ' '", "kafka.rack: it is empty"),
-        ("topicPrefix: 'mq demo'", "kafka.topicPrefix is 'mq demo', allowed is"),
-        ("topicPrefix: mq/demo", "kafka.topicPrefix is 'mq/demo', allowed is"),
-        ("topicPrefix: mühle", "kafka.topicPrefix is 'mühle', allowed is"),
+        ("rack: ' '", "kafka.rack: must not be empty"),
+        ("topicPrefix: 'mq demo'", "kafka.topicPrefix is 'mq demo', but must be"),
+        ("topicPrefix: mq/demo", "kafka.topicPrefix is 'mq/demo', but must be"),
+        ("topicPrefix: mühle", "kafka.topicPrefix is 'mühle', but must be"),
     ] {
         let refused = check(section).unwrap_err();
         assert!(refused.starts_with(told), "{section}: {refused}");
@@ -61,27 +61,30 @@ fn what_is_missing_or_does_not_go_together_is_told_by_its_key() {
 #[test]
 fn settings_of_the_client_that_would_break_a_promise_are_refused_with_the_reason() {
     for (setting, told) in [
-        ("acks: '1'", "kafka.client.acks: it would lose"),
-        ("enable.idempotence: 'false'", "kafka.client.enable.idempotence: it would lose"),
-        ("isolation.level: read_uncommitted", "kafka.client.isolation.level: the broker keeps its place"),
-        ("ssl.endpoint.identification.algorithm: none", "whoever answers could read"),
+        ("acks: '1'", "kafka.client.acks: the broker sets this"),
+        ("enable.idempotence: 'false'", "kafka.client.enable.idempotence: the broker sets this"),
+        (
+            "isolation.level: read_uncommitted",
+            "kafka.client.isolation.level: the broker manages its own offsets",
+        ),
+        ("ssl.endpoint.identification.algorithm: none", "an attacker could read"),
         ("ssl.ca.location: /ca", "kafka.client.ssl.ca.location: use kafka.tls"),
         ("sasl.password: hunter2", "kafka.client.sasl.password: use kafka.sasl"),
         ("offset.store.method: file", "kafka.client.offset.store.method: "),
         (
             "socket.timeout.ms: '100'",
-            "kafka.client.socket.timeout.ms is '100', allowed is 3000 to 60000 milliseconds",
+            "kafka.client.socket.timeout.ms is '100', but must be 3000 to 60000 milliseconds",
         ),
         (
             "topic.auto.offset.reset: latest",
-            "kafka.client.topic.auto.offset.reset: the broker keeps its place",
+            "kafka.client.topic.auto.offset.reset: the broker manages its own offsets",
         ),
-        ("topic.message.timeout.ms: '1'", "kafka.client.topic.message.timeout.ms: it would lose"),
-        ("topic.acks: '1'", "kafka.client.topic.acks: it would lose"),
+        ("topic.message.timeout.ms: '1'", "kafka.client.topic.message.timeout.ms: the broker sets this"),
+        ("topic.acks: '1'", "kafka.client.topic.acks: the broker sets this"),
         ("topic.request.timeout.ms: '1'", "kafka.client.topic.request.timeout.ms is '1'"),
         ("topic.blacklist: a", "kafka.client.topic.blacklist: "),
         ("socket.timeout.ms: soon", "kafka.client.socket.timeout.ms is 'soon'"),
-        ("topic.metadata.refresh.interval.ms: '-1'", "allowed is 1000 to 300000 milliseconds"),
+        ("topic.metadata.refresh.interval.ms: '-1'", "but must be 1000 to 300000 milliseconds"),
     ] {
         let refused = check(&format!("client: {{{setting}}}")).unwrap_err();
         assert!(refused.contains(told), "{setting}: {refused}");
