@@ -112,7 +112,7 @@ async fn a_5_0_client_is_told_in_words_what_was_wrong() {
     let mut client = Client::open(broker.address(), Version::V5).await;
     client.send_raw(b"\x10\x0e\0\x04MQTT\x05\x03\0\x3c\0\0\x01c").await;
     let told = client.receive().await;
-    assert!(String::from_utf8_lossy(&told.body).ends_with("flags of CONNECT"), "{told:?}");
+    assert!(String::from_utf8_lossy(&told.body).ends_with("invalid CONNECT flags"), "{told:?}");
 }
 
 /// MQTT 5.0 section 3.2.2.3.6: the header is enough to refuse the packet, before the rest arrives.

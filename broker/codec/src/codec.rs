@@ -178,7 +178,7 @@ fn decode_after_connect(
     input: &mut BytesMut,
 ) -> Result<Packet, DecodeError> {
     if version.is_v5() && !header.is_minimal() {
-        return Err(DecodeError::Malformed("length is not in its shortest form"));
+        return Err(DecodeError::Malformed("length does not use the shortest encoding"));
     }
     let (packet, _) = input.split_at(header.packet_len());
     let body = packet.get(header.header_len..).unwrap_or_default();

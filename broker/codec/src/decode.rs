@@ -24,12 +24,14 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
         return match (kind, flags) {
             // No CONNECT has these flags.
             (kind::CONNECT, TLS_HANDSHAKE_FLAGS) => {
-                Err(DecodeError::Malformed("TLS at a listener without it"))
+                Err(DecodeError::Malformed("TLS handshake on a listener without TLS"))
             }
 
             // Its flags depend on the version.
             (kind::CONNECT, _) => Ok(()),
-            _ if first_byte == b'G' => Err(DecodeError::Protocol("HTTP at a listener without WebSocket")),
+            _ if first_byte == b'G' => {
+                Err(DecodeError::Protocol("HTTP request on a listener without WebSocket"))
+            }
             _ => Err(DecodeError::Protocol("the first packet is not CONNECT")),
         };
     };
@@ -43,7 +45,7 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
         kind::AUTH if version.is_v5() => check_flags(flags, 0),
         kind::CONNECT => Err(DecodeError::Protocol("second CONNECT")),
         kind::CONNACK | kind::SUBACK | kind::UNSUBACK | kind::PINGRESP => {
-            Err(DecodeError::Protocol("packet that only a broker sends"))
+            Err(DecodeError::Protocol("packet type that only a server may send"))
         }
         _ => Err(DecodeError::Malformed("reserved packet type")),
     }
@@ -54,7 +56,7 @@ fn check_flags(version: Version, flags: u8, expected: u8) -> Result<(), DecodeEr
     if flags == expected || version == Version::V3_1 {
         Ok(())
     } else {
-        Err(DecodeError::Malformed("reserved flags of the fixed header"))
+        Err(DecodeError::Malformed("invalid reserved flags in the fixed header"))
     }
 }
 
@@ -65,7 +67,7 @@ pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Re
         && let [high, low] = body
     {
         let number = u16::from_be_bytes([*high, *low]);
-        let packet_id = PacketId::new(number).ok_or(DecodeError::Malformed("packet id 0"))?;
+        let packet_id = PacketId::new(number).ok_or(DecodeError::Malformed("packet identifier is 0"))?;
         return Ok(Packet::Ack(Ack::new(kind, packet_id, ReasonCode::SUCCESS)));
     }
     if header.kind() == kind::PINGREQ {
@@ -104,22 +106,22 @@ fn frame(packet: &[u8]) -> BytesMut {
 fn refuse(error: rmqtt_codec::error::DecodeError) -> DecodeError {
     use rmqtt_codec::error::DecodeError as Inner;
     match error {
-        Inner::InvalidProtocol => DecodeError::Malformed("protocol name"),
-        Inner::InvalidLength => DecodeError::Malformed("field longer or shorter than its packet"),
-        Inner::MalformedPacket => DecodeError::Malformed("field or property not allowed here"),
+        Inner::InvalidProtocol => DecodeError::Malformed("invalid protocol name"),
+        Inner::InvalidLength => DecodeError::Malformed("field length does not match the packet length"),
+        Inner::MalformedPacket => DecodeError::Malformed("field or property not allowed in this packet"),
         Inner::UnsupportedProtocolLevel => DecodeError::UnsupportedVersion,
         Inner::ConnectReservedFlagSet | Inner::InvalidConnectFlags => {
-            DecodeError::Malformed("flags of CONNECT")
+            DecodeError::Malformed("invalid CONNECT flags")
         }
         Inner::ConnAckReservedFlagSet | Inner::UnsupportedPacketType | Inner::Io(_) => {
             DecodeError::Malformed("reserved packet type")
         }
         Inner::InvalidClientId => DecodeError::ClientIdNotValid,
-        Inner::PacketIdRequired => DecodeError::Malformed("packet id 0"),
+        Inner::PacketIdRequired => DecodeError::Malformed("packet identifier is 0"),
         Inner::MaxSizeExceeded { size, max } => DecodeError::TooLarge { bytes: size, max },
-        Inner::InvalidTopicFilter => DecodeError::Protocol("no topic filter, or an empty one"),
+        Inner::InvalidTopicFilter => DecodeError::Protocol("missing or empty topic filter"),
         Inner::InvalidTopicName => DecodeError::TopicNameInvalid,
-        Inner::Utf8Error => DecodeError::Malformed("string is not UTF-8"),
+        Inner::Utf8Error => DecodeError::Malformed("string is not valid UTF-8"),
     }
 }
 
@@ -183,10 +185,10 @@ pub(crate) fn skip_properties(reader: &mut Reader<'_>) -> Result<(), DecodeError
             0x03 | 0x08 | 0x09 | 0x15 | 0x16 | 0x1C | 0x1F => properties.field().map(drop)?,
             property::SUBSCRIPTION_IDENTIFIER => properties.varint().map(drop)?,
             property::USER => properties.field().and_then(|_| properties.field()).map(drop)?,
-            _ => return Err(DecodeError::Malformed("field or property not allowed here")),
+            _ => return Err(DecodeError::Malformed("field or property not allowed in this packet")),
         }
         if id != property::USER && seen & 1 << id != 0 {
-            return Err(DecodeError::Protocol("property stands twice"));
+            return Err(DecodeError::Protocol("duplicate property"));
         }
         seen |= 1 << id;
     }

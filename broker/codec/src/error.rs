@@ -27,7 +27,7 @@ pub enum DecodeError {
     #[error("topic alias invalid")]
     TopicAliasInvalid,
     /// The packet exceeds the limit. Its body was not read.
-    #[error("packet of {bytes} bytes is larger than the limit of {max}")]
+    #[error("packet of {bytes} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         /// Size of the packet with its header.
         bytes: u32,
@@ -57,7 +57,7 @@ impl DecodeError {
 pub enum EncodeError {
     /// The client does not accept packets of this size. A PUBLISH must be handled as if it had been sent
     /// (MQTT 5.0 section 3.1.2.11.4); with other packets the connection must be closed.
-    #[error("packet of {bytes} bytes is larger than the {max} that the client accepts")]
+    #[error("packet of {bytes} bytes exceeds the client's maximum packet size of {max} bytes")]
     TooLarge {
         /// Size of the packet with its header.
         bytes: usize,
@@ -65,6 +65,6 @@ pub enum EncodeError {
         max: usize,
     },
     /// The packet does not exist in this version, or a field is too long for it. This is a bug of the caller.
-    #[error("packet cannot be written: {0}")]
+    #[error("cannot encode packet: {0}")]
     Unrepresentable(&'static str),
 }

@@ -83,7 +83,11 @@ pub(crate) fn read_varint(input: &[u8]) -> Result<Option<(usize, usize)>, Decode
             return Ok(Some((value, index + 1)));
         }
     }
-    if input.len() < 4 { Ok(None) } else { Err(DecodeError::Malformed("length of more than four bytes")) }
+    if input.len() < 4 {
+        Ok(None)
+    } else {
+        Err(DecodeError::Malformed("variable byte integer longer than four bytes"))
+    }
 }
 
 /// The encoded size of a variable byte integer.
@@ -166,9 +170,10 @@ impl<'a> Reader<'a> {
 
     /// Reads a variable byte integer, which must be in its shortest form.
     pub(crate) fn varint(&mut self) -> Result<usize, DecodeError> {
-        let (value, len) = read_varint(self.rest)?.ok_or(DecodeError::Malformed("length is cut off"))?;
+        let (value, len) =
+            read_varint(self.rest)?.ok_or(DecodeError::Malformed("variable byte integer is truncated"))?;
         if len != varint_len(value) {
-            return Err(DecodeError::Malformed("length is not in its shortest form"));
+            return Err(DecodeError::Malformed("length does not use the shortest encoding"));
         }
         self.take(len)?;
         Ok(value)

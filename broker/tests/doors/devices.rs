@@ -69,7 +69,7 @@ async fn a_closed_client_leaves_a_line_with_the_cause_and_a_loop_of_them_only_so
         assert_eq!(client.receive_or_end().await, None);
     }
 
-    let line = site.line_with("larger than the limit of 16777216").await;
+    let line = site.line_with("exceeds the limit of 16777216").await;
     assert!(
         line.contains("INFO") && line.contains(r#""client_id":"zigbee\n","address":"127.0.0.1""#),
         "{line}"

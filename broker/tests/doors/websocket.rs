@@ -118,7 +118,7 @@ async fn health_checks_leave_no_line_and_a_client_at_the_wrong_port_does() {
     assert!(!site.hang_up().await.contains("client refused"));
     let mqtt = encoded(&Packet::Connect(Box::new(connect(Version::V5, "c"))));
     for (listener, bytes, told) in [
-        (0, &b"\x16\x03\x01"[..], "TLS at a listener without"),
+        (0, &b"\x16\x03\x01"[..], "TLS handshake on a listener without"),
         (1, &mqtt, "not speak TLS"),
         (2, &mqtt, "not speak HTTP"),
         (4, &mqtt, "not begin with a PROXY"),

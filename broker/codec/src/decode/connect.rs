@@ -29,7 +29,7 @@ pub(crate) fn read_version(body: &[u8]) -> Result<Version, DecodeError> {
         (b"MQTT", 4) => Ok(Version::V3_1_1),
         (b"MQTT", 5) => Ok(Version::V5),
         (b"MQIsdp" | b"MQTT", _) => Err(DecodeError::UnsupportedVersion),
-        _ => Err(DecodeError::Malformed("protocol name")),
+        _ => Err(DecodeError::Malformed("invalid protocol name")),
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn take_bridge_sign(body: &mut [u8]) -> bool {
 /// Decodes a complete CONNECT of `version`. A session expiry of 0 becomes `None`, as if it were absent.
 pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Result<Connect, DecodeError> {
     if version.is_v5() && !header.is_minimal() {
-        return Err(DecodeError::Malformed("length is not in its shortest form"));
+        return Err(DecodeError::Malformed("length does not use the shortest encoding"));
     }
     let body = packet.get(header.header_len..).unwrap_or_default();
     super::check_flags(version, header.first_byte & 0x0F, 0)?;
@@ -77,14 +77,18 @@ fn check_shape(version: Version, body: &[u8]) -> Result<u8, DecodeError> {
         reader.field()?;
     }
     if !version.is_v5() && flags & PASSWORD != 0 && flags & USER_NAME == 0 {
-        return Err(DecodeError::Malformed("password without user name"));
+        return Err(DecodeError::Malformed("password without a username"));
     }
     for flag in [USER_NAME, PASSWORD] {
         if flags & flag != 0 {
             reader.field()?;
         }
     }
-    if reader.is_empty() { Ok(flags) } else { Err(DecodeError::Malformed("bytes behind the last field")) }
+    if reader.is_empty() {
+        Ok(flags)
+    } else {
+        Err(DecodeError::Malformed("unexpected bytes after the last field"))
+    }
 }
 
 fn check_fields(connect: &Connect) -> Result<(), DecodeError> {
@@ -105,7 +109,7 @@ fn check_fields(connect: &Connect) -> Result<(), DecodeError> {
 
 fn decode_v3(version: Version, frame: &mut BytesMut) -> Result<Connect, DecodeError> {
     let Some((v3::Packet::Connect(inner), _)) = v3::Codec::default().decode(frame).map_err(refuse)? else {
-        return Err(DecodeError::Malformed("CONNECT is cut off"));
+        return Err(DecodeError::Malformed("CONNECT is truncated"));
     };
     // 3.1 does not allow an empty client id. 3.1.1 allows it with a clean session, which `rmqtt-codec` checks.
     if version == Version::V3_1 && inner.client_id.is_empty() {
@@ -151,7 +155,7 @@ fn decode_v5(frame: &mut BytesMut, header: FixedHeader, flags: u8) -> Result<Con
     }
     let will_expires_at_once = will_expiry::hide(frame);
     let Some((v5::Packet::Connect(inner), _)) = v5::Codec::default().decode(frame).map_err(refuse)? else {
-        return Err(DecodeError::Malformed("CONNECT is cut off"));
+        return Err(DecodeError::Malformed("CONNECT is truncated"));
     };
     let inner = *inner;
     let mut will = inner.last_will.map(translate_will).transpose()?;

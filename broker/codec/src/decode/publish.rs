@@ -10,7 +10,7 @@ use tidemill_core::packet::{PacketId, PublishPacket, PublishProperties, QoS, Ver
 /// Checks the flags of the first byte: QoS 3 does not exist, and DUP needs a QoS (MQTT-3.3.1-2, MQTT-3.3.1-4).
 pub(super) fn check_flags(flags: u8) -> Result<(), DecodeError> {
     match flags >> 1 {
-        0b011 | 0b111 => Err(DecodeError::Malformed("QoS 3")),
+        0b011 | 0b111 => Err(DecodeError::Malformed("invalid QoS 3")),
         0b100 => Err(DecodeError::Malformed("DUP with QoS 0")),
         _ => Ok(()),
     }
@@ -24,17 +24,17 @@ pub(crate) fn decode(
 ) -> Result<(PublishPacket, &[u8]), DecodeError> {
     let mut reader = Reader::new(body);
     let topic = topic_name(reader.field()?)?;
-    let qos = QoS::from_number(first_byte >> 1 & 0b11).ok_or(DecodeError::Malformed("QoS 3"))?;
+    let qos = QoS::from_number(first_byte >> 1 & 0b11).ok_or(DecodeError::Malformed("invalid QoS 3"))?;
     let packet_id = match qos {
         QoS::AtMostOnce => None,
         QoS::AtLeastOnce | QoS::ExactlyOnce => {
-            Some(PacketId::new(reader.u16()?).ok_or(DecodeError::Malformed("packet id 0"))?)
+            Some(PacketId::new(reader.u16()?).ok_or(DecodeError::Malformed("packet identifier is 0"))?)
         }
     };
     let (topic_alias, properties) = if version.is_v5() { properties(&mut reader)? } else { (None, None) };
     if topic.is_empty() && topic_alias.is_none() {
         return Err(if version.is_v5() {
-            DecodeError::Protocol("neither topic nor topic alias")
+            DecodeError::Protocol("missing topic name and topic alias")
         } else {
             DecodeError::TopicNameInvalid
         });
@@ -57,7 +57,7 @@ fn topic_name(bytes: &[u8]) -> Result<&str, DecodeError> {
     if has_no_name_byte(bytes) {
         return Err(DecodeError::TopicNameInvalid);
     }
-    std::str::from_utf8(bytes).map_err(|_not_utf8| DecodeError::Malformed("string is not UTF-8"))
+    std::str::from_utf8(bytes).map_err(|_not_utf8| DecodeError::Malformed("string is not valid UTF-8"))
 }
 
 /// Whether the text contains characters that a topic name must not have. The session checks the number of levels.
@@ -109,7 +109,7 @@ fn properties(reader: &mut Reader<'_>) -> Result<Properties, DecodeError> {
 /// A response topic is a topic name (MQTT-3.3.2-14).
 pub(super) fn check_response_topic(topic: &ByteString) -> Result<(), DecodeError> {
     if topic.is_empty() || has_no_name_byte(topic.as_bytes()) {
-        return Err(DecodeError::Protocol("response topic is no topic name"));
+        return Err(DecodeError::Protocol("response topic is not a valid topic name"));
     }
     Ok(())
 }
@@ -117,7 +117,7 @@ pub(super) fn check_response_topic(topic: &ByteString) -> Result<(), DecodeError
 fn set<T>(place: &mut Option<T>, value: T) -> Result<(), DecodeError> {
     match place.replace(value) {
         None => Ok(()),
-        Some(_) => Err(DecodeError::Protocol("property stands twice")),
+        Some(_) => Err(DecodeError::Protocol("duplicate property")),
     }
 }
 
@@ -125,13 +125,13 @@ fn boolean(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
     match reader.u8()? {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(DecodeError::Protocol("property is neither 0 nor 1")),
+        _ => Err(DecodeError::Protocol("property value must be 0 or 1")),
     }
 }
 
 fn text(shared: &Bytes, reader: &mut Reader<'_>) -> Result<ByteString, DecodeError> {
     let text = ByteString::try_from(shared.slice_ref(reader.field()?))
-        .map_err(|_not_utf8| DecodeError::Malformed("string is not UTF-8"))?;
+        .map_err(|_not_utf8| DecodeError::Malformed("string is not valid UTF-8"))?;
     check_text(&text)?;
     Ok(text)
 }

@@ -21,7 +21,7 @@ pub(super) fn decode(header: FixedHeader, packet: &[u8]) -> Result<Packet, Decod
             translate(packet)
         }
         kind::UNSUBSCRIBE => translate(packet),
-        _ => Err(DecodeError::Malformed("length does not fit the packet type")),
+        _ => Err(DecodeError::Malformed("invalid length for the packet type")),
     }
 }
 
@@ -32,7 +32,7 @@ fn check_options(body: &[u8]) -> Result<(), DecodeError> {
     while !reader.is_empty() {
         reader.field()?;
         if reader.u8()? > 2 {
-            return Err(DecodeError::Malformed("reserved bits of the requested QoS"));
+            return Err(DecodeError::Malformed("invalid requested QoS"));
         }
     }
     Ok(())
@@ -64,7 +64,7 @@ fn translate(packet: &[u8]) -> Result<Packet, DecodeError> {
                 user_properties: Vec::new(),
             }))
         }
-        _ => Err(DecodeError::Malformed("length does not fit the packet type")),
+        _ => Err(DecodeError::Malformed("invalid length for the packet type")),
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn decode(header: FixedHeader, packet: &[u8]) -> Result<Packet, Decod
         Some(v5::Packet::PublishComplete(ack)) => translate_ack(AckKind::PubComp, ack),
         Some(v5::Packet::Disconnect(disconnect)) => translate_disconnect(disconnect),
         Some(v5::Packet::Auth(auth)) => translate_auth(auth),
-        _ => Err(DecodeError::Malformed("length does not fit the packet type")),
+        _ => Err(DecodeError::Malformed("invalid length for the packet type")),
     }
 }
 
@@ -50,7 +50,7 @@ fn translate_subscribe(subscribe: v5::Subscribe) -> Result<Packet, DecodeError> 
     let mut entries = Vec::with_capacity(subscribe.topic_filters.len());
     for (filter, options) in subscribe.topic_filters {
         if check_topic_filter(&filter)? == IsShared::Yes && options.no_local {
-            return Err(DecodeError::Protocol("no local on a shared subscription"));
+            return Err(DecodeError::Protocol("No Local set on a shared subscription"));
         }
         entries.push(SubscribeEntry { filter: own(&filter), options: translate_options(options) });
     }
@@ -141,7 +141,7 @@ fn is_reason_of_client(reason: ReasonCode) -> bool {
 fn translate_disconnect(disconnect: v5::Disconnect) -> Result<Packet, DecodeError> {
     let reason = ReasonCode(disconnect.reason_code.into());
     if !is_reason_of_client(reason) {
-        return Err(DecodeError::Protocol("reason code that only a broker sends"));
+        return Err(DecodeError::Protocol("reason code that only a server may send"));
     }
     check_texts(&disconnect.reason_string)?;
     check_texts(pairs(&disconnect.user_properties))?;
@@ -167,7 +167,9 @@ fn translate_auth(auth: v5::Auth) -> Result<Packet, DecodeError> {
     }
     let reason = ReasonCode(auth.reason_code.into());
     if reason == ReasonCode::SUCCESS {
-        return Err(DecodeError::Protocol("AUTH that says success, which only a broker says"));
+        return Err(DecodeError::Protocol(
+            "AUTH with reason code Success (0x00), which only a server may send",
+        ));
     }
     Ok(Packet::Auth(reason))
 }

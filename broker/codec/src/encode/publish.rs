@@ -90,10 +90,12 @@ pub(super) fn encode_head(
 fn measure(encoder: Encoder, parts: &PublishParts<'_>) -> Result<Lengths, EncodeError> {
     let is_v5 = encoder.version().is_v5();
     if (parts.qos == QoS::AtMostOnce) != parts.packet_id.is_none() {
-        return Err(EncodeError::Unrepresentable("packet id with QoS 0, or none with QoS above 0"));
+        return Err(EncodeError::Unrepresentable(
+            "packet identifier present at QoS 0, or missing at QoS 1 or 2",
+        ));
     }
     if parts.topic.is_empty() && !(is_v5 && parts.topic_alias.is_some()) {
-        return Err(EncodeError::Unrepresentable("neither topic nor topic alias"));
+        return Err(EncodeError::Unrepresentable("missing topic name and topic alias"));
     }
     let properties = if is_v5 { properties_len(parts)? } else { 0 };
     let id_len = if parts.packet_id.is_some() { 2 } else { 0 };
@@ -133,7 +135,7 @@ fn properties_len(parts: &PublishParts<'_>) -> Result<usize, EncodeError> {
 fn field_len(bytes: impl AsRef<[u8]>) -> Result<usize, EncodeError> {
     let len = bytes.as_ref().len();
     if len > usize::from(u16::MAX) {
-        return Err(EncodeError::Unrepresentable("field of more than 65535 bytes"));
+        return Err(EncodeError::Unrepresentable("field longer than 65535 bytes"));
     }
     Ok(2 + len)
 }

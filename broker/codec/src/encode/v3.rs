@@ -13,7 +13,7 @@ pub(super) fn encode(encoder: Encoder, packet: &Packet, out: &mut BytesMut) -> R
     let translated = translate(encoder.version(), packet)?;
     v3::Codec::default()
         .encode(translated, out)
-        .map_err(|_refused| EncodeError::Unrepresentable("3.x packet"))?;
+        .map_err(|_refused| EncodeError::Unrepresentable("invalid MQTT 3.x packet"))?;
     if let (Packet::Connect(_), Version::V3_1) = (packet, encoder.version()) {
         set_level_of_3_1(out, start)?;
     }
@@ -47,10 +47,10 @@ fn translate(version: Version, packet: &Packet) -> Result<v3::Packet, EncodeErro
         Packet::PingReq => v3::Packet::PingRequest,
         Packet::PingResp => v3::Packet::PingResponse,
         Packet::Disconnect(_) => v3::Packet::Disconnect,
-        Packet::Auth(_) => return Err(EncodeError::Unrepresentable("AUTH exists in 5.0 only")),
+        Packet::Auth(_) => return Err(EncodeError::Unrepresentable("AUTH requires MQTT 5.0")),
         Packet::Publish(_) | Packet::Ack(_) => {
             return Err(EncodeError::Unrepresentable(
-                "PUBLISH and its acknowledgements have encoders of their own",
+                "PUBLISH and its acknowledgments use separate encoders",
             ));
         }
     })
@@ -79,7 +79,7 @@ fn set_level_of_3_1(out: &mut BytesMut, start: usize) -> Result<(), EncodeError>
     let packet = out.get_mut(start..).unwrap_or_default();
     let header = crate::wire::FixedHeader::read(packet).ok().flatten();
     let level = header.and_then(|header| packet.get_mut(header.header_len + 8));
-    *level.ok_or(EncodeError::Unrepresentable("3.1 CONNECT"))? = 3;
+    *level.ok_or(EncodeError::Unrepresentable("invalid MQTT 3.1 CONNECT"))? = 3;
     Ok(())
 }
 

@@ -18,7 +18,9 @@ pub(super) fn encode(encoder: Encoder, packet: &Packet, out: &mut BytesMut) -> R
     let start = out.len();
     let translated = translate(encoder, packet)?;
     let mut codec = v5::Codec::default();
-    codec.encode(translated.clone(), out).map_err(|_refused| EncodeError::Unrepresentable("5.0 packet"))?;
+    codec
+        .encode(translated.clone(), out)
+        .map_err(|_refused| EncodeError::Unrepresentable("invalid MQTT 5.0 packet"))?;
     if let Packet::Connect(connect) = packet
         && expires_at_once(connect)
     {
@@ -67,12 +69,12 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
         Packet::Disconnect(disconnect) => v5::Packet::Disconnect(translate_disconnect(disconnect)),
         Packet::Auth(reason) => v5::Packet::Auth(v5::Auth {
             reason_code: v5::AuthReasonCode::try_from(reason.0)
-                .map_err(|_unknown| EncodeError::Unrepresentable("reason code of AUTH"))?,
+                .map_err(|_unknown| EncodeError::Unrepresentable("invalid AUTH reason code"))?,
             ..v5::Auth::default()
         }),
         Packet::Publish(_) | Packet::Ack(_) => {
             return Err(EncodeError::Unrepresentable(
-                "PUBLISH and its acknowledgements have encoders of their own",
+                "PUBLISH and its acknowledgments use separate encoders",
             ));
         }
     })

@@ -55,7 +55,7 @@ fn topics_that_are_only_too_deep_pass_but_not_with_a_wildcard_in_a_name() {
     assert_eq!(decode(V3_1_1, &publish(&format!("{deep}#"), b"")), Err(DecodeError::TopicNameInvalid));
     assert_eq!(
         decode(V5, &publish("t", &response)),
-        Err(DecodeError::Protocol("response topic is no topic name"))
+        Err(DecodeError::Protocol("response topic is not a valid topic name"))
     );
 }
 
@@ -113,8 +113,8 @@ fn before_connect_3_x_clients_hear_only_of_version_and_client_id() {
     assert_eq!(said(b"\x10\x0c\0\x04MQTT\x04\0\0\x3c\0\0"), Some(b"\x20\x02\0\x02".to_vec()));
     assert_eq!(said(b"\x10\x0d\0\x04MQTT\x04\x03\0\x3c\0\x01c"), None);
     let refused = said(b"\x10\x0e\0\x04MQTT\x05\x03\0\x3c\0\0\x01c").unwrap();
-    assert_eq!(refused[..8], *b"\x20\x28\0\x81\x25\x1f\0\x22");
-    assert_eq!(refused[8..], *b"malformed packet: flags of CONNECT");
+    assert_eq!(refused[..8], *b"\x20\x2d\0\x81\x2a\x1f\0\x27");
+    assert_eq!(refused[8..], *b"malformed packet: invalid CONNECT flags");
     assert_eq!(said(b"GET /"), None);
 }
 
