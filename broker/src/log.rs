@@ -29,14 +29,14 @@ use tidemill_core::record::Origin;
 pub enum AppendError {
     /// This record can never be stored: it is too large for the log, or its partition is refused. The publisher is closed
     /// with 0x97; others go on.
-    #[error("record of {bytes} bytes refused by partition {partition}: {reason}")]
+    #[error("record of {bytes} bytes rejected by partition {partition}: {reason}")]
     Refused { partition: u16, bytes: usize, reason: String },
     /// The log cannot tell whether it will be stored. Every connection with unacknowledged durable publishes is closed; the
     /// log starts a new producer number by itself.
     #[error("producer failed: {reason}")]
     ProducerFailed { reason: String },
     /// The log is closed for good: the broker is stopping, or its storage failed (see [`logs::Logs::failed`]).
-    #[error("log is closed")]
+    #[error("message log is closed")]
     Closed,
 }
 
@@ -106,10 +106,10 @@ pub enum ReadError {
     #[error("partition {partition} cannot be read: {reason}")]
     Unavailable { partition: u16, reason: String },
     /// The stored bytes are damaged at this place.
-    #[error("partition {partition} is damaged at offset {offset}: {reason}")]
+    #[error("partition {partition} is corrupt at offset {offset}: {reason}")]
     Damaged { partition: u16, offset: Offset, reason: String },
     /// The log is closed for good.
-    #[error("log is closed")]
+    #[error("message log is closed")]
     Closed,
 }
 

@@ -175,7 +175,7 @@ impl Printer<'_> {
             Ok(record) => record,
             Err(error) => {
                 self.verdict = Verdict::Damaged;
-                return writeln!(self.errors, "damaged: {place}: no record: {error}");
+                return writeln!(self.errors, "damaged: {place}: invalid record: {error}");
             }
         };
         let message = &record.message;

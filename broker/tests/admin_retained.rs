@@ -173,7 +173,7 @@ async fn a_cleared_message_is_gone_also_from_the_store_and_subscribers_hear_noth
 async fn what_is_wrong_with_a_request_is_named() {
     let broker = Broker::start_with("mqtt: {sysIntervalSecs: 1}\n").await;
     for (path, named) in [
-        ("?filter=a/%23/b", "filter \"a/#/b\": wildcard does not fill its level"),
+        ("?filter=a/%23/b", "filter \"a/#/b\": a wildcard must occupy an entire level"),
         ("?filter=", "filter \"\": topic is empty"),
         ("?limit=0", "limit 0"),
         ("?limit=1001", "limit 1001"),

@@ -199,7 +199,8 @@ fn a_second_process_is_refused_and_told_who_has_the_directory() {
     let afterwards = try_to_lock();
 
     let pid = std::process::id();
-    let refused = format!("refused: data directory {} is used by process {pid}", temporary.path().display());
+    let refused =
+        format!("refused: data directory {} is in use by process {pid}", temporary.path().display());
     assert!(while_held.contains(&refused), "{while_held}");
     assert!(afterwards.contains("locked"), "{afterwards}");
 }

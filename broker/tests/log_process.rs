@@ -75,7 +75,7 @@ async fn the_log_of_a_killed_broker_is_checked_and_dumped_but_not_while_it_runs(
     let (code, _, error) = log_command(&["check", "--data", path]).await;
     assert_eq!(code, 2);
     let pid = std::fs::read_to_string(data.path().join("lock")).unwrap();
-    assert!(error.contains(&format!("is used by process {}", pid.trim())), "{error}");
+    assert!(error.contains(&format!("is in use by process {}", pid.trim())), "{error}");
     assert_eq!(log_command(&["dump", "--data", path]).await.0, 2);
 
     broker.end(Signal::KILL).await;
@@ -107,7 +107,7 @@ async fn the_log_of_a_killed_broker_is_checked_and_dumped_but_not_while_it_runs(
 
     let (code, dump, error) = log_command(&["dump", "--data", path, "--partition", "99"]).await;
     assert_eq!((code, &*dump), (2, ""));
-    assert!(error.contains("no partition 99: partitions are 0 to 31"), "{error}");
+    assert!(error.contains("partition 99 does not exist; valid partitions are 0 to 31"), "{error}");
 }
 
 /// Appends `records` of 1 MiB each to a broker's log; a segment takes 16 of them.
@@ -151,7 +151,7 @@ async fn damage_in_a_sealed_and_in_the_last_segment_is_named_with_its_place() {
     assert_eq!(code, 1, "{report}");
     let named = |report: &str, file: &str| {
         let line = report.lines().find(|line| line.starts_with(file)).unwrap().to_owned();
-        let (_, at) = line.split_once("DAMAGED: ").unwrap().1.split_once("damaged at byte ").unwrap();
+        let (_, at) = line.split_once("DAMAGED: ").unwrap().1.split_once("corrupt at byte ").unwrap();
         at.split(':').next().unwrap().parse::<u64>().unwrap()
     };
     let at = named(&report, "log/00000000000000000001.segment");
@@ -168,7 +168,7 @@ async fn damage_in_a_sealed_and_in_the_last_segment_is_named_with_its_place() {
     assert!(report.ends_with("damaged\n"), "{report}");
     // Then the broker does not start, and says why.
     let mut broker = Process::spawn(data.path(), &[]);
-    let refusal = broker.line_with("is damaged").await;
+    let refusal = broker.line_with("is corrupt").await;
     assert!(refusal.contains(last.to_str().unwrap()) && refusal.contains(&format!("at position {at}")));
     assert_eq!(broker.wait().await.code(), Some(1));
 

@@ -88,7 +88,7 @@ async fn a_data_directory_in_use_and_a_taken_port_are_named() {
     let same_data = command(&["--listen", "mqtt://127.0.0.1:0", "--admin", "127.0.0.1:0", "--data", path]);
     let same_port =
         command(&["--listen", &url, "--admin", "127.0.0.1:0", "--data", other.path().to_str().unwrap()]);
-    for (mut command, expected) in [(same_data, "is used by process"), (same_port, "cannot listen on")] {
+    for (mut command, expected) in [(same_data, "is in use by process"), (same_port, "cannot listen on")] {
         let output = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(!output.status.success() && said.contains(expected), "{said}");

@@ -75,7 +75,7 @@ async fn delete(kafka: &KafkaCluster, topic: &str) {
 
 /// Makes a missing topic with the command that the status names.
 async fn make_again(kafka: &KafkaCluster, broker: &Broker, topic: &str) {
-    wait_for_trouble(broker, Some(&format!("{topic} does not exist. This helps"))).await;
+    wait_for_trouble(broker, Some(&format!("{topic} does not exist; to fix this, run"))).await;
     let troubles = broker.status().await.unwrap().troubles;
     let told = troubles.iter().find(|trouble| trouble.affected == Affected::Topics).unwrap();
     let command: Vec<_> = told.reason.split(' ').skip_while(|word| *word != "--create").collect();
@@ -103,7 +103,7 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
     make_again(&kafka, &watched.broker, "again.log").await;
     assert!(!watched.broker.wait_for_end(PATIENCE).await.unwrap().success());
     watched.broker.relaunch().unwrap();
-    wait_for_trouble(&watched.broker, Some("its log has lost acknowledged records")).await;
+    wait_for_trouble(&watched.broker, Some("the message log lost acknowledged records")).await;
 
     let accepting = tokio::spawn(accept_losses(admin_of(&watched.broker)));
     watched.expect_flow("after the log was made again").await.unwrap();

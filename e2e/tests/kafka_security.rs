@@ -160,14 +160,14 @@ async fn a_changed_password_is_used_while_messages_flow_and_a_wrong_one_is_not()
     };
 
     std::fs::write(&path, "wrong").unwrap();
-    logged("the former stay").await;
+    logged("keeping the previous ones").await;
     watched.expect_flow("with a wrong password in the file").await.unwrap();
 
     let changed = "SCRAM-SHA-512=[password=new]";
     let user = ["--alter", "--entity-type", "users", "--entity-name", "tidemill", "--add-config", changed];
     kafka.tool("kafka.admin.ConfigCommand", &user).await.unwrap();
     std::fs::write(&path, "new").unwrap();
-    logged("new certificates or passwords for Kafka are in use").await;
+    logged("reloaded the Kafka certificates and credentials").await;
     kafka.stop(1).await.unwrap();
     kafka.restart(1).await.unwrap();
     watched.expect_flow("after all connections had to prove themselves with the new password").await.unwrap();
@@ -188,7 +188,8 @@ async fn a_mounted_certificate_that_changes_is_used_while_messages_flow() {
     let watched = Watched::start("mounted", section).await.unwrap();
 
     mount.put("2", kafka);
-    let said = || async { Ok(watched.broker.log()?.contains("new certificates or passwords").then_some(())) };
+    let said =
+        || async { Ok(watched.broker.log()?.contains("reloaded the Kafka certificates").then_some(())) };
     until("the new certificate", PATIENCE, said).await.unwrap();
 
     watched.expect_flow("with the new certificate").await.unwrap();

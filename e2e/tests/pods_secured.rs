@@ -60,7 +60,7 @@ async fn a_changed_secret_is_used_by_brokers_and_operator_without_a_restart() {
     for pod in &pods {
         let is_used = || async {
             let log = kubectl(&format!("logs {}", pod.name), "").await?;
-            ensure!(log.contains("new certificates or passwords for Kafka are in use"), "{log}");
+            ensure!(log.contains("reloaded the Kafka certificates and credentials"), "{log}");
             Ok(Some(()))
         };
         until("the new password", PATIENCE, is_used).await.unwrap();

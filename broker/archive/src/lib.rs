@@ -27,7 +27,7 @@ pub enum ArchiveError {
     #[error("archive {url} is unavailable: {reason}")]
     Unavailable { url: String, reason: String },
     /// The file is missing, or not as it was written. Reading can go on at `behind`.
-    #[error("segment {file} is damaged: {reason}")]
+    #[error("segment {file} is corrupt: {reason}")]
     Damaged { file: String, reason: String, behind: u64 },
 }
 
@@ -54,7 +54,7 @@ enum Fault {
     Store(#[from] StoreError),
     #[error(transparent)]
     Segment(#[from] SegmentError),
-    #[error("the broker is stopping")]
+    #[error("the broker is shutting down")]
     Stopping(#[from] tokio::task::JoinError),
 }
 
@@ -176,7 +176,7 @@ impl Archive {
         self.store.put(&file.path, bytes).await?;
         let copy = self.store.get(&file, 0..seal.bytes).await?;
         if spawn_blocking(move || xxh3_64(&copy)).await? != checksum {
-            return Err(SegmentError::Checksum { part: "what was read back" }.into());
+            return Err(SegmentError::Checksum { part: "the uploaded file" }.into());
         }
         Ok(seal)
     }

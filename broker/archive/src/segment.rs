@@ -23,9 +23,9 @@ const SCHEMA: &str = "message segment {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SegmentError {
-    #[error("{part} has a wrong checksum")]
+    #[error("checksum mismatch in {part}")]
     Checksum { part: &'static str },
-    #[error("its {part} cannot be read")]
+    #[error("cannot decode the {part}")]
     Invalid { part: &'static str },
     #[error("a segment was written by a newer version of the broker")]
     Newer,

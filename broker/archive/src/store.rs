@@ -41,7 +41,7 @@ pub(crate) enum StoreError {
     Missing,
     #[error("the file has {found} bytes instead of {written}")]
     Length { found: u64, written: u64 },
-    #[error("no answer within {secs} s")]
+    #[error("no response within {secs} s")]
     Silent { secs: u64 },
     /// The reason has no secrets.
     #[error("{reason}")]

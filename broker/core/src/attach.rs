@@ -128,7 +128,7 @@ pub struct StoredSubscription {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OwnerError {
     /// Nobody owns the group at the moment, or its owner, log or state is unavailable. Answer 0x88 (3.x: 3).
-    #[error("no owner serves this client id now")]
+    #[error("the session owner for this client ID is unavailable")]
     Unavailable,
     /// The session belongs to another user. Answer 0x87 (3.x: 5).
     #[error("the session belongs to another user")]

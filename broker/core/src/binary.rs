@@ -7,7 +7,7 @@ use bytestring::ByteString;
 /// The bytes do not match the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    #[error("bytes end inside {field}")]
+    #[error("data is truncated in {field}")]
     Truncated { field: &'static str },
     /// A number or tag that this version does not know.
     #[error("{field} has the unknown value {value}")]
@@ -15,7 +15,7 @@ pub enum FormatError {
     /// Text is not UTF-8, or not a topic.
     #[error("{field} is not valid text")]
     Text { field: &'static str },
-    #[error("{bytes} bytes left after the last field")]
+    #[error("{bytes} unexpected bytes after the last field")]
     Trailing { bytes: usize },
 }
 

@@ -26,7 +26,7 @@ impl fmt::Display for Holder {
         match self {
             Self::Queue(QueueId { kind, name, .. }) => match kind {
                 QueueKind::Session => write!(formatter, "session {name}"),
-                QueueKind::SharedGroup => write!(formatter, "shared group {name}"),
+                QueueKind::SharedGroup => write!(formatter, "shared subscription group {name}"),
                 QueueKind::StreamConsumer => write!(formatter, "stream consumer {name}"),
             },
             Self::UnsettledPublishes => formatter.write_str("unsettled QoS 2 publishes"),

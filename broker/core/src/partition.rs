@@ -49,7 +49,7 @@ pub struct Partitioning {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{partitions} partitions in {groups} groups: allowed are 1 to 64 partitions and 1 to that many groups"
+    "{partitions} partitions in {groups} groups: expected 1 to 64 partitions and 1 to that many partition groups"
 )]
 pub struct PartitioningError {
     pub partitions: u16,

@@ -35,7 +35,7 @@ pub struct RetainedStore {
 
 /// The message would make the store larger than its limit. The store is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("retained messages would have {bytes} bytes")]
+#[error("retained messages would exceed their size limit with {bytes} bytes")]
 pub struct StoreFull {
     /// Size of the store with the message.
     pub bytes: usize,

@@ -30,7 +30,7 @@ pub enum TopicError {
     #[error("topic is empty")]
     Empty,
     /// Longer than [`TOPIC_BYTES_MAX`].
-    #[error("topic has {bytes} bytes, at most 65535 are allowed")]
+    #[error("topic has {bytes} bytes; the maximum is 65535")]
     TooLong {
         /// Bytes of the text.
         bytes: usize,
@@ -45,10 +45,10 @@ pub enum TopicError {
     #[error("topic name contains a wildcard")]
     WildcardInName,
     /// `+` or `#` beside other characters, or `#` before the last level.
-    #[error("wildcard does not fill its level, or # is not the last level")]
+    #[error("a wildcard must occupy an entire level, and # must be the last level")]
     MisplacedWildcard,
     /// `$share` without name or filter, or with a wildcard in its name; `$queue` without filter.
-    #[error("shared subscription is not $share/name/filter")]
+    #[error("a shared subscription must have the form $share/name/filter")]
     MalformedShare,
 }
 

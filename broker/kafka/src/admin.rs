@@ -38,7 +38,8 @@ pub enum DescribeError {
     Request(#[from] KafkaError),
     /// Whoever administers Kafka has to allow it.
     #[error(
-        "Kafka does not let this user look at its topics: it needs {operation} on {resource} (docs/kafka.md has the commands)"
+        "the Kafka user is not authorized to inspect the topics: it needs {operation} on {resource} (see \
+         docs/kafka.md)"
     )]
     Forbidden {
         /// As ACLs call it.
@@ -52,19 +53,19 @@ pub enum DescribeError {
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
     /// Kafka did not answer, or refused the whole request.
-    #[error("Kafka did not change the topics: {0}")]
+    #[error("cannot create or alter Kafka topics: {0}")]
     Request(#[from] KafkaError),
     /// Kafka refused one topic.
-    #[error("Kafka did not create topic {topic}: {}", why_not_created(*code))]
+    #[error("cannot create Kafka topic {topic}: {}", why_not_created(*code))]
     Topic { topic: String, code: RDKafkaErrorCode },
     /// Kafka refused to alter one topic.
-    #[error("Kafka did not change the settings of topic {topic}: {reason}")]
+    #[error("cannot alter the settings of Kafka topic {topic}: {reason}")]
     Alteration { topic: String, reason: String },
 }
 
 /// A topic was not deleted. Trying again is safe.
 #[derive(Debug, thiserror::Error)]
-#[error("Kafka did not delete topic {topic}: {reason}")]
+#[error("cannot delete Kafka topic {topic}: {reason}")]
 pub struct DeleteError {
     pub topic: String,
     pub reason: String,
@@ -74,10 +75,10 @@ pub struct DeleteError {
 #[derive(Debug, thiserror::Error)]
 pub enum TrimError {
     /// An administrator has to add the ACL.
-    #[error("the Kafka user lacks a permission: it needs Delete on topic {topic} (see docs/kafka.md)")]
+    #[error("the Kafka user is not authorized: it needs Delete on topic {topic} (see docs/kafka.md)")]
     Forbidden { topic: String },
     /// This Kafka cannot store a cluster's log.
-    #[error("this Kafka does not support DeleteRecords")]
+    #[error("this Kafka cluster does not support DeleteRecords")]
     Unsupported,
     /// Trying again can succeed.
     #[error("DeleteRecords failed: {0}")]
@@ -284,7 +285,9 @@ impl Admin {
         let answers = self.served().delete_topics(&[topic], &self.options()).await;
         let reason = match answers.map(|answers| answers.into_iter().find_map(Result::err)) {
             Ok(None | Some((_, RDKafkaErrorCode::UnknownTopicOrPartition))) => return Ok(()),
-            Ok(Some((_, code))) if is_forbidden(code) => "this user needs Delete on it".to_owned(),
+            Ok(Some((_, code))) if is_forbidden(code) => {
+                "the Kafka user needs Delete on the topic".to_owned()
+            }
             Ok(Some((_, code))) => code.to_string(),
             Err(error) => error.to_string(),
         };
@@ -384,9 +387,9 @@ fn is_forbidden(code: RDKafkaErrorCode) -> bool {
 /// Why a topic was not created, with what has to change.
 pub(crate) fn why_not_created(code: RDKafkaErrorCode) -> String {
     if is_forbidden(code) {
-        "this user needs Create on it".to_owned()
+        "the Kafka user needs Create on the topic".to_owned()
     } else if code == RDKafkaErrorCode::InvalidReplicationFactor {
-        "Kafka has fewer brokers than kafka.replicationFactor says".to_owned()
+        "Kafka has fewer brokers than kafka.replicationFactor".to_owned()
     } else {
         code.to_string()
     }

@@ -44,8 +44,9 @@ impl ClientSettings {
             };
             serve(&client);
             if context.is_refused() || Instant::now() > deadline {
-                let silence =
-                    || format!("{error}; does this port ask for TLS or a password (kafka.tls, kafka.sasl)?");
+                let silence = || {
+                    format!("{error}; check whether this port requires TLS or SASL (kafka.tls, kafka.sasl)")
+                };
                 let reason = context.obstacle().unwrap_or_else(silence);
                 return Err(NotAdmitted { reason });
             }

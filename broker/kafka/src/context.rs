@@ -75,7 +75,8 @@ impl Context {
                 "; check kafka.sasl"
             }
             Some(RDKafkaErrorCode::SSL) => {
-                "; check kafka.tls: its authority must have signed Kafka's certificate, and that must name this host"
+                "; check kafka.tls: the Kafka certificate must be signed by a trusted CA and must be \
+                 valid for this hostname"
             }
             Some(RDKafkaErrorCode::BrokerTransportFailure | RDKafkaErrorCode::Resolve) => "",
             Some(_) | None => return,
@@ -103,9 +104,9 @@ impl ClientContext for Context {
         // CONFWARN complains about settings that were chosen on purpose.
         let is_told = is_warning && facility != "CONFWARN" && self.failures == FailureLog::Clients;
         if is_told && is_news(text) {
-            tracing::warn!(facility, text, "kafka client");
+            tracing::warn!(facility, text, "Kafka client event");
         } else {
-            tracing::debug!(facility, text, "kafka client");
+            tracing::debug!(facility, text, "Kafka client event");
         }
     }
 
@@ -118,11 +119,11 @@ impl ClientContext for Context {
             Some(RDKafkaErrorCode::PartitionEOF | RDKafkaErrorCode::GroupAuthorizationFailed)
         );
         if is_harmless {
-            tracing::trace!(reason, "kafka client");
+            tracing::trace!(reason, "Kafka client event");
         } else if self.failures == FailureLog::Clients && is_news(reason) {
-            tracing::warn!(%error, reason, "kafka client");
+            tracing::warn!(%error, reason, "Kafka client event");
         } else {
-            tracing::debug!(%error, reason, "kafka client");
+            tracing::debug!(%error, reason, "Kafka client event");
         }
     }
 

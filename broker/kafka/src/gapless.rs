@@ -110,7 +110,9 @@ impl<R: RecordReports> GaplessProducer<R> {
                 drop(polled);
                 has_ended.store(true, Ordering::Release);
             })
-            .map_err(|error| KafkaError::ClientCreation(format!("no thread for reports: {error}")))?;
+            .map_err(|error| {
+                KafkaError::ClientCreation(format!("cannot start the delivery report thread: {error}"))
+            })?;
         Ok((Self { client, _ending: Ending(ending) }, ProducerEnd(ended)))
     }
 

@@ -351,7 +351,7 @@ impl<T> Owned<T> {
     /// `object` is null or belongs to the caller, nobody else destroys it, and `destroy` does.
     unsafe fn new(object: *mut T, destroy: unsafe extern "C" fn(*mut T)) -> KafkaResult<Self> {
         let object = NonNull::new(object)
-            .ok_or_else(|| KafkaError::AdminOpCreation("librdkafka cannot make the request".to_owned()))?;
+            .ok_or_else(|| KafkaError::AdminOpCreation("librdkafka cannot create the request".to_owned()))?;
         Ok(Self { object, destroy })
     }
 

@@ -13,7 +13,7 @@ pub enum NoAnswer {
     #[error("{reason}")]
     All { reason: String },
     /// Others answered.
-    #[error("its broker {id} is silent, which leads partition {partition}: {error}")]
+    #[error("Kafka broker {id}, the leader of partition {partition}, is not responding: {error}")]
     One { id: i32, partition: i32, error: KafkaError },
 }
 

@@ -14,7 +14,7 @@ pub fn missing_right(reason: &str, operation: &str, topic: &str) -> Option<Strin
         true => "Write on its transactional ids".to_owned(),
         false => format!("{operation} on topic {topic}"),
     };
-    Some(format!("Kafka does not let this user do it: it needs {right} (docs/kafka.md has the commands)"))
+    Some(format!("the Kafka user is not authorized: it needs {right} (see docs/kafka.md)"))
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ impl Security {
     /// What a client proves itself with when its mechanism is `OAUTHBEARER`.
     pub(crate) fn token(&self) -> Result<OAuthToken, Box<dyn Error>> {
         let current = self.current()?;
-        let tokens = current.tokens.as_ref().ok_or("kafka.sasl names no source of tokens")?;
+        let tokens = current.tokens.as_ref().ok_or("kafka.sasl has no token endpoint")?;
         let token = tokens.get()?;
         Ok(OAuthToken {
             token: token.value,

@@ -54,7 +54,7 @@ impl Sight {
         }
         state.looked = Some(now);
         if state.is_lost(now, native::known_brokers(client)) {
-            tracing::debug!("a kafka client knows no broker; it is told those of the config");
+            tracing::debug!("Kafka client has no known brokers; adding the bootstrap servers again");
             native::add_brokers(client, &self.bootstrap_servers);
         }
     }

@@ -23,14 +23,14 @@ const NO_RECORD_BYTES: usize = 1_000;
 #[derive(Debug, thiserror::Error)]
 pub enum TopicsError {
     /// Trying again can succeed.
-    #[error("kafka at {bootstrap_servers} cannot be used yet: {reason}")]
+    #[error("Kafka at {bootstrap_servers} is not available yet: {reason}")]
     Unavailable { bootstrap_servers: String, reason: String },
     /// Whoever administers Kafka has to allow it.
     #[error("{reason}")]
     Forbidden { reason: String },
     #[error("topic {topic} cannot be created: {reason}")]
     Create { topic: String, reason: String },
-    #[error("kafka topics do not match the required settings: {}{}", problems.join("; "), help(commands))]
+    #[error("Kafka topics do not match the required settings: {}{}", problems.join("; "), help(commands))]
     Refused {
         /// Everything that does not match, each with the topic's name.
         problems: Vec<String>,
@@ -42,7 +42,7 @@ pub enum TopicsError {
 fn help(commands: &[String]) -> String {
     match commands {
         [] => String::new(),
-        commands => format!(". This helps: {}", commands.join("; ")),
+        commands => format!("; to fix this, run: {}", commands.join("; ")),
     }
 }
 
@@ -129,7 +129,7 @@ pub async fn ensure_topics(
             UNCHECKED.call_once(|| {
                 tracing::warn!(
                     topic = TRANSACTION_STATE,
-                    "replicas are not checked: that needs DescribeConfigs"
+                    "cannot check the replica settings without the DescribeConfigs permission"
                 )
             });
         }
@@ -167,7 +167,7 @@ fn suggest(settings: &ClientSettings, improvements: &[Alteration]) {
         }
     }
     for command in commands(&single, &settings.connection_of_tools()) {
-        tracing::info!(command, "Kafka would compact topics earlier with other settings");
+        tracing::info!(command, "Kafka topic settings delay compaction; run the command to compact earlier");
     }
 }
 
@@ -180,7 +180,7 @@ async fn alter(
     match admin.alter(&report.alterations).await {
         Ok(()) => {
             for Alteration { topic, settings, .. } in report.alterations.drain(..) {
-                tracing::info!(topic, ?settings, "settings of a Kafka topic changed");
+                tracing::info!(topic, ?settings, "Kafka topic settings changed");
             }
         }
         // Not everybody may do that. Whether the broker can start without it shows in the report.
@@ -191,7 +191,7 @@ async fn alter(
     let rejected = admin.improve(&optional).await;
     for Alteration { topic, settings, .. } in &optional {
         if rejected.iter().all(|rejection| rejection.topic != *topic) {
-            tracing::info!(topic, ?settings, "settings of a Kafka topic changed");
+            tracing::info!(topic, ?settings, "Kafka topic settings changed");
         }
     }
     for Alteration { topic, settings, reasons } in rejected {
@@ -228,7 +228,7 @@ pub async fn observe_topics(
         Ok(transactions) => observed.extend(transactions),
         Err(DescribeError::Forbidden { .. }) => tracing::debug!(
             topic = TRANSACTION_STATE,
-            "not allowed to look at this topic: whoever runs Kafka vouches for its replicas"
+            "not authorized to describe the topic; the Kafka administrator must verify its replica settings"
         ),
         Err(error @ DescribeError::Request(_)) => return Err(error),
     }

@@ -87,7 +87,7 @@ impl Congestion {
     pub(super) fn trouble(&self) -> Option<Trouble> {
         let load = self.load.lock();
         let reason =
-            if load.stalled { "the disk is full" } else { "none of the waiting appends is committed" };
+            if load.stalled { "the disk is full" } else { "pending appends are not being committed" };
         let since = load.waits_since?;
         Some(Trouble { affected: Affected::Appends, since, reason: reason.to_owned() })
     }

@@ -95,7 +95,7 @@ impl Intake {
     /// Gives the record its sequence number and queues it. `done` is never called from here.
     pub(super) fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
         let Some(sequence) = self.sequences.get(usize::from(partition.0)) else {
-            let reason = "there is no such partition".to_owned();
+            let reason = "the partition does not exist".to_owned();
             return self.answer(done, AppendError::Refused { partition: partition.0, bytes: 0, reason });
         };
         let mut sequence = sequence.lock();

@@ -330,7 +330,7 @@ impl State for KafkaStorage {
         partitions: Vec<Partition>,
     ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>> {
         if !self.check.has_passed() {
-            let reason = "the topics in Kafka were not checked yet".to_owned();
+            let reason = "the Kafka topics have not been checked yet".to_owned();
             return Box::pin(std::future::ready(Err(OpenError::Unavailable { group: group.0, reason })));
         }
         self.state.open(group, partitions)

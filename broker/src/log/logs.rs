@@ -33,8 +33,8 @@ impl LogId {
 impl fmt::Display for LogId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Cluster => formatter.write_str("log of the cluster"),
-            Self::Stream(name) => write!(formatter, "log of stream {}", name.as_str()),
+            Self::Cluster => formatter.write_str("cluster message log"),
+            Self::Stream(name) => write!(formatter, "message log of stream {}", name.as_str()),
         }
     }
 }
@@ -46,7 +46,10 @@ pub struct StreamName(String);
 
 /// The text is not the name of a stream.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} is not the name of a stream: allowed are 1 to 63 of a-z, 0-9 and -, not at an end")]
+#[error(
+    "{name:?} is not a valid stream name: expected 1 to 63 lowercase letters, digits or '-', starting and \
+     ending with a letter or digit"
+)]
 pub struct StreamNameError {
     pub name: String,
 }

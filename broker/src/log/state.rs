@@ -55,7 +55,7 @@ pub enum OpenError {
     #[error("state of partition group {group} is unavailable: {reason}")]
     Unavailable { group: u16, reason: String },
     /// The stored bytes are damaged, or belong to another cluster.
-    #[error("state of partition group {group} is damaged: {reason}")]
+    #[error("state of partition group {group} is corrupt: {reason}")]
     Damaged { group: u16, reason: String },
 }
 

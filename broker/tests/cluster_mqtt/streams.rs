@@ -324,7 +324,7 @@ async fn a_stream_that_is_made_again_is_empty_and_refuses_old_tokens() {
             .await
             .unwrap_err()
             .to_string()
-            .contains("a former one")
+            .contains("a deleted stream")
     );
 }
 

@@ -44,7 +44,7 @@ impl Footer {
     pub(crate) fn parse(tail: &[u8], seal: Seal) -> Result<Self, SegmentError> {
         let bytes = footer_of(tail)?;
         if xxh3_64(bytes) != seal.checksum {
-            return Err(SegmentError::Checksum { part: "its footer" });
+            return Err(SegmentError::Checksum { part: "the footer" });
         }
         let metadata = ParquetMetaDataReader::decode_metadata(&bytes[..bytes.len() - TRAILER_BYTES])?;
         let pairs = metadata.file_metadata().key_value_metadata().ok_or(INVALID)?;

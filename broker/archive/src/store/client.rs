@@ -18,7 +18,7 @@ type Built = Result<Box<dyn ObjectStore>, StoreError>;
 pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built {
     // The HTTP client panics without a provider. An error means that there is one.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let location = config.location().ok_or_else(|| away("the URL names no kind of store"))?;
+    let location = config.location().ok_or_else(|| away("the URL scheme is not supported"))?;
     let recipe = Recipe { config, credentials, authority: location.authority };
     match location.scheme {
         Scheme::S3 => recipe.build_s3(),
@@ -27,7 +27,7 @@ pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built 
         Scheme::Hdfs => {
             boxed(HdfsObjectStoreBuilder::new().with_url(format!("hdfs://{}", location.authority)).build())
         }
-        Scheme::File => Err(away("a folder has no client")),
+        Scheme::File => Err(away("a file:// archive does not use an object store client")),
     }
 }
 
@@ -136,7 +136,7 @@ fn check_url(url: &str) -> Result<(), StoreError> {
     if is_plain && url.contains("://") && reqwest::Url::parse(url).is_ok() {
         return Ok(());
     }
-    Err(away("its endpoint or region does not make a valid URL"))
+    Err(away("the endpoint or region does not form a valid URL"))
 }
 
 /// Enough for one bad answer or a connection that was closed meanwhile.

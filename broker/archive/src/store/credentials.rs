@@ -50,21 +50,21 @@ pub(super) const AZURE: Form = Form {
 pub(super) enum CredentialsError {
     #[error(transparent)]
     Unreadable(#[from] std::io::Error),
-    #[error("it is larger than 64 KiB")]
+    #[error("the file is larger than 64 KiB")]
     TooLarge,
-    #[error("line {line} is not NAME=value with one of the names {names}")]
+    #[error("line {line} is not NAME=value with a supported name; expected one of {names}")]
     Name { line: usize, names: String },
-    #[error("the value in line {line} has a space, a stray quote or a character that is not ASCII")]
+    #[error("the value in line {line} contains a space, an unmatched quote or a non-ASCII character")]
     Value { line: usize },
-    #[error("line {line} gives {name} a second value")]
+    #[error("line {line} sets {name} again with a different value")]
     Twice { line: usize, name: String },
     #[error("line {line} begins a second profile; keep only one")]
     Profiles { line: usize },
-    #[error("it needs {logins}")]
+    #[error("the file must set {logins}")]
     Incomplete { logins: String },
-    #[error("it is not the JSON key of a Google service account")]
+    #[error("the file is not a Google service account JSON key")]
     ServiceAccount,
-    #[error("the environment variable {name} has a control character")]
+    #[error("the environment variable {name} contains a control character")]
     Environment { name: String },
 }
 
@@ -205,14 +205,14 @@ mod tests {
     #[test]
     fn a_mistake_is_named_without_quoting_the_file() {
         for (text, expected) in [
-            ("", "it needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
-            ("AWS_ACCESS_KEY_ID=hush", "it needs"),
+            ("", "the file must set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
+            ("AWS_ACCESS_KEY_ID=hush", "the file must set"),
             ("\nhush==", "line 2 is not NAME=value"),
             ("AWS_ACCESS_KEY_ID=\"hush", "the value in line 1"),
             ("AWS_ACCESS_KEY_ID=hush\"", "the value in line 1"),
             ("AWS_ACCESS_KEY_ID=“hush”", "the value in line 1"),
             ("AWS_ACCESS_KEY_ID=hush hush", "the value in line 1"),
-            ("AWS_ACCESS_KEY_ID=a\nAWS_ACCESS_KEY_ID=hush", "line 2 gives AWS_ACCESS_KEY_ID"),
+            ("AWS_ACCESS_KEY_ID=a\nAWS_ACCESS_KEY_ID=hush", "line 2 sets AWS_ACCESS_KEY_ID"),
             ("[a]\nAWS_ACCESS_KEY_ID=hush\n[b]", "line 3 begins a second profile"),
         ] {
             let error = S3.parse(text).unwrap_err().to_string();

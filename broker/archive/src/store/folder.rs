@@ -80,7 +80,7 @@ impl Folder {
             let _thread = thread;
             let check_root = || match fs::metadata(&root) {
                 Err(error) if must_exist => {
-                    Err(away(format_args!("{}: {error}; is it mounted?", root.display())))
+                    Err(away(format_args!("{}: {error}; check that the volume is mounted", root.display())))
                 }
                 Ok(_) | Err(_) => Ok(()),
             };

@@ -67,7 +67,10 @@ impl Remote {
             bytes.extend_from_slice(&part);
         }
         if bytes.len() != length {
-            return Err(away(format_args!("it sent {} bytes when asked for {length}", bytes.len())));
+            return Err(away(format_args!(
+                "the store returned {} bytes instead of the requested {length}",
+                bytes.len()
+            )));
         }
         Ok(bytes.into())
     }
@@ -78,7 +81,7 @@ impl Remote {
         let first = client.ask(SILENCE_MAX, client.store.list(Some(&root)).try_next()).await?;
         first
             .map(drop)
-            .ok_or_else(|| away(format_args!("the folder {root} is missing or empty; check archive.url")))
+            .ok_or_else(|| away(format_args!("the directory {root} is missing or empty; check archive.url")))
     }
 
     pub(super) async fn list(&self, path: &str) -> Result<Vec<Listed>, StoreError> {

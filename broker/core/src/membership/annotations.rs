@@ -61,7 +61,7 @@ pub struct LeaseFields {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// An unknown version of the format.
-    #[error("lease has format {found}, this release reads {FORMAT_CURRENT}")]
+    #[error("lease has format {found}, but this release supports format {FORMAT_CURRENT}")]
     Format { found: String },
     #[error("lease field {field} is missing or malformed")]
     Field { field: &'static str },

@@ -229,7 +229,7 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
 /// Why a partition is refused whose log has lost everything from `from` on.
 #[must_use]
 pub fn end_lost(from: Offset) -> String {
-    format!("its log has lost acknowledged records from offset {from} on")
+    format!("the message log lost acknowledged records starting at offset {from}")
 }
 
 /// Why a log is not the one that the state belongs to, or has lost records.
@@ -244,12 +244,13 @@ fn misfit<S: BuildHasher + Clone>(
     }
     if log.end < head {
         return Some(format!(
-            "the log ends at {}, below {head}: records were lost or it is another log",
+            "the message log ends at offset {}, before offset {head}: records were lost or the log was replaced",
             log.end
         ));
     }
-    (deletion == Deletion::ByOwner && log.start > owner.trim_floor)
-        .then(|| format!("the log starts at {}, above the trim floor {}", log.start, owner.trim_floor))
+    (deletion == Deletion::ByOwner && log.start > owner.trim_floor).then(|| {
+        format!("the message log starts at offset {}, after the trim point {}", log.start, owner.trim_floor)
+    })
 }
 
 impl StoredPartition {

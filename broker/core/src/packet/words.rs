@@ -29,73 +29,71 @@ pub fn reason_string(answer: Answer, reason: ReasonCode) -> Option<ByteString> {
 fn of_connack(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
         ReasonCode::NOT_AUTHORIZED => "the session belongs to another user",
-        ReasonCode::SERVER_UNAVAILABLE => "the broker cannot serve this client id now, try again",
-        ReasonCode::SERVER_BUSY => "another connection of this client id came first",
-        ReasonCode::BAD_AUTHENTICATION_METHOD => "extended authentication is not served",
+        ReasonCode::SERVER_UNAVAILABLE => {
+            "the broker is temporarily unavailable for this client ID; try again"
+        }
+        ReasonCode::SERVER_BUSY => "another connection with this client ID took precedence",
+        ReasonCode::BAD_AUTHENTICATION_METHOD => "enhanced authentication is not supported",
         ReasonCode::TOPIC_NAME_INVALID => {
-            "the will topic is $SYS or below it, names a stream, or has too many levels"
+            "the will topic is in $SYS, refers to a stream, or has too many levels"
         }
         ReasonCode::QUOTA_EXCEEDED => {
-            "the client id is too long for a persistent session, or the will too large"
+            "the client ID is too long for a persistent session, or the will is too large"
         }
-        ReasonCode::PAYLOAD_FORMAT_INVALID => "the will says that it is UTF-8, and is not",
-        ReasonCode::RETAIN_NOT_SUPPORTED => "retained wills are not served",
-        ReasonCode::QOS_NOT_SUPPORTED => "wills at QoS 2 are not served",
+        ReasonCode::PAYLOAD_FORMAT_INVALID => "the will payload is marked as UTF-8 but is not valid UTF-8",
+        ReasonCode::RETAIN_NOT_SUPPORTED => "retained wills are not supported",
+        ReasonCode::QOS_NOT_SUPPORTED => "QoS 2 wills are not supported",
         _ => return None,
     })
 }
 
 fn of_publish(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::TOPIC_NAME_INVALID => {
-            "the topic is $SYS or below it, names a stream, or has too many levels"
-        }
-        ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload says that it is UTF-8, and is not",
-        ReasonCode::QUOTA_EXCEEDED => "a limit of the broker is reached",
-        ReasonCode::NOT_AUTHORIZED => "the client has no right to publish this",
+        ReasonCode::TOPIC_NAME_INVALID => "the topic is in $SYS, refers to a stream, or has too many levels",
+        ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload is marked as UTF-8 but is not valid UTF-8",
+        ReasonCode::QUOTA_EXCEEDED => "a broker limit was reached",
+        ReasonCode::NOT_AUTHORIZED => "the client is not authorized to publish this message",
         _ => return None,
     })
 }
 
 fn of_suback(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::UNSPECIFIED_ERROR => {
-            "a broker, or the service that knows the rights, did not answer in time"
-        }
-        ReasonCode::NOT_AUTHORIZED => "the client has no right to all of this filter",
+        ReasonCode::UNSPECIFIED_ERROR => "a broker or the authorization service did not respond in time",
+        ReasonCode::NOT_AUTHORIZED => "the client is not authorized for all topics that match this filter",
         ReasonCode::TOPIC_FILTER_INVALID => "the filter has too many levels",
         ReasonCode::QUOTA_EXCEEDED => {
-            "the session has as many subscriptions as it may, or the filter is too long"
+            "the session has reached its subscription limit, or the filter is too long"
         }
-        ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED => "shared subscriptions are not served",
+        ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED => "shared subscriptions are not supported",
         _ => return None,
     })
 }
 
 fn of_disconnect(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::UNSPECIFIED_ERROR => "the broker cannot go on with this connection",
-        ReasonCode::PROTOCOL_ERROR => "the packet may not come now, or not like this",
+        ReasonCode::UNSPECIFIED_ERROR => "the broker cannot continue to serve this connection",
+        ReasonCode::PROTOCOL_ERROR => "the packet is unexpected or violates the protocol",
         ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR => "messages from another broker may have been lost",
         ReasonCode::NOT_AUTHORIZED => {
-            "the client has lost its right to a shared subscription or to its session"
+            "the client is no longer authorized for a shared subscription or its session"
         }
-        ReasonCode::SERVER_BUSY => "the service that knows the rights does not answer",
-        ReasonCode::SERVER_SHUTTING_DOWN => "the broker stops",
-        ReasonCode::KEEP_ALIVE_TIMEOUT => "nothing came for one and a half times the keep alive",
-        ReasonCode::SESSION_TAKEN_OVER => "a newer connection has this client id",
-        ReasonCode::TOPIC_NAME_INVALID => {
-            "the topic is $SYS or below it, names a stream, or has too many levels"
+        ReasonCode::SERVER_BUSY => "the authorization service is not responding",
+        ReasonCode::SERVER_SHUTTING_DOWN => "the broker is shutting down",
+        ReasonCode::KEEP_ALIVE_TIMEOUT => "no packet was received within 1.5 times the keep alive interval",
+        ReasonCode::SESSION_TAKEN_OVER => "a newer connection uses the same client ID",
+        ReasonCode::TOPIC_NAME_INVALID => "the topic is in $SYS, refers to a stream, or has too many levels",
+        ReasonCode::RECEIVE_MAXIMUM_EXCEEDED => {
+            "the number of unacknowledged publishes exceeds the receive maximum"
         }
-        ReasonCode::RECEIVE_MAXIMUM_EXCEEDED => "more publishes than the receive maximum are unacknowledged",
-        ReasonCode::TOPIC_ALIAS_INVALID => "the topic alias is above the maximum of CONNACK",
-        ReasonCode::PACKET_TOO_LARGE => "an answer is larger than the client accepts",
+        ReasonCode::TOPIC_ALIAS_INVALID => "the topic alias exceeds the topic alias maximum in CONNACK",
+        ReasonCode::PACKET_TOO_LARGE => "a response exceeds the client's maximum packet size",
         ReasonCode::QUOTA_EXCEEDED => {
-            "a limit is reached: too slow for its messages, or too large for the log"
+            "a limit was reached: the client reads too slowly, or a message is too large to store"
         }
-        ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload says that it is UTF-8, and is not",
-        ReasonCode::RETAIN_NOT_SUPPORTED => "retained messages are not served",
-        ReasonCode::QOS_NOT_SUPPORTED => "QoS 2 is not served",
+        ReasonCode::PAYLOAD_FORMAT_INVALID => "the payload is marked as UTF-8 but is not valid UTF-8",
+        ReasonCode::RETAIN_NOT_SUPPORTED => "retained messages are not supported",
+        ReasonCode::QOS_NOT_SUPPORTED => "QoS 2 is not supported",
         _ => return None,
     })
 }

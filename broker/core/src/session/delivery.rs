@@ -82,10 +82,10 @@ pub enum Received {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
     /// The packet id is not in use. All versions tolerate that (MQTT-4.3.2): count it and continue.
-    #[error("packet id {} is not in use", .0.get())]
+    #[error("packet identifier {} is not in use", .0.get())]
     Unknown(PacketId),
     /// The delivery expects another packet, for example PUBACK came for a delivery at QoS 2. Count it and close with 0x82,
     /// because the client's state for this packet id is wrong.
-    #[error("acknowledgement does not fit the delivery with packet id {}", .0.get())]
+    #[error("unexpected acknowledgment type for packet identifier {}", .0.get())]
     OutOfStep(PacketId),
 }

@@ -20,7 +20,7 @@ pub struct Inbound {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PublishRefusal {
     /// Answer this PUBLISH with the reason code; the connection stays open.
-    #[error("publish answered with {0}")]
+    #[error("publish rejected with {0}")]
     Answer(ReasonCode),
     /// Close the connection, in 5.0 with the reason code.
     #[error("connection closed with {0}")]

@@ -53,7 +53,7 @@ impl StreamTarget {
     ///
     /// The reason string for 0x8F.
     pub fn parse(target: &SubscriptionTarget, session: Option<&str>) -> Result<Self, &'static str> {
-        const FORM: &str = "expected $stream/NAME, then perhaps /@START and /FILTER";
+        const FORM: &str = "expected $stream/NAME, optionally followed by /@START and /FILTER";
         let (stream, rest) = first_level(target.filter().as_str().strip_prefix(STREAM_PREFIX).ok_or(FORM)?);
         let (start, rest) = match rest.and_then(|rest| rest.strip_prefix('@')).map(first_level) {
             Some(("", _)) => return Err(FORM),
@@ -63,7 +63,7 @@ impl StreamTarget {
         let filter = rest.map(TopicFilter::parse).transpose().map_err(|_| FORM)?;
         let role = match (target, session) {
             (SubscriptionTarget::Shared(group), _) if group.share().starts_with(SESSION_CONSUMER) => {
-                return Err("names that begin with mqtt: belong to sessions, not to groups");
+                return Err("share names that start with mqtt: are reserved for sessions");
             }
             (SubscriptionTarget::Shared(group), _) => Role::Member(consumer("", group.share(), rest)),
             (SubscriptionTarget::Filter(_), Some(id)) => Role::Session(consumer(SESSION_CONSUMER, id, rest)),

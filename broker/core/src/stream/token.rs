@@ -43,12 +43,14 @@ pub struct Token(pub Vec<Start>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error(
-        "last is not earliest, latest, a time such as 2026-12-24T18:00:00Z, a timestamp, or an undamaged token"
+        "last must be earliest, latest, a time such as 2026-12-24T18:00:00Z, a timestamp, or a valid token"
     )]
     Damaged,
-    #[error("last is a token of a newer release; begin again with a time")]
+    #[error("last is a token from a newer release; use a time instead")]
     TooNew,
-    #[error("last is a token of another stream, or of a former one of this name; begin again with a time")]
+    #[error(
+        "last is a token from another stream, or from a deleted stream with the same name; use a time instead"
+    )]
     Foreign,
 }
 

@@ -51,21 +51,21 @@ pub struct TokenSource {
 /// What a file or a Secret holds cannot be used. The message goes behind its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    #[error("is no UTF-8 text; save it as plain UTF-8")]
+    #[error("is not valid UTF-8; save it as plain UTF-8")]
     NotText,
     #[error("is empty")]
     Empty,
-    #[error("has more than one line; it must hold nothing else")]
+    #[error("has more than one line; it must contain only the value")]
     SeveralLines,
     #[error("is a binary keystore; convert it to PEM, for example with openssl pkcs12")]
     Keystore,
     #[error("has no certificate in PEM format (-----BEGIN CERTIFICATE-----)")]
     NoCertificate,
-    #[error("has a certificate that is damaged")]
+    #[error("contains a malformed certificate")]
     DamagedCertificate,
     #[error("has no private key in PEM format (-----BEGIN PRIVATE KEY-----)")]
     NoPrivateKey,
-    #[error("is encrypted; name the file with its password in kafka.tls.keyPasswordFile")]
+    #[error("is encrypted; set kafka.tls.keyPasswordFile to the file that contains its password")]
     NoPasswordForKey,
 }
 

@@ -87,5 +87,5 @@ fn parse<T>(
 }
 
 fn too_large() -> io::Error {
-    io::Error::new(io::ErrorKind::FileTooLarge, "it has more than 1 MiB")
+    io::Error::new(io::ErrorKind::FileTooLarge, "the file is larger than 1 MiB")
 }

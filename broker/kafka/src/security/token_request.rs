@@ -38,7 +38,7 @@ impl fmt::Debug for Token {
 
 /// There is no token.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("no token from {endpoint}: {reason}")]
+#[error("cannot get a token from {endpoint}: {reason}")]
 pub(super) struct TokenError {
     pub(super) endpoint: String,
     pub(super) reason: String,
@@ -69,7 +69,7 @@ pub(super) async fn request(source: &TokenSource) -> Result<Token, TokenError> {
     let failed = |reason: String| TokenError { endpoint: source.endpoint.clone(), reason };
     match tokio::time::timeout(REQUEST_MAX, exchange(source)).await {
         Ok(answer) => answer.and_then(|(status, body)| read_answer(status, &body)).map_err(failed),
-        Err(_) => Err(failed(format!("no answer within {} s", REQUEST_MAX.as_secs()))),
+        Err(_) => Err(failed(format!("no response within {} s", REQUEST_MAX.as_secs()))),
     }
 }
 
@@ -110,7 +110,7 @@ fn tls(source: &TokenSource) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(trusted);
     if added == 0 && source.endpoint.starts_with("https:") {
-        return Err("this system has no certificate authorities; name one in kafka.sasl.caFile".to_owned());
+        return Err("no system CA certificates were found; set kafka.sasl.caFile".to_owned());
     }
     let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -122,17 +122,19 @@ fn read_answer(status: StatusCode, body: &[u8]) -> Result<Token, String> {
     if status != StatusCode::OK {
         return Err(match serde_json::from_slice::<Refused>(body) {
             Ok(Refused { error, error_description: Some(description) }) => {
-                format!("it answers {status}, {error}: {description}")
+                format!("the endpoint returned {status}, {error}: {description}")
             }
-            Ok(Refused { error, error_description: None }) => format!("it answers {status}, {error}"),
-            Err(_) => format!("it answers {status}"),
+            Ok(Refused { error, error_description: None }) => {
+                format!("the endpoint returned {status}, {error}")
+            }
+            Err(_) => format!("the endpoint returned {status}"),
         });
     }
     let Ok(Granted { access_token: value, expires_in }) = serde_json::from_slice(body) else {
-        return Err("the answer is no JSON with access_token and expires_in".to_owned());
+        return Err("the response is not JSON with access_token and expires_in".to_owned());
     };
     if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err("access_token is empty or has characters that no token can have".to_owned());
+        return Err("access_token is empty or contains invalid characters".to_owned());
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let expires = match expires_in {
@@ -141,8 +143,14 @@ fn read_answer(status: StatusCode, body: &[u8]) -> Result<Token, String> {
     };
     match expires {
         Some(expires) if expires > now => Ok(Token { value, expires }),
-        Some(_) => Err("the token has expired already; compare the clocks".to_owned()),
-        None => Err("neither expires_in nor the token say how long it is valid".to_owned()),
+        Some(_) => {
+            Err("the token has already expired; check the clocks of this host and the token endpoint"
+                .to_owned())
+        }
+        None => Err(
+            "the token lifetime is unknown: the response has no expires_in and the token has no exp claim"
+                .to_owned(),
+        ),
     }
 }
 

@@ -54,7 +54,7 @@ impl Tokens {
             std::thread::Builder::new()
                 .name("tidemill-tokens".to_owned())
                 .spawn(move || keep(&tokens, &dropped))
-                .map_err(|error| self.failed(format!("the system gives no thread: {error}")))?;
+                .map_err(|error| self.failed(format!("cannot start the token refresh thread: {error}")))?;
             state.keeper = Some(keeper);
         }
         let deadline = Instant::now() + FIRST_MAX;
@@ -66,7 +66,7 @@ impl Tokens {
         match (&state.token, &state.failure) {
             (Some(token), _) if left(token) > LEFT_MIN => Ok(token.clone()),
             (_, Some(failure)) => Err(failure.clone()),
-            (_, None) => Err(self.failed("there is no answer yet".to_owned())),
+            (_, None) => Err(self.failed("no response yet".to_owned())),
         }
     }
 
@@ -87,7 +87,7 @@ impl Tokens {
             }
             Err(error) => {
                 if state.failure.is_none() {
-                    tracing::warn!(%error, "Kafka lets no new connection in when the last token has expired");
+                    tracing::warn!(%error, "cannot get an OAuth token; new Kafka connections fail without a valid token");
                 }
                 state.failure = Some(error);
                 RETRY_PAUSE
@@ -108,7 +108,7 @@ fn keep(tokens: &Weak<Tokens>, dropped: &Receiver<Infallible>) {
     while let Some(tokens) = tokens.upgrade() {
         let answer = match &runtime {
             Ok(runtime) => runtime.block_on(request(&tokens.source)),
-            Err(error) => Err(tokens.failed(format!("the system gives no runtime: {error}"))),
+            Err(error) => Err(tokens.failed(format!("cannot start the async runtime: {error}"))),
         };
         let pause = tokens.take(answer);
         drop(tokens);

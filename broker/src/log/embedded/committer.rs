@@ -256,7 +256,7 @@ impl Committer {
         synced.map_err(|error| {
             // A second sync would prove nothing: after a failed one the system may have dropped the pages, and then it
             // reports success.
-            self.log.health.fail(format!("sync of {}: {error}", self.active.path.display()));
+            self.log.health.fail(format!("cannot sync {}: {error}", self.active.path.display()));
             Stopped
         })?;
         self.unsynced.note_sync();

@@ -27,7 +27,7 @@ struct Locked {
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process uses it.
-    #[error("data directory {} is used by {}", directory.display(), holder(*pid))]
+    #[error("data directory {} is in use by {}", directory.display(), holder(*pid))]
     Held {
         directory: PathBuf,
         /// Process id of the holder, as it wrote it; unknown in another process namespace or while it starts.
@@ -195,7 +195,7 @@ mod tests {
         let refused = DataDirectory::lock(&path).unwrap_err().to_string();
 
         let pid = std::process::id();
-        assert_eq!(refused, format!("data directory {} is used by process {pid}", path.display()));
+        assert_eq!(refused, format!("data directory {} is in use by process {pid}", path.display()));
         assert_eq!(held.path(), path);
     }
 

@@ -24,11 +24,12 @@ pub(super) fn move_out_of_state(state: &Path) -> Result<(), OpenStorageError> {
     for path in found {
         match move_out(&path, state) {
             Ok(to) => {
-                tracing::warn!(from = %path.display(), to = %to.display(), "moved a foreign file out of the state store");
+                tracing::warn!(from = %path.display(), to = %to.display(), "moved an unknown file out of the state store");
             }
             Err(error) => {
-                let reason =
-                    format!("it does not belong to the state store and cannot be moved ({error}); remove it");
+                let reason = format!(
+                    "the file does not belong to the state store and cannot be moved ({error}); remove it"
+                );
                 return Err(OpenStorageError::State { path, reason });
             }
         }

@@ -30,15 +30,15 @@ const VERSION_2: u16 = 2;
 /// Stored bytes that do not follow the format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FormatFault {
-    #[error("it does not begin as {expected}")]
+    #[error("invalid magic number for {expected}")]
     Magic { expected: &'static str },
-    #[error("it has version {version}, this program reads up to {newest}")]
+    #[error("unsupported format version {version}; this release supports up to {newest}")]
     Version { version: u16, newest: u16 },
-    #[error("it ends too early")]
+    #[error("unexpected end of data")]
     Short,
-    #[error("its checksum does not fit")]
+    #[error("checksum mismatch")]
     Checksum,
-    #[error("it holds a value that makes no sense ({field})")]
+    #[error("invalid value ({field})")]
     Value { field: &'static str },
 }
 
@@ -134,7 +134,7 @@ pub(super) fn decode_partitioning_and_format(
     bytes: &[u8],
 ) -> Result<(Partitioning, StorageFormat), FormatFault> {
     let mut fields = Fields(bytes);
-    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning", StorageFormat::LATEST.number())?;
+    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", StorageFormat::LATEST.number())?;
     let (partitions, groups) = (fields.u16()?, fields.u16()?);
     fields.check_sum(bytes)?;
     let partitioning =

@@ -28,7 +28,7 @@ impl Health {
 
     /// The storage failed, and the process must end. Only the first reason is reported.
     pub(super) fn fail(&self, reason: String) {
-        tracing::error!(reason, "storage of the log failed; stopping");
+        tracing::error!(reason, "message log storage failed; shutting down");
         self.failed.send_if_modified(|failed| {
             let first = failed.is_none();
             if first {

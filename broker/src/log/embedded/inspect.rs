@@ -46,13 +46,13 @@ pub enum InspectError {
         source: io::Error,
     },
     /// It has no log: it is not a data directory, or one of a broker with Kafka.
-    #[error("{} is not there: this is not the data directory of a broker with an embedded log", path.display())]
+    #[error("{} does not exist: this is not the data directory of a broker with an embedded log", path.display())]
     NoLog {
         /// Where the log would be.
         path: PathBuf,
     },
     /// The log has fewer partitions.
-    #[error("there is no partition {partition}: partitions are 0 to {last}")]
+    #[error("partition {partition} does not exist; valid partitions are 0 to {last}")]
     NoPartition {
         /// What was asked for.
         partition: u16,

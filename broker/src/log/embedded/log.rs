@@ -77,7 +77,7 @@ impl Inner {
     pub(super) fn tail(&self, partition: Partition) -> Result<&Tail, ReadError> {
         self.tails.get(usize::from(partition.0)).ok_or_else(|| ReadError::Unavailable {
             partition: partition.0,
-            reason: "there is no such partition".to_owned(),
+            reason: "the partition does not exist".to_owned(),
         })
     }
 

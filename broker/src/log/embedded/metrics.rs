@@ -37,27 +37,27 @@ impl EmbeddedMetrics {
             IntCounter::new(format!("tidemill_{name}_total"), help).expect("the name is a metric's")
         };
         Self {
-            bytes: gauge("log_bytes", "Bytes of the embedded log"),
-            live_bytes: gauge("log_live_bytes", "Bytes of the embedded log that some queue may still need"),
-            waits_for_space: gauge("log_waits_for_space", "1 while appends wait for space on the disk"),
+            bytes: gauge("log_bytes", "Size of the embedded log in bytes"),
+            live_bytes: gauge("log_live_bytes", "Bytes in the embedded log that a queue may still need"),
+            waits_for_space: gauge("log_waits_for_space", "1 while appends are blocked by a full disk"),
             state_waits_for_space: gauge(
                 "state_waits_for_space",
-                "1 while the state waits for space on the disk",
+                "1 while state store writes are blocked by a full disk",
             ),
             retained_waits_for_space: gauge(
                 "retained_waits_for_space",
-                "1 while changes of retained messages wait for space on the disk",
+                "1 while retained message updates are blocked by a full disk",
             ),
-            record_bytes: counter("log_record_bytes", "Bytes of the records that were appended"),
+            record_bytes: counter("log_record_bytes", "Bytes of appended records"),
             written_bytes: counter("log_written_bytes", "Bytes written to the embedded log"),
             copied_bytes: counter(
                 "log_copied_bytes",
-                "Bytes of records copied within the embedded log so that old segments could go",
+                "Bytes of records copied within the embedded log so that old segments can be deleted",
             ),
             syncs: counter("log_syncs", "Syncs of the embedded log"),
             lost_offsets: counter(
                 "log_lost_offsets",
-                "Offsets given up because the log ended below what its state knows",
+                "Offsets skipped because the embedded log ended before the offset in the state store",
             ),
         }
     }

@@ -31,8 +31,9 @@ const STREAMS_DIRECTORY: &str = "streams";
 pub enum OpenStorageError {
     /// It was created with another partitioning.
     #[error(
-        "data directory {} was created with {stored_partitions} partitions in {stored_groups} groups, which \
-         cannot change; the configuration asks for {partitions} in {groups}", directory.display()
+        "data directory {} was created with {stored_partitions} partitions in {stored_groups} groups, but \
+         the configuration specifies {partitions} in {groups}; these values cannot be changed",
+        directory.display()
     )]
     Partitioning {
         directory: PathBuf,
@@ -42,7 +43,7 @@ pub enum OpenStorageError {
         groups: u16,
     },
     /// A file does not have the bytes it must have, or is of a newer version.
-    #[error("{} is damaged: {reason}", path.display())]
+    #[error("{} is corrupt: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
     /// The system refuses a file.
     #[error("{} cannot be used", path.display())]
@@ -53,7 +54,7 @@ pub enum OpenStorageError {
         source: io::Error,
     },
     /// The store of the state cannot be opened.
-    #[error("state in {} cannot be opened: {reason}", path.display())]
+    #[error("state store in {} cannot be opened: {reason}", path.display())]
     State { path: PathBuf, reason: String },
 }
 
@@ -145,7 +146,7 @@ pub(super) fn check_completeness(data: &Path) -> Result<(), OpenStorageError> {
     }
     for log in list_logs(data).map_err(io)? {
         if !list_segments(&log_directory(data, &log))?.is_empty() {
-            let reason = "it is missing, but the log beside it has segments".to_owned();
+            let reason = "the state store is missing, but the message log has segments".to_owned();
             return Err(OpenStorageError::Damaged { path: state, reason });
         }
     }
@@ -253,7 +254,7 @@ fn list_segments(directory: &Path) -> Result<Vec<u64>, OpenStorageError> {
             Some((number, "index")) => indexes.push((number, path)),
             Some((_, "new")) => std::fs::remove_file(&path).map_err(io)?,
             _ if path.ends_with(UNSYNCED_FILE) => {}
-            _ => tracing::warn!(path = %path.display(), "ignoring a foreign file in the message log"),
+            _ => tracing::warn!(path = %path.display(), "ignoring an unknown file in the message log"),
         }
     }
     numbers.sort_unstable();
@@ -277,7 +278,7 @@ fn restore_index(
     if segment.adopt_index() {
         return Ok(());
     }
-    tracing::warn!(segment = %segment.path.display(), "index is missing or damaged; making it from the segment");
+    tracing::warn!(segment = %segment.path.display(), "index is missing or corrupt; rebuilding it from the segment");
     let io = |source| OpenStorageError::Io { path: segment.path.clone(), source };
     let file = segment.file().map_err(io)?;
     let found = scan(disk, &file, &segment.header).map_err(io)?;
@@ -290,7 +291,9 @@ fn restore_index(
             segment.restore(segment.bytes(), salvage(segment, disk).map_err(io)?.0);
             return segment.seal(metrics).map_err(io);
         }
-        Rest::Torn => format!("at position {}: a batch is not whole, and later segments follow", found.bytes),
+        Rest::Torn => {
+            format!("at position {}: a batch is incomplete, and later segments follow", found.bytes)
+        }
         Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
             format!("at position {position}: {fault}, and later records follow")
         }
@@ -318,14 +321,14 @@ fn resume(active: &Arc<Segment>, log: &LogId, disk: &dyn Disk) -> Result<(Resume
             end = active.bytes();
         }
         Rest::Torn => {
-            tracing::warn!(segment = %active.path.display(), end, "cutting a batch that was not finished");
+            tracing::warn!(segment = %active.path.display(), end, "truncating an incomplete batch");
             file.set_len(end).map_err(io)?;
         }
         Rest::Unsynced { position, fault } => {
             let cut = active.bytes() - end;
             tracing::error!(
                 segment = %active.path.display(), end, position, %fault, cut,
-                "the power failed before all records were synced; cutting off what was not"
+                "power failed before all records were synced; discarding the unsynced records"
             );
             file.set_len(end).map_err(io)?;
         }

@@ -59,7 +59,7 @@ impl EmbeddedReader {
             };
             let Some(last) = records.last() else {
                 let (partition, offset) = (self.partition.0, self.position);
-                let reason = "its segment does not have it".to_owned();
+                let reason = "the record is missing from its segment".to_owned();
                 return Err(ReadError::Damaged { partition, offset, reason });
             };
             self.position = last.offset + 1;

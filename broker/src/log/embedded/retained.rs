@@ -239,11 +239,11 @@ impl RetainedKeyspace {
             tracing::error!(
                 directory = %self.directory.display(),
                 free_bytes_min = self.reserved_bytes,
-                "disk is full; retained messages wait"
+                "disk is full; retained message updates are blocked"
             );
             queue.congestion.stall();
         } else if self.is_full && !is_full {
-            tracing::info!(directory = %self.directory.display(), "disk has space for retained messages again");
+            tracing::info!(directory = %self.directory.display(), "disk space is available again for retained messages");
             queue.congestion.unstall();
         }
         self.is_full = is_full;

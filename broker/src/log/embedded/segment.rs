@@ -148,7 +148,7 @@ pub(super) enum SegmentFault {
     Damaged { path: PathBuf, position: u64, fault: FormatFault },
     #[error("index {}: {fault}", path.display())]
     Index { path: PathBuf, fault: FormatFault },
-    #[error("segment {} does not have offset {offset} of partition {partition}", path.display())]
+    #[error("segment {} does not contain offset {offset} of partition {partition}", path.display())]
     Missing { path: PathBuf, partition: u16, offset: Offset },
     #[error("{}", path.display())]
     Io {
@@ -214,10 +214,12 @@ impl Segment {
         let header = header.map_err(|fault| damaged(fault.to_string()))?;
         let found = header.bases.len();
         if found != partitions {
-            return Err(damaged(format!("it was made with {found} partitions, not {partitions}")));
+            return Err(damaged(format!(
+                "the segment was created with {found} partitions instead of {partitions}"
+            )));
         }
         if header.number != number {
-            return Err(damaged("it is another segment than its name says".to_owned()));
+            return Err(damaged("the segment number in the header does not match the file name".to_owned()));
         }
         let own = vec![Share::default(); partitions];
         let written = RwLock::new(Written { bytes, own, copied: Vec::new(), runs: None });

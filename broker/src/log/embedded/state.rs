@@ -106,7 +106,7 @@ impl StateStore {
             let (reply, replied) = oneshot::channel();
             queue.push(Job::Open { group, partitions, reply });
             let closed =
-                |_| OpenError::Unavailable { group: group.0, reason: "the log is closed".to_owned() };
+                |_| OpenError::Unavailable { group: group.0, reason: "the message log is closed".to_owned() };
             let (generation, entries) = replied.await.map_err(closed)??;
             let writer = Box::new(Writer { queue, group, generation });
             Ok(OpenedGroup { entries, stored_ms: BTreeMap::new(), of_other_log: Vec::new(), writer })
@@ -220,11 +220,7 @@ impl Committer {
                     if self.generations.get(&group) != Some(&generation) {
                         let _ = reply.send(CommitOutcome::Fenced);
                     } else if let Some(key) = writes.iter().find(|write| write.key.len() > KEY_BYTES_MAX) {
-                        tracing::error!(
-                            group = group.0,
-                            bytes = key.key.len(),
-                            "key of the state is too long"
-                        );
+                        tracing::error!(group = group.0, bytes = key.key.len(), "state key is too long");
                         let _ = reply.send(CommitOutcome::Unknown);
                     } else {
                         for StateWrite { partition, key, value } in writes {
@@ -304,7 +300,7 @@ impl Committer {
             }
         }
         if let Err(error) = self.index.write(index, &mut batch) {
-            self.fail("trim of the index", &error);
+            self.fail("index trim", &error);
             return None;
         }
         let first = self.retained.write(retained, &mut batch);
@@ -342,7 +338,9 @@ impl Committer {
     }
 
     fn fail(&self, what: &str, error: &fjall::Error) {
-        self.parts.health.fail(format!("{what} of the state in {}: {error}", self.directory.display()));
+        self.parts
+            .health
+            .fail(format!("{what} failed in the state store {}: {error}", self.directory.display()));
     }
 
     /// Waits while the disk is full; false if the store is closed meanwhile.
@@ -350,7 +348,7 @@ impl Committer {
         let mut full = false;
         while is_below(&*self.parts.disk, &self.directory, RESERVED_BYTES) {
             if !full {
-                tracing::error!(directory = %self.directory.display(), "disk is full; the state waits");
+                tracing::error!(directory = %self.directory.display(), "disk is full; state store writes are blocked");
                 self.parts.waits_for_space.set(1);
             }
             full = true;
@@ -361,7 +359,7 @@ impl Committer {
         }
         if full {
             self.parts.waits_for_space.set(0);
-            tracing::info!(directory = %self.directory.display(), "disk has space again");
+            tracing::info!(directory = %self.directory.display(), "disk space is available again");
         }
         true
     }

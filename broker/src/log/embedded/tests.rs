@@ -242,7 +242,7 @@ async fn records_whose_state_is_gone_are_refused() {
     let refused = EmbeddedStorage::open(&directory, partitioning(), Durability::Fsync);
 
     let error = refused.err().expect("nobody would know who needs the records").to_string();
-    assert!(error.contains("state is damaged"), "{error}");
+    assert!(error.contains("state is corrupt"), "{error}");
 }
 
 #[test]
@@ -256,8 +256,8 @@ fn another_partitioning_is_refused_in_plain_words() {
         .unwrap_err();
 
     let expected = format!(
-        "data directory {} was created with 3 partitions in 2 groups, which cannot change; the configuration asks \
-         for 4 in 2",
+        "data directory {} was created with 3 partitions in 2 groups, but the configuration specifies 4 in 2; \
+         these values cannot be changed",
         scene.data().display()
     );
     assert_eq!(refused.to_string(), expected);

@@ -70,9 +70,9 @@ struct Pool {
 /// All consumers have a reader of this partition already, or Kafka's client refuses.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AttachError {
-    #[error("as many readers as there may be read this partition already")]
+    #[error("reader limit reached for this partition")]
     Busy,
-    #[error("client: {0}")]
+    #[error("Kafka client error: {0}")]
     Client(#[from] KafkaError),
 }
 
@@ -266,10 +266,10 @@ impl Pooled {
                     Ok(message) => {
                         tracing::error!(
                             topic = message.topic(),
-                            "a record came outside its partition's queue"
+                            "received a record outside its partition queue"
                         );
                     }
-                    Err(error) => tracing::debug!(%error, "kafka consumer"),
+                    Err(error) => tracing::debug!(%error, "Kafka consumer error"),
                 }
             }
             if !self.used.lock().is_empty() {
@@ -286,7 +286,7 @@ impl Pooled {
         let unassigned =
             one(place, None).and_then(|partitions| self.consumer.incremental_unassign(&partitions));
         if let Err(error) = unassigned {
-            tracing::debug!(%error, partition = place.partition.0, "not unassigned");
+            tracing::debug!(%error, partition = place.partition.0, "cannot unassign the partition");
         }
         self.used.lock().remove(place);
         self.freed.notify_waiters();

@@ -112,7 +112,7 @@ impl KafkaIndex {
                 .map(|(partition, block)| (partition, record::encode(&log, block)))
                 .collect(),
             Err(error) => {
-                warn!(%error, "index is not written; queues read the log instead");
+                warn!(%error, "cannot write the queue index; queues read the message log instead");
                 Vec::new()
             }
         }
@@ -180,7 +180,7 @@ impl KafkaIndex {
     async fn search(&self, partition: Partition, from: Offset) -> Result<Found, ReadError> {
         let searching = tokio::time::timeout(SEARCH_MAX, self.search_on(partition, from));
         searching.await.unwrap_or_else(|_| {
-            let reason = format!("no block of the index was found within {SEARCH_MAX:?}");
+            let reason = format!("no index block was found within {SEARCH_MAX:?}");
             Err(ReadError::Unavailable { partition: partition.0, reason })
         })
     }
@@ -238,7 +238,7 @@ impl KafkaIndex {
             Ok((speaks_of, block)) => (speaks_of == *log).then_some(block),
             Err(error) => {
                 let topic = self.source.topic();
-                warn!(topic, partition = partition.0, offset, %error, "record of the index is passed over");
+                warn!(topic, partition = partition.0, offset, %error, "skipping an invalid index record");
                 None
             }
         }

@@ -135,7 +135,7 @@ impl Log for KafkaLog {
             if let Some(index) = index
                 && let Err(error) = index.trim(partition, floor).await
             {
-                warn!(partition = partition.0, %error, "index was not trimmed; the next trim does it");
+                warn!(partition = partition.0, %error, "cannot trim the queue index; retrying at the next trim");
             }
             Ok(())
         })

@@ -29,23 +29,26 @@ impl KafkaMetrics {
             Counter::new(format!("tidemill_{name}_seconds_total"), help).expect("the name is a metric's")
         };
         Self {
-            requests: counter("log_requests", "Requests of the log's producer that Kafka has answered"),
-            request_seconds: seconds("log_request", "Time that Kafka took for them"),
+            requests: counter("log_requests", "Completed Kafka requests of the message log producer"),
+            request_seconds: seconds(
+                "log_request",
+                "Total duration of the Kafka requests of the message log producer",
+            ),
             throttled_seconds: seconds(
                 "log_throttled",
-                "Time for which Kafka held the producer back for a quota",
+                "Time that Kafka throttled the producer because of a quota",
             ),
             producers_replaced: counter(
                 "log_producers_replaced",
-                "Kafka producers replaced because they failed or stood still while Kafka took appends",
+                "Kafka producers recreated because they failed, or stalled while Kafka was accepting writes",
             ),
             consumers_replaced: counter(
                 "log_consumers_replaced",
-                "Kafka consumers replaced because they did not bring records that Kafka had",
+                "Kafka consumers recreated because they stalled while Kafka had records to fetch",
             ),
             state_records: counter(
                 "state_loaded_records",
-                "Records of the state read to open partition groups",
+                "State records read while loading partition groups",
             ),
             state_load: Histogram::with_opts(
                 HistogramOpts::new(

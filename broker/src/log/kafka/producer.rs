@@ -223,7 +223,7 @@ impl Shared {
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
         let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
         let Some(lane) = self.lanes.get(usize::from(partition.0)) else {
-            return self.signals.answer(done, refused(0, "there is no such partition".to_owned()));
+            return self.signals.answer(done, refused(0, "the partition does not exist".to_owned()));
         };
         let mut lane = lane.lock();
         if !self.signals.is_open() {
@@ -318,7 +318,7 @@ impl RecordReports for Reports {
             drop(lane);
             // Each one that Kafka refuses costs a producer.
             self.shared.record_bytes_max.fetch_min(bytes - 1, Ordering::Relaxed);
-            let reason = format!("topic {} has a lower max.message.bytes", self.shared.topic);
+            let reason = format!("the record exceeds max.message.bytes of topic {}", self.shared.topic);
             self.shared.answer(append, Err(AppendError::Refused { partition: partition.0, bytes, reason }));
             return;
         }

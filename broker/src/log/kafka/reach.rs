@@ -27,7 +27,7 @@ impl Reach {
     /// Starts to ask.
     pub(super) fn start(settings: &Arc<KafkaSettings>, clients: &Arc<SharedClients>) -> Self {
         let troubles = Arc::<Troubles>::default();
-        let reason = format!("Kafka at {} has not answered yet", settings.client.bootstrap_servers);
+        let reason = format!("Kafka at {} has not responded yet", settings.client.bootstrap_servers);
         troubles.report(Trouble::new(Affected::Storage, reason));
         let mut asking = JoinSet::new();
         asking.spawn(ask(Arc::clone(settings), Arc::clone(clients), Arc::clone(&troubles)));
@@ -53,13 +53,13 @@ async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles
             }
             Ok(Err(error)) => {
                 let reason =
-                    format!("Kafka at {} does not answer: {error}", settings.client.bootstrap_servers);
+                    format!("Kafka at {} is not responding: {error}", settings.client.bootstrap_servers);
                 troubles.report(Trouble { affected: Affected::Storage, since, reason });
                 if client_from.elapsed() >= CLIENT_MAX {
                     let clients = Arc::clone(&clients);
                     let renewed = tokio::task::spawn_blocking(move || clients.renew()).await;
                     if let Ok(Err(error)) = renewed {
-                        tracing::warn!(%error, "no new client of Kafka");
+                        tracing::warn!(%error, "cannot recreate the Kafka client");
                     }
                     client_from = Instant::now();
                 }

@@ -214,7 +214,7 @@ impl KafkaReader {
         if error.rdkafka_error_code() == Some(RDKafkaErrorCode::BadMessage) {
             self.damaged += 1;
             if self.damaged >= DAMAGED_MAX {
-                let reason = format!("kafka sent bytes with a wrong checksum {} times", self.damaged);
+                let reason = format!("Kafka returned data with a checksum mismatch {} times", self.damaged);
                 return ReadError::Damaged { partition, offset: next, reason };
             }
         }
@@ -249,11 +249,11 @@ impl KafkaReader {
             Verdict::Lost(since) => since,
         };
         let (topic, partition, next) = (self.source.topic(), self.partition.0, watch.next);
-        warn!(topic, partition, next, end, "kafka's client does not bring records that kafka has; replaced");
+        warn!(topic, partition, next, end, "Kafka consumer stalled; recreating it");
         self.source.metrics().consumers_replaced.inc();
         self.patience = (2 * self.patience).min(PATIENCE_MAX);
         self.source.seats.replace_consumer(&self.seat);
-        self.report_trouble(since, format!("its records from offset {next} on do not arrive from kafka"));
+        self.report_trouble(since, format!("cannot fetch records from Kafka starting at offset {next}"));
     }
 }
 

@@ -42,13 +42,13 @@ async fn run(storage: Weak<KafkaStorage>) {
             Ok(Clients::Current) => told = None,
             Ok(Clients::Renewed) => {
                 told = None;
-                tracing::info!("new certificates or passwords for Kafka are in use");
+                tracing::info!("reloaded the Kafka certificates and credentials");
             }
             Err(problem) => {
                 if told.as_ref() != Some(&problem) {
                     tracing::warn!(
                         problem,
-                        "new certificates or passwords for Kafka do not work; the former stay"
+                        "new Kafka certificates or credentials do not work; keeping the previous ones"
                     );
                 }
                 told = Some(problem);

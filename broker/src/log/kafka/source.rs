@@ -122,7 +122,7 @@ impl Source {
             asking.await.map_err(|_| ReadError::Closed)?.map_err(|error| unavailable(error.to_string()))?;
         match (u64::try_from(start), u64::try_from(end)) {
             (Ok(start), Ok(end)) => Ok(Bounds { start, end }),
-            _ => Err(unavailable("kafka does not know its bounds".to_owned())),
+            _ => Err(unavailable("Kafka did not return valid start and end offsets".to_owned())),
         }
     }
 

@@ -97,8 +97,10 @@ impl StateTopic {
             let log =
                 log.map_err(|error| OpenError::Unavailable { group: group.0, reason: error.to_string() })?;
             let topic = GroupTopic::new(state, group, partitions, log);
-            let ended =
-                |_| OpenError::Unavailable { group: group.0, reason: "the broker is stopping".to_owned() };
+            let ended = |_| OpenError::Unavailable {
+                group: group.0,
+                reason: "the broker is shutting down".to_owned(),
+            };
             tokio::task::spawn_blocking(move || open(topic)).await.map_err(ended)?
         })
     }
@@ -124,7 +126,7 @@ fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {
     topic.state().index.forget(claim.partitions());
     let started = Instant::now();
     let mut loaded = load(&topic, &claim)
-        .map_err(|reason| OpenError::Unavailable { group, reason: format!("loading: {reason}") })?;
+        .map_err(|reason| OpenError::Unavailable { group, reason: format!("loading failed: {reason}") })?;
     let seconds = started.elapsed().as_secs_f64();
     let metrics = topic.state().clients.metrics();
     metrics.state_records.inc_by(loaded.records);
@@ -141,7 +143,7 @@ fn first_claim(topic: &GroupTopic) -> Result<Claim, OpenError> {
             Ok(claim) => return Ok(claim),
             Err(error) if is_fenced(&error) => std::thread::sleep(CLAIM_PAUSE),
             Err(error) => {
-                let reason = format!("fencing: {}", topic.why_not_written(&error));
+                let reason = format!("fencing failed: {}", topic.why_not_written(&error));
                 return Err(OpenError::Unavailable { group, reason });
             }
         }
@@ -172,7 +174,7 @@ impl StateWriter for Writer {
         Box::pin(async move {
             let Commit { writes, index } = commit;
             if let Err(error) = self.index.clear(&index).await {
-                tracing::warn!(%error, "the index of a log that has lost records cannot be deleted yet");
+                tracing::warn!(%error, "cannot yet delete the queue index of a message log that lost records");
                 return CommitOutcome::Unknown;
             }
             let blocks = self.index.encode(&index).await;

@@ -125,7 +125,7 @@ impl Access {
             if served_id.is_some() && id.is_some() && served_id != id {
                 // Its offsets begin anew: readers would pass over records, and a trim would delete unread ones.
                 let reason = format!(
-                    "{} was deleted and made again; restart the brokers, then accept the loss of the stream",
+                    "{} was deleted and recreated; restart the brokers, then accept the data loss of the stream",
                     topic.name
                 );
                 troubles.report(Trouble::new(Affected::Topics, reason));

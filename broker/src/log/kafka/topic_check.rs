@@ -119,7 +119,7 @@ impl TopicCheck {
         while !self.has_passed() {
             let error = match ensure_topics(&settings.client, &settings.topics, &wanted, creation).await {
                 Ok(()) => {
-                    tracing::info!("Kafka answers; what must be stored is served");
+                    tracing::info!("Kafka is available; durable operations are enabled");
                     self.troubles.end(Affected::Storage);
                     self.pass();
                     break;

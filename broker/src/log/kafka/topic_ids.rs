@@ -18,13 +18,12 @@ pub(super) struct TopicIds {
 pub(super) enum IdError {
     /// Nothing that the process knows of offsets is true any more.
     #[error(
-        "{topic} was deleted and made again; after a restart, partitions are refused until somebody accepts the loss"
+        "{topic} was deleted and recreated; after a restart, partitions are rejected until an \
+         administrator accepts the data loss"
     )]
     Replaced { topic: String },
     /// The versions of retained messages begin anew.
-    #[error(
-        "{topic} was deleted and made again; after a restart, the retained messages that it had are gone"
-    )]
+    #[error("{topic} was deleted and recreated; after a restart, its retained messages are lost")]
     RetainedReplaced { topic: String },
     #[error("{topic} does not exist")]
     Missing { topic: String },

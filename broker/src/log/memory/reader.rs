@@ -77,7 +77,7 @@ impl Inner {
         } else if self.faults.is_unreadable() {
             Err(unavailable("injected"))
         } else if !self.store.has(partition) {
-            Err(unavailable("there is no such partition"))
+            Err(unavailable("the partition does not exist"))
         } else {
             Ok(())
         }

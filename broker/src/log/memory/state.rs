@@ -20,7 +20,7 @@ impl Inner {
     ) -> Result<OpenedGroup, OpenError> {
         let unavailable = |reason: &str| OpenError::Unavailable { group: group.0, reason: reason.to_owned() };
         if *self.closed.borrow() {
-            return Err(unavailable("the log is closed"));
+            return Err(unavailable("the message log is closed"));
         }
         if self.faults.is_unreadable() {
             return Err(unavailable("injected"));

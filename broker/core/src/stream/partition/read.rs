@@ -241,7 +241,10 @@ impl StreamPartition {
             .iter()
             .map(|entry| entry.timestamp)
             .find(|one| one.random() == record.random);
-        found
-            .ok_or_else(|| Lack::Refused(Refusal::Unavailable("the record is not where the log said".into())))
+        found.ok_or_else(|| {
+            Lack::Refused(Refusal::Unavailable(
+                "the record was not found at its offset in the message log".into(),
+            ))
+        })
     }
 }

@@ -85,7 +85,7 @@ impl Committer {
     fn give_up_copying(&mut self, number: u64, fault: &SegmentFault) {
         tracing::error!(
             error = fault as &dyn std::error::Error,
-            "records that are needed cannot be copied; the segment and all later ones stay until it is trimmed"
+            "cannot copy live records; this segment and all later segments are kept until it is trimmed"
         );
         self.uncopyable = Some(number);
         self.copying = None;
@@ -158,7 +158,7 @@ impl Committer {
         self.sync()?;
         self.log.segments.write().remove_oldest();
         if let Err(error) = segment.remove() {
-            tracing::warn!(segment = %segment.path.display(), %error, "segment that was copied was not removed");
+            tracing::warn!(segment = %segment.path.display(), %error, "cannot remove a copied segment");
         }
         self.remove_segments()?;
         self.plan_copying();

@@ -73,7 +73,7 @@ impl Committer {
                     lost = until - end,
                     from = end,
                     until,
-                    "the log ends below what was processed: acknowledged records are lost"
+                    "message log ends before the processed offset; acknowledged records were lost"
                 );
                 self.log.metrics.lost_offsets.inc_by(until - end);
                 skipped.push((partition, until));

@@ -30,7 +30,7 @@ impl Committer {
                 Ok(()) => break,
                 Err(error) if is_full(&error) => full.begin(),
                 Err(error) => {
-                    log.health.fail(format!("write in {}: {error}", log.directory.display()));
+                    log.health.fail(format!("cannot write to {}: {error}", log.directory.display()));
                     return Err(Stopped);
                 }
             }
@@ -43,7 +43,7 @@ impl Committer {
             }
         }
         if full.is_full {
-            tracing::info!(directory = %log.directory.display(), "disk has space again");
+            tracing::info!(directory = %log.directory.display(), "disk space is available again");
         }
         Ok(())
     }
@@ -90,7 +90,7 @@ impl Full<'_> {
     fn begin(&mut self) {
         if !self.is_full {
             let directory = &self.log.directory;
-            tracing::error!(directory = %directory.display(), "disk is full; durable publishes wait");
+            tracing::error!(directory = %directory.display(), "disk is full; durable publishes are blocked");
             self.log.intake.congestion.stall();
         }
         self.is_full = true;

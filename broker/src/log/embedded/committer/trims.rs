@@ -75,7 +75,7 @@ impl Committer {
             }
             // A file that stays is removed after the next start or by the administrator; nothing reads it.
             if let Err(error) = oldest.remove() {
-                tracing::warn!(segment = %oldest.path.display(), %error, "segment that is not needed was not removed");
+                tracing::warn!(segment = %oldest.path.display(), %error, "cannot remove an unused segment");
             }
         }
         self.is_removing = true;

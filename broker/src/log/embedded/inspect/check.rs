@@ -112,9 +112,13 @@ impl Inspection {
         }
         let path = self.directory.join("state");
         match path.try_exists() {
-            Ok(true) => report.add(&path, Condition::Whole, "there; not looked into"),
+            Ok(true) => report.add(&path, Condition::Whole, "present; contents not checked"),
             Ok(false) => {
-                report.add(&path, Condition::Damaged, "missing: nobody could say who needs the records");
+                report.add(
+                    &path,
+                    Condition::Damaged,
+                    "missing: without the state store, the broker cannot determine which records are needed",
+                );
             }
             Err(error) => report.add(&path, Condition::Damaged, error.to_string()),
         }
@@ -156,16 +160,20 @@ fn report_others(listing: &Listing, log: &Path, report: &mut Report) {
     for number in listing.indexes.iter().filter(|number| !listing.segments.contains(number)) {
         let path = index_path(&segment_path(log, *number));
         if listing.segments.last().is_some_and(|last| last > number) {
-            report.add(&path, Condition::Unfinished, "its segment is gone; removed at the next start");
+            report.add(
+                &path,
+                Condition::Unfinished,
+                "its segment was deleted; the index is removed at the next start",
+            );
         } else {
             // The last segment, which is written, has no index.
-            report.add(&path, Condition::Damaged, "its segment is missing, and the one behind it");
+            report.add(&path, Condition::Damaged, "its segment and the next segment are missing");
         }
     }
     for path in &listing.unfinished {
         report.add(path, Condition::Unfinished, "left by a crash; removed at the next start");
     }
     for path in &listing.foreign {
-        report.add(path, Condition::Foreign, "it does not belong to the log; the broker ignores it");
+        report.add(path, Condition::Foreign, "not part of the message log; the broker ignores it");
     }
 }

@@ -38,7 +38,7 @@ fn one_damaged_frame_is_named_once_and_the_rest_is_counted_compared_and_followed
         let damaged = damaged(&report);
         assert_eq!(damaged.len(), 1, "{number}: {damaged:?}");
         assert_eq!(damaged[0].0, path);
-        assert_eq!(damaged[0].1.matches("damaged at byte").count(), 1, "{}", damaged[0].1);
+        assert_eq!(damaged[0].1.matches("corrupt at byte").count(), 1, "{}", damaged[0].1);
         assert!(damaged[0].1.contains(&format!(" {} records", in_first - 1)), "{}", damaged[0].1);
         assert_eq!(report.records, 39);
         let partition = report.partitions[1];
@@ -61,14 +61,14 @@ fn damage_behind_damage_is_named_and_so_is_an_index_that_is_wrong_elsewhere() {
 
     let (_, note) = condition(&report, &path);
     for place in places {
-        assert!(note.contains(&format!("damaged at byte {}: ", place - 8)), "{note}");
+        assert!(note.contains(&format!("corrupt at byte {}: ", place - 8)), "{note}");
     }
     assert_eq!(report.records, 38);
     assert_eq!(damaged(&report).len(), 1, "{report:?}");
 
     let runs: Vec<_> = found.runs.iter().cloned().collect();
     // Before the third record is the second, which is damaged: there the index may be right.
-    for (change, told) in [(1_i64, "the segment has not"), (-1, "leaves out"), (0, "leaves out")] {
+    for (change, told) in [(1_i64, "the segment does not"), (-1, "omits"), (0, "omits")] {
         let mut runs = runs.clone();
         let positions = &mut runs[1].positions;
         match change {
@@ -101,7 +101,10 @@ fn a_break_behind_damage_that_damage_does_not_explain_is_told() {
 
     let log = scene.data().join("log");
     assert!(condition(&report, &log).1.contains("segment 3 is missing"), "{report:?}");
-    assert!(condition(&report, &scene.segment(4)).1.contains("partition 1 goes on at offset"), "{report:?}");
+    assert!(
+        condition(&report, &scene.segment(4)).1.contains("partition 1 continues at offset"),
+        "{report:?}"
+    );
 }
 
 #[test]
@@ -198,5 +201,5 @@ async fn offsets_that_were_given_up_are_not_missing() {
     assert!(report.is_fine(), "{report:?}");
     assert_eq!(report.partitions[1].end, 100);
     let told = condition(&report, &scene.data().join("log")).1;
-    assert!(told.starts_with("partition 1: offsets 0 to 99 are not there: given up"), "{told}");
+    assert!(told.starts_with("partition 1: offsets 0 to 99 are absent: skipped"), "{told}");
 }

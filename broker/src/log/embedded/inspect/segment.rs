@@ -61,7 +61,7 @@ impl Survey {
         let header = match &segment.header {
             Ok(header) => header,
             Err(fault) => {
-                report.add(&segment.path, Condition::Damaged, format!("at byte 0, its header: {fault}"));
+                report.add(&segment.path, Condition::Damaged, format!("invalid header at byte 0: {fault}"));
                 self.is_damaged = true;
                 return Ok(());
             }
@@ -125,7 +125,9 @@ impl Survey {
             let begin = base.offset - base.skipped;
             if begin < earlier.end || (begin > earlier.end && !self.is_damaged) {
                 let (partition, end) = (earlier.partition.0, earlier.end);
-                notes.push(format!("partition {partition} goes on at offset {begin}, but ended at {end}"));
+                notes.push(format!(
+                    "partition {partition} continues at offset {begin}, but previously ended at {end}"
+                ));
             }
         }
         notes
@@ -148,16 +150,19 @@ impl Survey {
     ) -> Result<(), InspectError> {
         let path = index_path(&segment.path);
         if !standing.has_index {
-            let note = "missing; made from the segment at the next start";
+            let note = "missing; rebuilt from the segment at the next start";
             report.add(&path, Condition::Unfinished, note);
             return Ok(());
         }
         let io = |source| InspectError::Io { path: path.clone(), source };
         let index = File::open(&path).map_err(io)?;
         match read_index_header(disk(), &index, header).map_err(io)? {
-            Err(fault) => report.add(&path, Condition::Damaged, format!("its front: {fault}")),
+            Err(fault) => report.add(&path, Condition::Damaged, format!("invalid header: {fault}")),
             Ok(front) if front.segment_bytes != length => {
-                let note = format!("made for {} bytes, but its segment has {length}", front.segment_bytes);
+                let note = format!(
+                    "built for a segment of {} bytes, but the segment has {length}",
+                    front.segment_bytes
+                );
                 report.add(&path, Condition::Damaged, note);
             }
             Ok(front) => match compare(&index, &front, contents).map_err(io)? {
@@ -191,8 +196,9 @@ impl Survey {
             let offsets = format!("partition {}: offsets {floor} to {}", partition.0, first - 1);
             if self.has_unsynced || (self.can_leap && first - floor >= LEAP) {
                 // Which offsets were given up is only known as long as the segment is there that was begun then.
-                let note =
-                    format!("{offsets} are not there: given up after a power cut, if no segment was removed");
+                let note = format!(
+                    "{offsets} are absent: skipped after a power failure, unless a segment was removed"
+                );
                 report.add(log, Condition::Whole, note);
             } else {
                 report.add(log, Condition::Damaged, format!("{offsets} are missing"));
@@ -206,11 +212,11 @@ fn describe_tail(found: &Scan, length: u64) -> String {
     let (end, behind) = (found.bytes, length.saturating_sub(found.bytes));
     match &found.rest {
         Rest::Unsynced { position, fault } => format!(
-            "at byte {position}: {fault}; nothing behind it was synced before a power cut: {behind} bytes from byte \
-             {end} on are cut off at the next start"
+            "at byte {position}: {fault}; later data was not synced before a power failure: {behind} \
+             bytes starting at byte {end} are discarded at the next start"
         ),
         Rest::Torn | Rest::Nothing | Rest::Damaged { .. } => format!(
-            "torn tail: the batch at byte {end} is not whole; {behind} bytes are cut off at the next start"
+            "torn tail: the batch at byte {end} is incomplete; {behind} bytes are discarded at the next start"
         ),
     }
 }
@@ -219,28 +225,28 @@ fn describe_tail(found: &Scan, length: u64) -> String {
 fn judge(found: &Scan, contents: &Contents, length: u64, notes: &mut Vec<String>) -> Condition {
     for (range, fault) in contents.damages.iter().take(PLACES_MAX) {
         let behind = match range.end {
-            end if end < length => format!("readable again from byte {end} on"),
-            _ => "and all that follows".to_owned(),
+            end if end < length => format!("readable again from byte {end}"),
+            _ => "unreadable to the end of the file".to_owned(),
         };
-        notes.push(format!("damaged at byte {}: {fault}, {behind}", range.start));
+        notes.push(format!("corrupt at byte {}: {fault}, {behind}", range.start));
     }
     match contents.damages.len() {
         0 => {}
         1..=PLACES_MAX => return Condition::Damaged,
         places => {
-            notes.push(format!("{places} damaged places in all"));
+            notes.push(format!("{places} corrupt ranges in total"));
             return Condition::Damaged;
         }
     }
     // Each frame fits, but not all of them together.
     let (position, fault) = match &found.rest {
         Rest::Nothing => return Condition::Whole,
-        Rest::Torn => (found.bytes, "a batch is not whole".to_owned()),
+        Rest::Torn => (found.bytes, "a batch is incomplete".to_owned()),
         Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
             (*position, fault.to_string())
         }
     };
-    notes.push(format!("damaged at byte {position}: {fault}"));
+    notes.push(format!("corrupt at byte {position}: {fault}"));
     Condition::Damaged
 }
 

@@ -27,7 +27,7 @@ pub(super) fn compare(index: &File, front: &IndexHeader, contents: &Contents) ->
                 Err(_) if contents.is_damaged_at(position) => {}
                 Ok(_) | Err(_) => {
                     return Ok(Some(format!(
-                        "{place}: it has offset {offset} at byte {position}, the segment has not"
+                        "{place}: the index has offset {offset} at byte {position}, but the segment does not"
                     )));
                 }
             }
@@ -35,6 +35,6 @@ pub(super) fn compare(index: &File, front: &IndexHeader, contents: &Contents) ->
     }
     let left_out = is_named.iter().position(|is_named| !is_named).map(|index| contents.entries[index]);
     Ok(left_out.map(|Entry { partition, offset, position, .. }| {
-        format!("it leaves out offset {offset} of partition {} at byte {position}", partition.0)
+        format!("the index omits offset {offset} of partition {} at byte {position}", partition.0)
     }))
 }

@@ -142,11 +142,11 @@ fn damage_is_named_by_segment_and_byte_and_passed_over() {
         assert!(!report.is_fine());
         let (found, note) = condition(&report, &path);
         assert_eq!(found, Condition::Damaged);
-        assert!(note.contains(&format!("damaged at byte {first}: its checksum does not fit")), "{note}");
+        assert!(note.contains(&format!("corrupt at byte {first}: checksum mismatch")), "{note}");
         assert_eq!(records.len(), 39);
         assert_eq!(damages.len(), 1);
         assert_eq!((&damages[0].path, damages[0].begin), (&path, first));
-        assert!(!condition(&report, &scene.segment(3)).1.contains("damaged"), "{report:?}");
+        assert!(!condition(&report, &scene.segment(3)).1.contains("corrupt"), "{report:?}");
     }
 }
 
@@ -166,7 +166,7 @@ fn damage_in_the_last_segment_is_told_although_the_broker_refuses_it() {
     let report = check(&scene);
 
     assert_eq!(condition(&report, &path).0, Condition::Damaged);
-    assert!(condition(&report, &path).1.contains(&format!("damaged at byte {first}")));
+    assert!(condition(&report, &path).1.contains(&format!("corrupt at byte {first}")));
     assert!(dump(&scene, Selection::default()).0.len() >= 40);
 }
 
@@ -184,7 +184,10 @@ fn a_torn_tail_is_fine_told_and_not_dumped() {
     assert!(report.is_fine());
     let (found, note) = condition(&report, &path);
     assert_eq!(found, Condition::Unfinished);
-    assert!(note.contains(&format!("torn tail: the batch at byte {whole} is not whole; 57 bytes")), "{note}");
+    assert!(
+        note.contains(&format!("torn tail: the batch at byte {whole} is incomplete; 57 bytes")),
+        "{note}"
+    );
     let (records, damages) = dump(&scene, Selection::default());
     assert_eq!((records.len(), damages.len()), (40, 0));
 }
@@ -216,7 +219,7 @@ fn indexes_segments_and_other_files_that_are_missing_wrong_or_foreign_are_told()
     assert_eq!(condition(&report, &scene.data().join("partitioning")).0, Condition::Damaged);
     assert_eq!(condition(&report, &scene.data().join("state")).0, Condition::Damaged);
     assert!(condition(&report, &scene.data().join("log")).1.contains("segment 2 is missing"));
-    assert!(condition(&report, &scene.segment(3)).1.contains("partition 1 goes on at offset"));
+    assert!(condition(&report, &scene.segment(3)).1.contains("partition 1 continues at offset"));
     assert_eq!(condition(&report, &index(2)).0, Condition::Unfinished);
     assert!(!dump(&scene, Selection::default()).0.is_empty());
 }
@@ -228,7 +231,7 @@ fn a_log_that_a_broker_uses_is_left_alone_and_a_broker_cannot_start_meanwhile() 
 
     let refused = Inspection::open(&scene.data()).unwrap_err().to_string();
 
-    assert!(refused.ends_with(&format!("is used by process {}", std::process::id())), "{refused}");
+    assert!(refused.ends_with(&format!("is in use by process {}", std::process::id())), "{refused}");
     drop(log);
     let inspection = Inspection::open(&scene.data()).unwrap();
     assert!(DataDirectory::lock(&scene.data()).is_err());
@@ -256,7 +259,7 @@ fn a_partition_that_the_log_does_not_have_is_refused_with_those_that_it_has() {
         let inspection = Inspection::open(&scene.data()).unwrap();
         inspection.dump(selection, &mut |_| ControlFlow::Continue(())).map_err(|error| error.to_string())
     };
-    let refused = Err("there is no partition 3: partitions are 0 to 2".to_owned());
+    let refused = Err("partition 3 does not exist; valid partitions are 0 to 2".to_owned());
 
     assert_eq!(ask(2), Ok(()));
     assert_eq!(ask(3), refused);
@@ -274,7 +277,7 @@ fn a_broker_that_starts_where_there_was_nothing_to_lock_is_noticed() {
     let started = scene.open();
 
     let refused = inspection.check().unwrap_err().to_string();
-    assert!(refused.contains("is used by process"), "{refused}");
+    assert!(refused.contains("is in use by process"), "{refused}");
     drop(started);
 }
 

@@ -30,7 +30,7 @@ impl Findings {
         if let Some((failed, reason)) = &self.failure
             && *failed >= appends.since
         {
-            appends.reason = format!("Kafka takes none of the waiting appends: {reason}");
+            appends.reason = format!("Kafka is not accepting pending appends: {reason}");
         }
         let alone = self.standstills.iter().filter(|standstill| standstill.since < appends.since);
         let mut troubles: Vec<_> = alone.map(Standstill::trouble).collect();
@@ -42,9 +42,9 @@ impl Findings {
 impl Standstill {
     fn trouble(&self) -> Trouble {
         let reason = if self.is_taking {
-            "its appends stand still although Kafka takes them; the producer is about to be replaced"
+            "appends are stalled although Kafka is accepting writes; the producer will be recreated"
         } else {
-            "its appends wait for a leader in Kafka that answers, with enough replicas in sync"
+            "appends are waiting for a reachable Kafka leader with enough in-sync replicas"
         };
         Trouble {
             affected: Affected::Partition(self.partition),

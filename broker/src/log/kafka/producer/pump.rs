@@ -109,7 +109,7 @@ impl Pump {
                 topic = self.shared.topic,
                 producer = self.client.number,
                 reason,
-                "producer of the log failed; the next one appends again what Kafka has not confirmed"
+                "Kafka producer failed; a new producer will resend unacknowledged records"
             );
             self.shared.findings.lock().failure = Some((now, reason.clone()));
         }
@@ -146,7 +146,7 @@ impl Pump {
                 partition = partition.0,
                 waited_secs = waited.as_secs(),
                 producer = self.client.number,
-                "appends stand still although Kafka takes them; replacing the producer"
+                "Kafka producer stalled although Kafka is accepting writes; recreating it"
             );
             self.standstills.replaced(now);
             self.replace(now, FAREWELL_MAX);
@@ -164,14 +164,17 @@ impl Pump {
     fn replace(&mut self, now: Instant, farewell: Duration) {
         self.former.retain(|former| !former.has_come());
         if self.former.len() >= FORMER_MAX {
-            tracing::error!(former = self.former.len(), "no new producer of the log: former ones do not end");
+            tracing::error!(
+                former = self.former.len(),
+                "cannot recreate the Kafka producer: previous producers have not shut down"
+            );
             return;
         }
         let next = match Client::start(&self.shared, self.client.number + 1) {
             Ok(next) => next,
             Err(error) => {
                 // The last one goes on if it can. It is tried again after the next pause.
-                tracing::error!(%error, "no new producer of the log");
+                tracing::error!(%error, "cannot recreate the Kafka producer");
                 return;
             }
         };
@@ -223,7 +226,12 @@ impl Pump {
     /// Gives up what waits, and goes on with another producer. What has left this broker may still be stored.
     fn give_up(&mut self, now: Instant, reason: &str) {
         let waiting: Vec<_> = self.shared.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
-        tracing::warn!(topic = self.shared.topic, reason, appends = waiting.len(), "appends given up");
+        tracing::warn!(
+            topic = self.shared.topic,
+            reason,
+            appends = waiting.len(),
+            "abandoning pending appends"
+        );
         self.replace(now, Duration::ZERO);
         for append in waiting {
             self.shared.answer(append, Err(AppendError::ProducerFailed { reason: reason.to_owned() }));

@@ -101,14 +101,18 @@ impl GroupTopic {
                     self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.standstill);
                 let metadata = metadata.map_err(|error| error.to_string())?;
                 let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
-                topic.ok_or_else(|| format!("Kafka does not list {name}"))?.partitions().len()
+                topic
+                    .ok_or_else(|| format!("topic {name} is missing from the Kafka metadata"))?
+                    .partitions()
+                    .len()
             }
         };
         if stored == configured {
             return Ok(());
         }
         let reason = format!(
-            "{name} was written for {stored} partitions instead of {configured}, and kafka.partitions cannot change"
+            "{name} was written for {stored} partitions instead of {configured}, and kafka.partitions \
+             cannot be changed"
         );
         self.state.check.refuse(reason.clone());
         Err(reason)
@@ -194,8 +198,9 @@ impl GroupTopic {
             let connection = self.state.settings.client.connection_of_tools();
             (stable < end).then(|| {
                 format!(
-                    "; an open transaction holds partition {partition} of {name} at offset {stable} of {end}: if it \
-                     stays, find it with kafka-transactions.sh {connection} find-hanging, and end it with abort"
+                    "; an open transaction blocks partition {partition} of {name} at offset {stable} of \
+                     {end}: if this persists, find it with kafka-transactions.sh {connection} \
+                     find-hanging, then run the abort command"
                 )
             })
         })

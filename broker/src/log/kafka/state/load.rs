@@ -73,7 +73,7 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
         }
         // On a slow link a new client may need longer for its first record.
         standstill = STANDSTILL_MAX.min(2 * standstill);
-        tracing::debug!(%error, group = topic.group().0, records, "loading the state goes on with a new client");
+        tracing::debug!(%error, group = topic.group().0, records, "continuing to load the state with a new Kafka client");
         std::thread::sleep(RETRY_PAUSE);
     }
     let mut of_other_log = Vec::new();

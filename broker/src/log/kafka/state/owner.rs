@@ -101,11 +101,11 @@ impl Owner {
 
     fn note_failure(&mut self, error: &KafkaError) {
         let group = self.topic.group();
-        let reason = format!("its state cannot be stored: {}", self.topic.why_not_written(error));
+        let reason = format!("cannot write the partition group state: {}", self.topic.why_not_written(error));
         self.topic.state().troubles.report(Trouble::new(Affected::Group(group), reason));
         if self.failing_since.is_none() {
             self.failing_since = Some(Instant::now());
-            warn!(group = group.0, %error, "state is not stored; trying again with a new producer");
+            warn!(group = group.0, %error, "cannot write the state; retrying with a new producer");
         }
     }
 
@@ -113,7 +113,7 @@ impl Owner {
         if let Some(since) = self.failing_since.take() {
             let group = self.topic.group();
             self.topic.state().troubles.end(Affected::Group(group));
-            info!(group = group.0, seconds = since.elapsed().as_secs_f32(), "state is stored again");
+            info!(group = group.0, seconds = since.elapsed().as_secs_f32(), "state writes resumed");
         }
     }
 

@@ -111,7 +111,7 @@ pub(super) fn check_behind(
                 partition,
                 end,
                 known_to = place.known_to,
-                "the state has lost committed records"
+                "state topic lost committed records"
             );
             return Err(Failure::Lost);
         }

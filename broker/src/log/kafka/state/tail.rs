@@ -78,7 +78,7 @@ impl Tail {
             // What concerns no single partition. Connections come and go.
             while let Some(event) = self.consumer.poll(Duration::ZERO) {
                 if let Err(error) = event {
-                    tracing::debug!(%error, "reading the state");
+                    tracing::debug!(%error, "Kafka consumer error while reading the state");
                 }
             }
             if waiting.get_or_insert_with(Instant::now).elapsed() + POLL_MAX > self.standstill {
