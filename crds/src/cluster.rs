@@ -28,7 +28,7 @@ use shared::SharedSubscriptions;
 use status::MqttClusterStatus;
 use stream::Stream;
 
-/// A cluster of Tidemill MQTT brokers.
+/// Desired state of a cluster of Tidemill MQTT brokers.
 #[derive(CustomResource, Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "tidemill.dev",
@@ -70,41 +70,41 @@ use stream::Stream;
         json_path = ".status.conditions[?(@.type==\"Ready\")].message"
     ),
     validation = Rule::new("self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
-        .message("the name becomes part of pod and Service names: at most 40 of a-z, 0-9 and '-', starting with a letter")
+        .message("metadata.name is used in pod and Service names: use at most 40 characters from a-z, 0-9 and '-', start with a letter, and do not end with '-'")
 )]
 #[x_kube(
     validation = Rule::new("!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)")
-        .message("a listener has the port of the admin API: choose another admin.tls.port"),
+        .message("a listener uses the port of the admin API; choose another admin.tls.port"),
     validation = Rule::new("has(self.kafka) != has(self.embedded)")
-        .message("exactly one of kafka and embedded must be given: it is where messages are kept"),
+        .message("exactly one of kafka and embedded must be set to select the message store"),
     validation = Rule::new("has(self.kafka) == has(oldSelf.kafka)")
-        .message("a cluster cannot switch between kafka and embedded: its messages would stay behind"),
+        .message("a cluster cannot switch between kafka and embedded because stored messages are not migrated; create a new MqttCluster"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))")
-        .message("a stream has at most as many partitions as the cluster"),
+        .message("a stream must not have more partitions than the cluster"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))")
-        .message("a folder of a pod does not last: file:// is only for embedded, as file:///var/lib/tidemill/archive"),
+        .message("a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent"),
     validation = Rule::new("!has(self.embedded) || self.replicas == 1")
-        .message("embedded keeps everything in one broker: replicas must be 1"),
+        .message("replicas must be 1 with embedded; use kafka to run more brokers"),
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
-        .message("storageClassName is only for embedded: with kafka the volume is an emptyDir")
+        .message("storageClassName requires embedded; with kafka the volume is an emptyDir")
         .field_path(".storage.storageClassName"),
     validation = Rule::new("!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))")
-        .message("storage of an embedded cluster cannot change yet: its volume claim is immutable")
+        .message("storage of an embedded cluster cannot change because the volume claim template is immutable")
         .field_path(".storage")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MqttClusterSpec {
-    /// Image of the brokers. Default: the operator's default image at the creation of the cluster. It stays the same
-    /// when the operator is upgraded, so that no broker restarts. If the key is removed, the cluster returns to the last
-    /// image that all its brokers ran.
+    /// Container image of the brokers. An operator upgrade does not change it, so it restarts no broker. If you
+    /// remove the field, the cluster returns to the last image that all its brokers ran. Default: the operator's
+    /// default image when the cluster was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Number of brokers, 1 to 64.
+    /// Number of brokers, 1 to 64. Must be 1 with `embedded`. Default: 3.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 64))]
     pub replicas: i32,
-    /// Ports for clients, each with its own Service. Default: MQTT on port 1883.
+    /// Client listeners, 1 to 16. Each has its own port and Service. Default: one MQTT listener on port 1883.
     #[serde(default = "default_listeners")]
     #[schemars(length(min = 1, max = 16))]
     #[x_kube(
@@ -113,62 +113,69 @@ pub struct MqttClusterSpec {
             .message("two listeners have the same port")
     )]
     pub listeners: Vec<Listener>,
-    /// Stores messages and state in Kafka. Give either this or `embedded`.
+    /// Stores messages and state in Kafka. Set exactly one of `kafka` and `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
-    /// Stores messages and state on the volume of a single broker. Give either this or `kafka`.
+    /// Stores messages and state on the persistent volume of a single broker. Set exactly one of `kafka` and
+    /// `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
-    /// Who may connect. Default: `MqttUser` resources, and one generated user whose Secret the status names. With `{}`
-    /// only `MqttUser` resources.
+    /// Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also
+    /// generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser`
+    /// resources and the generated user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
-    /// What clients may publish and receive. Default: everything, unless their `MqttUser` or `auth` brings rules.
+    /// Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for
+    /// rules from `auth` or an `MqttUser`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acl: Option<Acl>,
-    /// The admin API. Default: only `kubectl port-forward` reaches it.
+    /// Access to the admin API. Default: only through `kubectl port-forward`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin: Option<Admin>,
-    /// Persistent sessions.
+    /// Expiry, queue limits and redelivery of persistent sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,
-    /// How shared subscriptions distribute messages to their members.
+    /// Load balancing strategies of shared subscriptions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptions>,
-    /// Queues that keep the messages of topic filters. A stream that is taken out is deleted with all its messages.
+    /// Streams, at most 256. A stream stores all messages that match its topic filters. Removing a stream from the
+    /// list deletes all its messages. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<Stream>,
-    /// Behaviour that MQTT leaves to the broker.
+    /// Protocol options that the MQTT specification leaves to the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Mqtt>,
-    /// Limits of each broker.
+    /// Connection, rate and memory limits. They apply to each broker separately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
-    /// Threads of each broker that serve connections. Default: 1 with up to two cores, otherwise one less than there
-    /// are cores.
+    /// Number of threads that serve connections in each broker, 1 to 1,024. Default: the number of cores minus 1, and
+    /// at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub threads: Option<u16>,
-    /// Lease timings.
+    /// Lease timeouts, which determine how soon failover starts. Set all three durations or none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
-    /// CPU and memory of each broker. Default: requests of 100m and 256Mi, and no limits. `{}` requests nothing.
+    /// CPU and memory requests and limits of the broker container. `{}` sets neither. Default: requests of 100m CPU
+    /// and 256Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// The volume of each broker: a volume claim with `embedded`, an emptyDir with `kafka`.
+    /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim and cannot change. With `kafka` it
+    /// is an emptyDir.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// Scheduling, pull secrets, metadata, environment and volumes of the broker pods. A change restarts the brokers one
-    /// by one.
+    /// Scheduling, pull secrets, metadata, environment variables and volumes of the broker pods. A change causes a
+    /// rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodSettings>,
-    /// Keeps storage format 1, so that `image` can be set back to the previous release. Features that need format 2 wait.
-    /// It has no effect once format 2 is active. A change restarts the brokers one by one. Default: false.
+    /// Keeps storage format 1 active, so that you can set `image` back to the previous release. Features that need
+    /// format 2 stay disabled. It has no effect once format 2 is active. A change causes a rolling restart. Default:
+    /// `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_rollback: bool,
-    /// Stops all changes by the operator. It still reports the status.
+    /// Pauses reconciliation. The operator still updates the status, but changes nothing else. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }

@@ -1,4 +1,4 @@
-//! `MqttUser`: credentials and rights of one user of a cluster.
+//! `MqttUser`: credentials and permissions of one user of a cluster.
 #![allow(clippy::duplicated_attributes, reason = "several columns have the same type")]
 
 use crate::cluster::acl::TopicRule;
@@ -8,7 +8,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A user of an `MqttCluster`.
+/// Credentials and permissions of a user of an `MqttCluster`.
 #[derive(CustomResource, Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "tidemill.dev",
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
     plural = "mqttusers",
     shortname = "mqu",
     namespaced,
-    doc = "A user of an MqttCluster, with credentials and rights.",
+    doc = "A user of an MqttCluster, with credentials and permissions.",
     status = "MqttUserStatus",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
@@ -36,41 +36,46 @@ use serde::{Deserialize, Serialize};
 )]
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster")
-        .message("cluster cannot change: make another MqttUser"),
+        .message("cluster cannot change; create a new MqttUser"),
     validation = Rule::new("has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)")
-        .message("username cannot change: make another MqttUser"),
+        .message("username cannot change; create a new MqttUser"),
     validation = Rule::new("!(self.external && has(self.passwordFrom))")
-        .message("an external user has no password here")
+        .message("passwordFrom is not allowed for an external user")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MqttUserSpec {
-    /// Name of the `MqttCluster` in the same namespace. Cannot change.
+    /// Name of the `MqttCluster`, which must be in the same namespace. Required. Cannot change.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
-    /// The name in MQTT. Default: that of the resource. Cannot change.
+    /// MQTT username. Cannot change. Default: the name of this resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub username: Option<String>,
-    /// Takes the password from a Secret. Default: one is generated into the Secret `<name>-mqtt`.
+    /// Reads the password from an existing Secret. Not allowed with `external`. Default: a generated password in the
+    /// Secret `<name>-mqtt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_from: Option<PasswordSource>,
-    /// The user logs in by a certificate, a token or another source of the cluster, and only gets its rules here.
+    /// If true, this resource supplies only ACL rules and no password. The user authenticates with a client
+    /// certificate, a token or another authentication source of the cluster. Default: `false`.
     #[serde(default)]
     pub external: bool,
-    /// Tried after the cluster's `acl`; what none of them allows is refused. Default: the cluster alone decides.
+    /// ACL rules of this user, at most 64. They are evaluated after the cluster's `acl.rules` and `acl.files`. The
+    /// first matching rule applies. If no rule matches, the action is denied. Default: only the cluster's ACL
+    /// applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub rules: Option<Vec<TopicRule>>,
 }
 
-/// A password in a Secret of the same namespace.
+/// Reference to a password in a Secret in the same namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PasswordSource {
-    /// Name of the Secret.
+    /// Name of the Secret, which must be in the same namespace. Required.
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: String,
-    /// The key with the password, which is taken byte by byte. Default: `password`.
+    /// Key of the Secret that contains the password. The value is used unchanged, including any trailing newline.
+    /// Default: `password`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub key: Option<String>,
@@ -80,13 +85,13 @@ pub struct PasswordSource {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MqttUserStatus {
-    /// Generation of the spec that this status belongs to.
+    /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The Secret that has the password.
+    /// Name of the Secret that contains the password. Absent for an external or rejected user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
-    /// The condition `Ready`.
+    /// Conditions of the user. The only type is `Ready`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

@@ -111,8 +111,8 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
     let timings = json!({"renewIntervalSecs": 5, "stopAfterSecs": 10, "leaseDurationSecs": 20});
     let twice = json!([{"name": "a", "port": 1883}, {"name": "b", "port": 1883}]);
     let refused = [
-        (kafka(&[("kafka", Value::Null)]), "exactly one of kafka and embedded must be given"),
-        (kafka(&[("embedded", json!({}))]), "exactly one of kafka and embedded must be given"),
+        (kafka(&[("kafka", Value::Null)]), "exactly one of kafka and embedded must be set"),
+        (kafka(&[("embedded", json!({}))]), "exactly one of kafka and embedded must be set"),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
         (kafka(&[("replicas", json!(0))]), "spec.replicas"),
         (kafka(&[("replicas", json!(65))]), "spec.replicas"),
@@ -123,25 +123,21 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
             "minInSyncReplicas must not exceed replicationFactor",
         ),
         (kafka(&[("kafka/bootstrapServers", json!("no port"))]), "spec.kafka.bootstrapServers"),
-        (kafka(&[("storage", json!({"storageClassName": "fast"}))]), "storageClassName is only for embedded"),
+        (kafka(&[("storage", json!({"storageClassName": "fast"}))]), "storageClassName requires embedded"),
         (kafka(&[("listeners", twice)]), "two listeners have the same port"),
-        (
-            kafka(&[("listeners", json!([{"name": "peers", "port": 1883}]))]),
-            "taken by the brokers' own ports",
-        ),
-        (kafka(&[("listeners", json!([{"name": "a", "port": 7883}]))]), "taken by the brokers' own ports"),
-        (kafka(&[("admin", json!({"tls": {"port": 1883}}))]), "a listener has the port of the admin API"),
-        (kafka(&[("admin", json!({"tls": {"port": 8081}}))]), "taken by the brokers' own ports"),
+        (kafka(&[("listeners", json!([{"name": "peers", "port": 1883}]))]), "reserved by the broker"),
+        (kafka(&[("listeners", json!([{"name": "a", "port": 7883}]))]), "reserved by the broker"),
+        (kafka(&[("admin", json!({"tls": {"port": 1883}}))]), "a listener uses the port of the admin API"),
+        (kafka(&[("admin", json!({"tls": {"port": 8081}}))]), "reserved by the broker"),
         (kafka(&[("membership", timings)]), "stopAfterSecs must exceed twice renewIntervalSecs"),
-        (kafka(&[("membership", json!({"renewIntervalSecs": 5}))]), "come together"),
+        (kafka(&[("membership", json!({"renewIntervalSecs": 5}))]), "must be set together"),
         (kafka(&[("replica", json!(3))]), "replica"),
     ];
     for (spec, words) in &refused {
         assert_refused(&clusters, "refused", spec, words).await;
     }
     for name in ["1st", "a.b", &"x".repeat(41)] {
-        assert_refused(&clusters, name, &kafka_spec(), "the name becomes part of pod and Service names")
-            .await;
+        assert_refused(&clusters, name, &kafka_spec(), "name is used in pod and Service names").await;
     }
     Ok(())
 }
@@ -172,19 +168,19 @@ async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::
 
     let refused = [
         (embedded(&[("embedded/durability", json!("always"))]), "spec.embedded.durability"),
-        (embedded(&[("embedded/syncIntervalMs", json!(20))]), "only has a meaning with durability: interval"),
+        (embedded(&[("embedded/syncIntervalMs", json!(20))]), "requires durability: interval"),
         (kafka(&[("threads", json!(0))]), "spec.threads"),
         (kafka(&[("sessions", json!({"queue": {"messages": 0}}))]), "spec.sessions.queue.messages"),
         (kafka(&[("sessions", json!({"queue": {"policy": "drop"}}))]), "spec.sessions.queue.policy"),
         (kafka(&[("sessions", json!({"maxDeliveries": 0}))]), "spec.sessions.maxDeliveries"),
         (dead_letters("lost/#"), "deadLetterTopic must be a topic name"),
         (dead_letters("$SYS/lost"), "deadLetterTopic must be a topic name"),
-        (dead_letters("$share/a/lost"), "nobody could receive deadLetterTopic"),
-        (dead_letters("$queue/lost"), "nobody could receive deadLetterTopic"),
-        (dead_letters("lost/{clientID}"), "no word in braces but {clientId}"),
-        (dead_letters(&"é".repeat(513)), "deadLetterTopic must have at most 1024 bytes"),
-        (groups(&["a/b"]), "a ShareName has no /, + or #"),
-        (groups(&["a", "a"]), "two groups of sharedSubscriptions have the same name"),
+        (dead_letters("$share/a/lost"), "must not start with $share/ or $queue/"),
+        (dead_letters("$queue/lost"), "must not start with $share/ or $queue/"),
+        (dead_letters("lost/{clientID}"), "only the placeholder {clientId}"),
+        (dead_letters(&"é".repeat(513)), "deadLetterTopic must not exceed 1024 bytes"),
+        (groups(&["a/b"]), "a ShareName must not contain /, +, #"),
+        (groups(&["a", "a"]), "two entries of sharedSubscriptions.groups have the same name"),
     ];
     for (spec, words) in &refused {
         assert_refused(&clusters, "refused", spec, words).await;
@@ -213,9 +209,9 @@ async fn a_secured_kafka_is_described_completely_or_refused() -> anyhow::Result<
     }
 
     let refused = [
-        (json!({"mechanism": "OAUTHBEARER", "secretName": "client"}), "needs tokenEndpoint and clientId"),
-        (with("mechanism", "PLAIN"), "only for mechanism: OAUTHBEARER"),
-        (with("username", "tidemill"), "takes clientId instead of username"),
+        (json!({"mechanism": "OAUTHBEARER", "secretName": "client"}), "requires tokenEndpoint and clientId"),
+        (with("mechanism", "PLAIN"), "require mechanism: OAUTHBEARER"),
+        (with("username", "tidemill"), "username is not allowed with OAUTHBEARER"),
         (with("tokenEndpoint", "login.example"), "spec.kafka.sasl.tokenEndpoint"),
         (json!({"mechanism": "PLAIN"}), "secretName"),
         (json!({"mechanism": "GSSAPI", "secretName": "tidemill"}), "spec.kafka.sasl.mechanism"),
@@ -336,16 +332,16 @@ async fn keys_of_listeners_and_users_fit_each_other_or_are_refused() -> anyhow::
     }
 
     let refused = [
-        (listener(json!({"protocol": "wss"})), "mqtts and wss need tls"),
-        (listener(json!({"tls": {"secretName": "a"}})), "no other protocol takes it"),
-        (listener(json!({"path": "/mqtt"})), "only for ws and wss"),
+        (listener(json!({"protocol": "wss"})), "tls is required for mqtts, wss"),
+        (listener(json!({"tls": {"secretName": "a"}})), "not allowed for other protocols"),
+        (listener(json!({"path": "/mqtt"})), "requires the protocol ws or wss"),
         (
             listener(json!({"protocol": "mqtts", "tls": {"secretName": "a", "userName": "subject"}})),
-            "need caFile",
+            "require caFile",
         ),
         (listener(json!({"service": {"externalTrafficPolicy": "Local"}})), "NodePort or LoadBalancer"),
-        (listener(json!({"service": {"loadBalancerClass": "a"}})), "need the type LoadBalancer"),
-        (with("auth/jwt", json!({})), "jwt needs jwksUrl"),
+        (listener(json!({"service": {"loadBalancerClass": "a"}})), "require the type LoadBalancer"),
+        (with("auth/jwt", json!({})), "jwt requires jwksUrl"),
         (with("auth/passwordFiles", json!([{"key": "a"}])), "exactly one of secretName and configMapName"),
         (with("auth/passwordFiles", json!([{"secretName": "a", "key": ".."}])), "passwordFiles[0].key"),
         (with("acl", json!({"rules": [{"allow": ["all"], "users": []}]})), "rules[0].users"),
@@ -366,7 +362,7 @@ async fn the_sample_user_is_taken_and_keeps_its_name_and_cluster() -> anyhow::Re
     let refused = [
         (json!({"cluster": "other"}), "cluster cannot change"),
         (json!({"username": "other"}), "username cannot change"),
-        (json!({"external": true, "passwordFrom": {"secretName": "a"}}), "has no password"),
+        (json!({"external": true, "passwordFrom": {"secretName": "a"}}), "not allowed for an external user"),
         (json!({"rules": [{"allow": ["all"], "topics": []}]}), "rules[0].topics"),
     ];
     for (spec, words) in refused {
@@ -395,10 +391,13 @@ async fn a_stream_keeps_its_partitions_its_key_and_an_archive_that_lasts() -> an
     }
     for (spec, words) in [
         (with("partitions", Value::Null), "partitions of a stream cannot change"),
-        (with("partitions", json!(33)), "at most as many partitions as the cluster"),
+        (with("partitions", json!(33)), "must not have more partitions than the cluster"),
         (with("key", Value::Null), "key of a stream cannot change"),
-        (with("archive", Value::Null), "archive cannot be taken away"),
-        (with("archive/url", json!("file:///var/lib/tidemill/archive")), "file:// is only for embedded"),
+        (with("archive", Value::Null), "archive cannot be removed"),
+        (
+            with("archive/url", json!("file:///var/lib/tidemill/archive")),
+            "a file:// archive requires embedded",
+        ),
         (with("hotFor", json!("1 day")), "streams[0].hotFor"),
     ] {
         assert_refused(&clusters, "streams", &spec, words).await;

@@ -4,125 +4,135 @@ use super::file::FileSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What clients may publish and receive.
+/// Client authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Acl {
-    /// Rules; the first one that applies decides. Changing them restarts no broker.
+    /// ACL rules, at most 1,024. The first matching rule applies. Changing them restarts no broker. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024))]
     pub rules: Vec<ClusterRule>,
-    /// Tests of the rules, such as `pump-7 may not read plant/secret/temp`. Rules that break one are not used.
+    /// ACL tests, such as `pump-7 may not read plant/secret/temp`. If a test fails, the brokers keep the previous
+    /// rules. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 1024)))]
     pub expect: Vec<String>,
-    /// Files of rules, tried after `rules` and before those of `MqttUser` resources.
+    /// ACL files in Secrets or ConfigMaps. They are evaluated after `rules` and before the rules of `MqttUser`
+    /// resources. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub files: Vec<FileSource>,
-    /// What holds where nothing decides.
+    /// Decision if no rule matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub otherwise: Option<Permission>,
-    /// Whether rules refuse.
+    /// Whether the ACL is enforced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<AclMode>,
 }
 
-/// A rule that says whom it is for.
+/// An ACL rule of the cluster. It matches if all its conditions match. A list matches if any entry does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRule {
-    /// What is allowed or refused.
+    /// The actions and the conditions that an `MqttUser` can also use.
     #[serde(flatten)]
     pub rule: TopicRule,
-    /// User names.
+    /// Usernames that the rule matches. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 256)))]
     pub users: Vec<String>,
-    /// A regular expression that is found in the user name.
+    /// Regular expression for the username. It matches anywhere in the name unless it is anchored with `^` and `$`.
+    /// Default: all usernames.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub user_regex: Option<String>,
-    /// Only clients without a user, or only those with one.
+    /// `true` matches only anonymous clients. `false` matches only clients that have a user. Default: both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
-    /// A regular expression that is found in the client id.
+    /// Regular expression for the client ID. It matches anywhere in the ID unless it is anchored with `^` and `$`.
+    /// Default: all client IDs.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub client_id_regex: Option<String>,
 }
 
-/// Has either `allow` or `deny`. It applies if all its conditions hold; a list holds if one of its entries does.
+/// An ACL rule. It matches if all its conditions match. A list matches if any entry does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicRule {
-    /// What the log calls it.
+    /// Name that identifies the rule in the broker log.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub name: Option<String>,
-    /// What it allows: `publish`, `subscribe`, `receive` or `all`.
+    /// Actions to allow: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of
+    /// `allow` and `deny`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 4))]
     pub allow: Vec<Action>,
-    /// What it refuses. Give either this or `allow`.
+    /// Actions to deny: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of
+    /// `allow` and `deny`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 4))]
     pub deny: Vec<Action>,
-    /// Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics.
+    /// Topic filters that the rule matches. They can contain `${username}` and `${clientid}`. `eq FILTER` matches
+    /// only a subscription to exactly that filter. Default: all topics.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 1024)))]
     pub topics: Vec<String>,
-    /// Client ids.
+    /// Client IDs that the rule matches. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 256)))]
     pub client_ids: Vec<String>,
-    /// Where the client connects from: addresses, or ranges such as `10.0.0.0/8`.
+    /// Client IP addresses or CIDR ranges that the rule matches, such as `10.0.0.0/8`. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 64)))]
     pub addresses: Vec<String>,
-    /// Names of listeners.
+    /// Names of the listeners that the rule matches. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 16), inner(length(min = 1, max = 15)))]
     pub listeners: Vec<String>,
-    /// QoS of the message, or what the subscription asks for.
+    /// QoS levels that the rule matches: the QoS of the message, or the QoS that a subscription requests. Default:
+    /// all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 3), inner(range(min = 0, max = 2)))]
     pub qos: Vec<u8>,
-    /// Only messages that are published with, or without, the retain flag.
+    /// `true` matches only messages that were published with the retain flag. `false` matches only messages without
+    /// it. Default: both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain: Option<bool>,
 }
 
-/// What a client does.
+/// A client action: `publish`, `subscribe`, `receive` or `all`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// Publishes, also by its will.
+    /// Publish a message, including a will.
     Publish,
-    /// Subscribes, and receives what the subscription brings.
+    /// Subscribe, and receive the messages of the subscription.
     Subscribe,
-    /// Receives a message. Says nothing about SUBSCRIBE.
+    /// Receive a message. It does not apply to SUBSCRIBE.
     Receive,
-    /// Publishes and subscribes.
+    /// Publish and subscribe.
     All,
 }
 
-/// What holds where no rule decides: `allow` or `deny`. Default: `deny`.
+/// Decision if no rule matches: `allow` or `deny`. Default: `deny`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Permission {
     /// Everything else is allowed.
     Allow,
-    /// Everything else is refused.
+    /// Everything else is denied.
     Deny,
 }
 
-/// `enforce`, or `report`: what rules would refuse is counted, logged and allowed. Default: `enforce`.
+/// `enforce` applies the ACL. `report` is a dry run: brokers allow every action, and log and count those that the ACL
+/// would deny. Default: `enforce`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AclMode {
-    /// Rules refuse.
+    /// Denied actions fail.
     Enforce,
-    /// Rules only report.
+    /// Denied actions are only logged and counted.
     Report,
 }

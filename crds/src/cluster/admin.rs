@@ -3,25 +3,26 @@
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-/// The admin API.
+/// Access to the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Admin {
-    /// Serves the admin API at the Service `<cluster>-admin`, to clients with the certificate of the Secret
-    /// `<cluster>-admin-client`. `{}` is enough.
+    /// Exposes the admin API with mutual TLS on the Service `<cluster>-admin`. The client certificate is in the
+    /// Secret `<cluster>-admin-client`. Set `{}` to enable it. Default: disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<AdminTls>,
 }
 
-/// The admin API for clients with a certificate.
+/// The admin API with mutual TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdminTls {
-    /// Port of the brokers and of the Service, 1024 or higher. Not that of a listener, and not 7883, 8080 or 8081.
+    /// Container port and Service port of the admin API, 1024 or higher. It must differ from the listener ports and
+    /// from 7883, 8080 and 8081. Default: 8443.
     #[serde(default = "default_port")]
     #[schemars(range(min = 1024, max = 65535))]
     #[x_kube(validation = Rule::new("!(self in [7883, 8080, 8081])")
-        .message("the ports 7883, 8080 and 8081 are taken by the brokers' own ports"))]
+        .message("ports 7883, 8080 and 8081 are reserved by the broker; choose another port"))]
     pub port: u16,
 }
 

@@ -7,36 +7,38 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Who may connect.
+/// Client authentication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
-    /// Allows clients without credentials.
+    /// Allows clients to connect without credentials. Default: `false`.
     #[serde(default)]
     pub anonymous: bool,
-    /// Takes the `MqttUser` resources that name this cluster. Default: true, unless `anonymous` is true.
+    /// Enables the `MqttUser` resources that refer to this cluster. Default: `true`, or `false` if `anonymous` is
+    /// true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt_users: Option<bool>,
-    /// Files with one `user:hash` on each line.
+    /// Password files with one `user:hash` entry per line, at most 16. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub password_files: Vec<FileSource>,
-    /// The files of mosquitto, as they are.
+    /// Unmodified Mosquitto password and ACL files. Set at least one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mosquitto: Option<Mosquitto>,
-    /// JSON Web Tokens.
+    /// Authentication with JSON Web Tokens (JWT). Set at least one of `jwksUrl`, `keysFile` and `secretFile`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<Jwt>,
-    /// A service that answers as those for EMQX do.
+    /// EMQX-compatible HTTP service for authentication and authorization. Set at least one of `login` and `rights`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<AuthHttp>,
-    /// The sources to try first. Default: `passwordFiles` (with `MqttUser` resources), `mosquitto`, `jwt`, `http`.
+    /// Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default:
+    /// `passwordFiles`, `mosquitto`, `jwt`, `http`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 4))]
     pub order: Vec<AuthSource>,
 }
 
-/// A source of users.
+/// An authentication source: `passwordFiles`, `mosquitto`, `jwt` or `http`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuthSource {
@@ -50,63 +52,65 @@ pub enum AuthSource {
     Http,
 }
 
-/// The files of mosquitto.
+/// Mosquitto password and ACL files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.passwordFile) || has(self.aclFile)")
-        .message("mosquitto needs passwordFile or aclFile")
+        .message("mosquitto requires passwordFile or aclFile")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Mosquitto {
-    /// Its `password_file`.
+    /// File in the format of Mosquitto's `password_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_file: Option<FileSource>,
-    /// Its `acl_file`.
+    /// File in the format of Mosquitto's `acl_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acl_file: Option<FileSource>,
 }
 
-/// JSON Web Tokens.
+/// Authentication with JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.jwksUrl) || has(self.keysFile) || has(self.secretFile)")
-        .message("jwt needs jwksUrl, keysFile or secretFile")
+        .message("jwt requires jwksUrl, keysFile or secretFile")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Jwt {
-    /// Where the issuer publishes its keys.
+    /// URL of the issuer's JSON Web Key Set (JWKS).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048))]
     pub jwks_url: Option<String>,
-    /// The authorities of `jwksUrl`. Default: public authorities.
+    /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
-    /// Public keys or certificates in PEM format, or a JWKS document.
+    /// Public keys that verify tokens: PEM keys, PEM certificates or a JWKS document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys_file: Option<FileSource>,
-    /// The secret for HS256, HS384 and HS512.
+    /// HMAC secret that verifies HS256, HS384 and HS512 tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<FileSource>,
-    /// The field of CONNECT that has the token.
+    /// CONNECT field that contains the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<TokenPlace>,
-    /// What claims must be, such as `iss` and `aud`. Values may have `${username}` and `${clientid}`.
+    /// Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub claims: BTreeMap<String, Text>,
-    /// The claim that names the user. Default: `sub`.
+    /// Claim that contains the username. Default: `sub`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub user_claim: Option<String>,
-    /// The user is whom CONNECT names, as in EMQX: the holder of any token can be any user. Default: false.
+    /// Takes the username from CONNECT instead of a token claim, as EMQX does. A client with any valid token can then
+    /// act as any user. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trust_user_name: Option<bool>,
-    /// The claim with the client's rights. Default: `acl`.
+    /// Claim that contains the client's permissions. Default: `acl`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub acl_claim: Option<String>,
 }
 
-/// The field of CONNECT that has the token: `password` or `username`. Default: `password`.
+/// CONNECT field that contains the token: `password` or `username`. Default: `password`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum TokenPlace {
@@ -116,59 +120,63 @@ pub enum TokenPlace {
     Username,
 }
 
-/// A service that is asked.
+/// HTTP service for authentication and authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.login) || has(self.rights)")
-        .message("http needs login or rights")
+        .message("http requires login or rights")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct AuthHttp {
-    /// Asks whether a client may connect.
+    /// Authentication request. The response determines whether a client may connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login: Option<HttpCall>,
-    /// Asks whether it may publish or subscribe, where no rule decides.
+    /// Authorization request. The response determines whether a client may publish or subscribe. It is sent only if
+    /// no ACL rule matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rights: Option<HttpCall>,
-    /// The authorities of the service. Default: public authorities.
+    /// CA certificates that verify the HTTP service. Default: public CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
-    /// Headers whose values are secret: name of the header, file with its value.
+    /// Request headers with secret values, at most 16. Maps each header name to the file that contains its value.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub header_files: BTreeMap<String, FileSource>,
-    /// Time limit of a request. Default: 5.
+    /// Request timeout in seconds, 1 to 60. Default: 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60))]
     pub timeout_secs: Option<u16>,
-    /// How long a connection remembers an answer about rights. Default: 60.
+    /// Time in seconds for which a connection caches an authorization response, 1 to 86,400. Default: 60.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 86400))]
     pub cache_secs: Option<u32>,
 }
 
-/// The template of a request.
+/// Template of an HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HttpCall {
-    /// `http` or `https`. Path and query may have placeholders.
+    /// Request URL, with the scheme `http` or `https`. The path and query can contain placeholders such as
+    /// `${username}`. Required.
     #[schemars(length(min = 1, max = 2048))]
     pub url: String,
-    /// Method.
+    /// HTTP method.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<HttpMethod>,
-    /// How POST sends the fields.
+    /// Encoding of a POST body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<HttpEncoding>,
-    /// Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name.
+    /// Request fields. Values can contain placeholders such as `${username}`. Default: one field for each
+    /// placeholder, with the placeholder's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub body: BTreeMap<String, Text>,
-    /// Headers, with placeholders.
+    /// Request headers. Values can contain placeholders. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, Text>,
 }
 
-/// `post` or `get`. Default: `post`.
+/// HTTP method. `post` sends the fields in the body, and `get` sends them in the query. Default: `post`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum HttpMethod {
@@ -178,7 +186,7 @@ pub enum HttpMethod {
     Get,
 }
 
-/// How POST sends the fields: `json` or `form`. Default: `json`.
+/// Encoding of a POST body: `json` or `form`. Default: `json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum HttpEncoding {

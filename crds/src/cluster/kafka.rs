@@ -13,14 +13,14 @@ const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <=
 const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
      == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
 
-/// Kafka as the log and the state.
+/// Kafka as the store for messages and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.topicPrefix) == has(oldSelf.topicPrefix)")
-        .message("topicPrefix cannot change: the messages would stay behind")
+        .message("topicPrefix cannot change because stored messages are not migrated to new topics")
         .field_path(".topicPrefix"),
     validation = Rule::new("self.minInSyncReplicas <= self.replicationFactor")
-        .message("minInSyncReplicas must not exceed replicationFactor, or nothing could be written")
+        .message("minInSyncReplicas must not exceed replicationFactor, or Kafka would reject every write")
         .field_path(".minInSyncReplicas"),
     validation = Rule::new(GROUPS_RULE)
         .message("partitionGroups must not exceed partitions")
@@ -29,63 +29,67 @@ const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroup
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Kafka {
-    /// `host:port,host:port` of Kafka's brokers.
+    /// Kafka bootstrap servers, as `host:port,host:port`. Required.
     #[schemars(length(min = 3, max = 2048), regex(pattern = "^[^,\\s]+:[0-9]+(,[^,\\s]+:[0-9]+)*$"))]
     pub bootstrap_servers: String,
-    /// Encrypts the connections to Kafka. `{}` trusts public authorities.
+    /// Enables TLS for connections to Kafka. `{}` trusts public CAs. Default: plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<KafkaTls>,
-    /// Proves to Kafka who the brokers and the operator are. Not needed with a client certificate.
+    /// SASL authentication of the brokers and the operator to Kafka. It is not needed with a client certificate.
+    /// Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
-    /// Where the brokers are, as `broker.rack` of Kafka names it: they read from replicas there. `{zone}` stands for the
-    /// zone of each broker's node, which Kubernetes tells its pods from version 1.35 on.
+    /// Rack of the brokers, matching Kafka's `broker.rack`. Brokers fetch from replicas in that rack. The value
+    /// `{zone}` selects the zone of each broker's node, and needs Kubernetes 1.35 or later. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub rack: Option<String>,
-    /// How the records of messages are compressed. Default: `none`.
+    /// Compression of the records that brokers produce.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
-    /// Further settings of the Kafka client, librdkafka, at most 64. Those that would break a promise are refused.
+    /// Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub client: BTreeMap<String, ClientSetting>,
-    /// Prefix of the topics. Default: `<namespace>.<name>`. Cannot change.
+    /// Prefix of the Kafka topic names. Cannot change. Default: `<namespace>.<name>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = "^[a-zA-Z0-9._-]+$"))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("topicPrefix cannot change: the messages would stay behind"))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message("topicPrefix cannot change because stored messages are not migrated to new topics"))]
     pub topic_prefix: Option<String>,
-    /// Replicas of every topic. With 1 a power failure of a Kafka broker can lose acknowledged messages.
+    /// Replication factor of every Kafka topic. With 1, a power failure of a Kafka broker can lose acknowledged
+    /// messages. Default: 3.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 100))]
     pub replication_factor: i16,
-    /// `min.insync.replicas` of every topic.
+    /// `min.insync.replicas` of every Kafka topic. Must not exceed `replicationFactor`. Default: 2.
     #[serde(default = "default_min_in_sync_replicas")]
     #[schemars(range(min = 1, max = 100))]
     pub min_in_sync_replicas: i16,
-    /// Partitions of every topic, 1 to 64. Cannot change.
+    /// Number of partitions of each Kafka topic, 1 to 64. Stream topics use `streams[].partitions` instead. Cannot
+    /// change. Default: 32.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 64))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change: queues would be looked for in other partitions"))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change because existing session queues would map to different partitions"))]
     pub partitions: u16,
-    /// Partition groups, 1 to `partitions`. Each group has one broker as its owner. Default: 16, or `partitions` if
-    /// that is less. Cannot change.
+    /// Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot change. Default:
+    /// 16, or `partitions` if that is less.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
-    /// Whether the operator creates missing topics and alters weak ones (`Managed`) or only checks all of them
-    /// (`Observe`).
+    /// With `Managed`, the operator creates missing Kafka topics and corrects settings that are weaker than the spec.
+    /// With `Observe`, it only checks the topics. Default: `Managed`.
     #[serde(default)]
     pub topic_management: TopicManagement,
 }
 
-/// Whether the operator creates missing topics and alters weak ones (`Managed`) or only checks all of them (`Observe`).
+/// Whether the operator creates and alters Kafka topics (`Managed`) or only checks them (`Observe`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 pub enum TopicManagement {
-    /// The operator creates missing topics, and alters settings that are weaker than specified. It deletes none.
+    /// The operator creates missing topics and corrects settings that are weaker than the spec.
     #[default]
     Managed,
-    /// The operator only checks them.
+    /// The operator only checks the topics.
     Observe,
 }
 
@@ -97,41 +101,41 @@ pub enum TopicManagement {
         .field_path(".partitionGroups"),
     validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups"),
     validation = Rule::new("!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')")
-        .message("syncIntervalMs only has a meaning with durability: interval")
+        .message("syncIntervalMs requires durability: interval")
         .field_path(".syncIntervalMs")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Embedded {
-    /// Partitions of the log, 1 to 64. Cannot change.
+    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 64))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change: queues would be looked for in other partitions"))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change because existing session queues would map to different partitions"))]
     pub partitions: u16,
-    /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less. Cannot change.
+    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
-    /// When a message counts as stored. Default: `fsync`.
+    /// When the broker syncs messages to disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
-    /// Milliseconds between two syncs, 1 to 60,000. Only with `durability: interval`. Default: 100.
+    /// Interval between disk syncs in milliseconds, 1 to 60,000. Requires `durability: interval`. Default: 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60_000))]
     pub sync_interval_ms: Option<u32>,
 }
 
-/// When a message counts as stored, which decides what a power failure can lose. `fsync`: nothing that was
-/// acknowledged. `interval`: messages since the last sync. `none`: messages that the operating system had not written
-/// to the disk. Default: `fsync`.
+/// When the broker syncs messages to disk. With `fsync`, a power failure loses no acknowledged message. With
+/// `interval`, it can lose the messages since the last sync. With `none`, it can lose the messages that the operating
+/// system has not written to disk. Default: `fsync`.
 // The definition describes an optional enum by the comment of its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// After a sync.
+    /// A message is acknowledged after a sync.
     Fsync,
-    /// After the write. A sync follows every `syncIntervalMs`.
+    /// A message is acknowledged after the write. A sync follows every `syncIntervalMs`.
     Interval,
-    /// After the write. The operating system decides when the message reaches the disk.
+    /// A message is acknowledged after the write. The operating system decides when it reaches the disk.
     None,
 }
 

@@ -7,54 +7,58 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A port for clients, with a Service `<cluster>-<name>`.
+/// A client listener. Its Service is named `<cluster>-<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])")
-        .message("https, mqtts and wss need tls, and no other protocol takes it"),
+        .message("tls is required for mqtts, wss and https, and is not allowed for other protocols"),
     validation = Rule::new("self.protocol in ['ws', 'wss'] || !has(self.path)")
-        .message("path is only for ws and wss"),
+        .message("path requires the protocol ws or wss"),
     validation = Rule::new("self.protocol in ['ws', 'wss', 'http', 'https'] || !has(self.allowedOrigins)")
-        .message("allowedOrigins is only for ws, wss, http and https")
+        .message("allowedOrigins requires the protocol ws, wss, http or https")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
-    /// Unique name: at most 15 of a-z, 0-9 and '-'. Not `peers` and not `admin`.
+    /// Unique name of the listener: at most 15 characters from a-z, 0-9 and '-'. The names `peers` and `admin` are
+    /// reserved. Required.
     #[schemars(length(min = 1, max = 15), regex(pattern = "^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     #[x_kube(validation = Rule::new("!(self in ['peers', 'admin'])")
-        .message("the names peers and admin are taken by the brokers' own ports"))]
+        .message("the names peers and admin are reserved by the broker; choose another name"))]
     pub name: String,
-    /// `mqtt`, `mqtts`, `ws` or `wss`; `http` or `https` for streams.
+    /// Protocol of the listener. `mqtt` is MQTT over TCP, `ws` is MQTT over WebSocket, and `http` is the streams API.
+    /// `mqtts`, `wss` and `https` add TLS. Default: `mqtt`.
     #[serde(default)]
     pub protocol: ListenerProtocol,
-    /// Port of the brokers and of the Service, 1024 or higher. Not 7883 (peers) and not 8080 (admin).
+    /// Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883
+    /// (peers) and 8080 (admin) are reserved. Required.
     #[schemars(range(min = 1024, max = 65535))]
     #[x_kube(validation = Rule::new("!(self in [7883, 8080])")
-        .message("the ports 7883 and 8080 are taken by the brokers' own ports"))]
+        .message("ports 7883 and 8080 are reserved by the broker; choose another port"))]
     pub port: u16,
-    /// The Service of this listener. It selects ready brokers only.
+    /// Settings of the listener's Service. The Service routes only to ready brokers.
     #[serde(default)]
     pub service: ListenerService,
-    /// Needed for `mqtts`, `wss` and `https`.
+    /// TLS settings. Required for `mqtts`, `wss` and `https`, and not allowed otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ListenerTls>,
-    /// The only path of `ws` and `wss`. Default: any.
+    /// URL path at which a `ws` or `wss` listener accepts connections. Default: any path.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024), regex(pattern = "^/"))]
     pub path: Option<String>,
-    /// Web pages that may connect, such as `https://app.example.com`, or `*`. Default: all, unless clients get in by a
-    /// certificate.
+    /// Browser origins that may connect, such as `https://app.example.com`, or `*` for all. Only for `ws`, `wss`,
+    /// `http` and `https`. Default: all, or the broker's host name if the listener requests client certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 512)))]
     pub allowed_origins: Vec<String>,
-    /// Each connection begins with a PROXY header, version 1 or 2. Default: false.
+    /// Requires a PROXY protocol header, version 1 or 2, at the start of each connection. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<bool>,
-    /// Addresses or ranges that may send a PROXY header (default: all) and `X-Forwarded-For` (default: none).
+    /// IP addresses or CIDR ranges of the proxies that may send a PROXY protocol header or `X-Forwarded-For`.
+    /// Default: all for the PROXY header, none for `X-Forwarded-For`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 64)))]
     pub trusted_proxies: Vec<String>,
-    /// Replaces `auth.anonymous` for this listener.
+    /// Allows clients to connect to this listener without credentials. Default: the value of `auth.anonymous`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
 }
@@ -97,43 +101,44 @@ pub enum ListenerProtocol {
     Https,
 }
 
-/// TLS of a listener.
+/// TLS settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.caFile) || !(has(self.crlFile) || has(self.clientCertificates) || has(self.userName))")
-        .message("crlFile, clientCertificates and userName need caFile")
+        .message("crlFile, clientCertificates and userName require caFile")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerTls {
-    /// Secret with `tls.crt` and `tls.key`, as cert-manager writes it. A renewal is used without a restart.
+    /// Name of the Secret with the server certificate in `tls.crt` and its private key in `tls.key`, for example from
+    /// cert-manager. Certificate rotation needs no restart. Required.
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: String,
-    /// The authorities of client certificates. Without it clients are not asked for one.
+    /// CA certificates that verify client certificates (mutual TLS). Default: no client certificate is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
-    /// Revocation lists of these authorities.
+    /// Certificate revocation lists (CRLs) of the CAs in `caFile`. Requires `caFile`. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crl_file: Option<FileSource>,
-    /// Whether a client must show a certificate.
+    /// Whether clients must present a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificates: Option<ClientCertificates>,
-    /// The part of a client's certificate that is its user name.
+    /// Part of the client certificate to use as the username.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_name: Option<CertificateName>,
 }
 
-/// `required` or `optional`. Default with `caFile`: `required`.
+/// Whether clients must present a certificate: `required` or `optional`. Requires `caFile`. Default: `required`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum ClientCertificates {
-    /// The handshake fails without one.
+    /// The handshake fails without a certificate.
     Required,
-    /// A client without one logs in as on any other listener.
+    /// A client without a certificate authenticates as on any other listener.
     Optional,
 }
 
-/// The part of a client's certificate that is its user name, `commonName` or `subject`; it then needs no password.
-/// Default: none.
+/// Part of the client certificate to use as the username: `commonName` or `subject`. A client with a certificate then
+/// needs no password. Requires `caFile`. Default: none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum CertificateName {
@@ -147,43 +152,45 @@ pub enum CertificateName {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[x_kube(
     validation = Rule::new("self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) || has(self.nodePort))")
-        .message("externalTrafficPolicy and nodePort need the type NodePort or LoadBalancer"),
+        .message("externalTrafficPolicy and nodePort require the type NodePort or LoadBalancer"),
     validation = Rule::new("self.type == 'LoadBalancer' || !(has(self.loadBalancerSourceRanges) || has(self.loadBalancerClass))")
-        .message("loadBalancerSourceRanges and loadBalancerClass need the type LoadBalancer")
+        .message("loadBalancerSourceRanges and loadBalancerClass require the type LoadBalancer")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerService {
-    /// Type of the Service.
+    /// Service type: `ClusterIP`, `NodePort` or `LoadBalancer`. Default: `ClusterIP`.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
-    /// Port of the Service, such as 443. Default: that of the listener.
+    /// Port of the Service, such as 443. Default: the listener's `port`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,
-    /// Port on every node. Default: Kubernetes chooses one.
+    /// Node port of a `NodePort` or `LoadBalancer` Service. Default: allocated by Kubernetes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<u16>,
-    /// Annotations of the Service, which configure load balancers.
+    /// Annotations of the Service, for example to configure a load balancer. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, Text>,
-    /// Which nodes take traffic from outside.
+    /// External traffic policy of the Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
-    /// Which implementation makes the load balancer. Kubernetes does not let it change.
+    /// Load balancer implementation of a `LoadBalancer` Service. Kubernetes does not allow it to change. Default: the
+    /// default implementation.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
-    /// Ranges of addresses that the load balancer lets in. Default: all.
+    /// Client CIDR ranges that a `LoadBalancer` Service accepts. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 64)))]
     pub load_balancer_source_ranges: Vec<String>,
-    /// Whether the Service has IPv4 and IPv6.
+    /// IP family policy of the Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
 }
 
-/// `Cluster`, or `Local`, with which brokers see the addresses of clients. Default: `Cluster`.
+/// External traffic policy of a `NodePort` or `LoadBalancer` Service: `Cluster` or `Local`. `Local` preserves the
+/// client's source IP address. Default: `Cluster`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TrafficPolicy {
     /// Every node forwards to every broker.
@@ -192,7 +199,7 @@ pub enum TrafficPolicy {
     Local,
 }
 
-/// `SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: `SingleStack`.
+/// IP family policy of the Service: `SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: `SingleStack`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum IpFamilyPolicy {
     /// One address.

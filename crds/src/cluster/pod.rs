@@ -15,44 +15,47 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSettings {
-    /// Secrets in the cluster's namespace with credentials for the registry of the broker image.
+    /// Pull secrets for the broker image. They must be in the cluster's namespace. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<PullSecret>,
-    /// Labels that a node must have to run a broker.
+    /// Labels that a node must have to run a broker. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, Text>,
-    /// Tolerations, as in a Pod.
+    /// Tolerations, as in a Pod spec. Each needs a `key`. Tolerations of control-plane taints are rejected. Default:
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub tolerations: Vec<KubernetesObject>,
-    /// Affinity, as in a Pod. Default: brokers prefer different zones. A `podAntiAffinity` replaces that default.
+    /// Affinity, as in a Pod spec. A `podAntiAffinity` replaces the default. Default: preferred anti-affinity across
+    /// zones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<KubernetesObject>,
-    /// Name of a PriorityClass. The `system-` classes are rejected.
+    /// Name of the PriorityClass of the pods. Names that start with `system-` are rejected. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub priority_class_name: Option<String>,
-    /// Additional labels of the pods.
+    /// Additional labels of the pods. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, Text>,
-    /// Additional annotations of the pods.
+    /// Additional annotations of the pods. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, Text>,
-    /// Additional environment variables of the broker container, as in a Pod.
+    /// Additional environment variables of the broker container, as in a Pod spec. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128))]
     pub env: Vec<KubernetesObject>,
-    /// Additional volumes, as in a Pod. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are allowed. The
-    /// operator's chart can allow more with `extraVolumeTypes`.
+    /// Additional volumes, as in a Pod spec. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are
+    /// allowed. The value `extraVolumeTypes` of the operator's chart allows more. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub volumes: Vec<KubernetesObject>,
-    /// Mounts of `pod.volumes` in the broker container, as in a Pod.
+    /// Mounts of `pod.volumes` in the broker container, as in a Pod spec. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub volume_mounts: Vec<KubernetesObject>,
     /// Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_account_annotations: BTreeMap<String, Text>,
 }
@@ -60,12 +63,12 @@ pub struct PodSettings {
 /// A Secret with registry credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PullSecret {
-    /// Name of the Secret.
+    /// Name of the pull secret. Required.
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub name: String,
 }
 
-/// A value of one of Kubernetes' own types. The API server stores it without validation.
+/// A value of a built-in Kubernetes type. The API server stores it without validation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct KubernetesObject(pub Map<String, Value>);

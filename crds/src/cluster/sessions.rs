@@ -8,34 +8,36 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Sessions {
-    /// Maximum session expiry interval in seconds. MQTT 3.1.1 sessions always get this one. Default: 7 days.
+    /// Maximum Session Expiry Interval in seconds. Persistent MQTT 3.x sessions always use this value. Default:
+    /// 604,800 (7 days).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub max_expiry_secs: Option<u32>,
-    /// The queue of messages for each session.
+    /// Limits of the message queue of each persistent session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<SessionQueue>,
-    /// Seconds after which a message that a connected client does not acknowledge is copied to the session's state, so
-    /// that the log can be trimmed. Default: 3,600.
+    /// Time in seconds that a connected client may leave a message unacknowledged before the message is parked. A
+    /// parked message is copied to the session state, so that the message log can be trimmed. Default: 3,600.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub park_after_secs: Option<u32>,
-    /// Deliveries of a message that the client does not acknowledge, before it is dropped. Default: no limit.
+    /// Maximum number of delivery attempts for an unacknowledged message. The message is then dropped, or becomes a
+    /// dead letter with `queue.policy: deadLetter`. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub max_deliveries: Option<u16>,
-    /// Maximum rate, in messages per second, at which a session receives its backlog. Default: no limit.
+    /// Maximum rate at which one session receives its backlog, in messages per second. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub replay_per_session: Option<u32>,
-    /// Maximum rate, in messages per second, at which all sessions of a broker together receive their backlogs.
+    /// Maximum combined rate at which the sessions of one broker receive their backlogs, in messages per second.
     /// Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub replay_total: Option<u32>,
 }
 
-/// The limits of a session's queue, and what happens to messages beyond them.
+/// Limits and overflow policy of a session's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionQueue {
@@ -43,36 +45,36 @@ pub struct SessionQueue {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub messages: Option<u64>,
-    /// Maximum size of all messages in the queue, in bytes. Default: 256 MiB.
+    /// Maximum total size of the messages in the queue, in bytes. Default: 256 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub bytes: Option<u64>,
-    /// Maximum age of a message in the queue, in seconds since it was published. Default: no limit.
+    /// Maximum age of a queued message, in seconds since it was published. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub age_secs: Option<u32>,
-    /// Which message leaves a full queue. Default: `dropOldest`.
+    /// Overflow policy of a full queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<QueuePolicy>,
-    /// Topic to which `policy: deadLetter` moves messages. `{clientId}` stands for the client id. Default:
+    /// Topic to which `policy: deadLetter` publishes messages. `{clientId}` is replaced with the client ID. Default:
     /// `$dead/{clientId}`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(
         validation = Rule::new(r"!self.matches('[+#\\x00]') && self != '$SYS' && !self.startsWith('$SYS/')")
-            .message("deadLetterTopic must be a topic name, without + and #, and not $SYS or below"),
+            .message("deadLetterTopic must be a topic name without wildcards or NUL, and must not be in $SYS"),
         validation = Rule::new("!self.startsWith('$share/') && !self.startsWith('$queue/')")
-            .message("nobody could receive deadLetterTopic: $share/ and $queue/ begin shared subscriptions"),
+            .message("deadLetterTopic must not start with $share/ or $queue/, which are the prefixes of shared subscriptions"),
         validation = Rule::new(r"!self.replace('{clientId}', '').matches('[{][a-zA-Z0-9_.-]*[}]')")
-            .message("deadLetterTopic must have no word in braces but {clientId}"),
+            .message("deadLetterTopic supports only the placeholder {clientId}"),
         validation = Rule::new("bytes(self).size() <= 1024")
-            .message("deadLetterTopic must have at most 1024 bytes")
+            .message("deadLetterTopic must not exceed 1024 bytes")
     )]
     pub dead_letter_topic: Option<String>,
 }
 
-/// Which message leaves a full queue. `dropOldest`: the oldest one is dropped. `dropNewest`: the new one is dropped.
-/// `deadLetter`: the oldest one is published to `deadLetterTopic`. Default: `dropOldest`.
+/// Overflow policy of a full queue. `dropOldest` drops the oldest message. `dropNewest` drops the new message.
+/// `deadLetter` moves the oldest message to `deadLetterTopic`. Default: `dropOldest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum QueuePolicy {

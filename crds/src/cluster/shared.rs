@@ -8,33 +8,34 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct SharedSubscriptions {
-    /// Strategy of all groups that `groups` does not match. Default: `roundRobin`.
+    /// Strategy of the shared subscriptions that no entry of `groups` matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<SharedStrategy>,
-    /// Strategies of single groups, at most 64. The first entry that matches a group applies.
+    /// Strategy overrides by ShareName, at most 64. The first matching entry applies. Default: none.
     // Their order matters, so an apply must replace the list as a whole and not merge it by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(validation = Rule::new("self.all(one, self.exists_one(other, other.name == one.name))")
-        .message("two groups of sharedSubscriptions have the same name"))]
+        .message("two entries of sharedSubscriptions.groups have the same name"))]
     pub groups: Vec<SharedGroup>,
 }
 
-/// The strategy of groups whose ShareName matches.
+/// The strategy of the shared subscriptions whose ShareName matches `name`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SharedGroup {
-    /// ShareName. `*` stands for any number of characters. It is an error if an earlier entry matches all groups of
-    /// this one.
+    /// ShareName to match. `*` matches any number of characters. The entry is rejected if an earlier entry already
+    /// matches all its names. Required.
     #[schemars(length(min = 1, max = 256))]
-    #[x_kube(validation = Rule::new(r"!self.matches('[/+#\\x00]')").message("a ShareName has no /, + or #"))]
+    #[x_kube(validation = Rule::new(r"!self.matches('[/+#\\x00]')").message("a ShareName must not contain /, +, # or NUL"))]
     pub name: String,
-    /// How messages are distributed in these groups.
+    /// Strategy of the matching shared subscriptions, with the same values as `sharedSubscriptions.strategy`.
+    /// Required.
     pub strategy: SharedStrategy,
 }
 
-/// Which member gets a message: `random`, `roundRobin`, `sticky`, `leastInFlight`, `hashPublisher` or `hashTopic`.
-/// Default: `roundRobin`.
+/// Strategy that selects the subscriber for each message: `random`, `roundRobin`, `sticky`, `leastInFlight`,
+/// `hashPublisher` or `hashTopic`. Default: `roundRobin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum SharedStrategy {

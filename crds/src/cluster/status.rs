@@ -33,48 +33,49 @@ pub mod condition {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MqttClusterStatus {
-    /// Generation of the spec that this status belongs to.
+    /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Broker pods that exist.
+    /// Number of broker pods.
     #[serde(default)]
     pub replicas: i32,
-    /// Broker pods that are ready.
+    /// Number of ready broker pods.
     #[serde(default)]
     pub ready_replicas: i32,
-    /// Broker pods that run the newest pod template.
+    /// Number of broker pods that run the current pod template.
     #[serde(default)]
     pub updated_replicas: i32,
     /// Label selector of the broker pods, for the scale subresource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Addresses for clients.
+    /// Client addresses of each listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub endpoints: Vec<Endpoint>,
-    /// Secret with `username` and `password` of the generated user. Only for a spec without `auth`.
+    /// Name of the Secret with the `username` and `password` of the generated user. Present only if the spec omits
+    /// `auth`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_user_secret_name: Option<String>,
-    /// The Kafka topics of the cluster, from when all of them existed. If one disappears, or another one takes its
-    /// name, that is an alarm, and the operator creates no new one.
+    /// The cluster's Kafka topics, recorded once all of them exist. If a recorded topic is deleted or recreated,
+    /// `TopicsReady` becomes false. The operator does not recreate a recorded topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub topics: Vec<TopicStatus>,
-    /// The streams of the spec.
+    /// State of each stream in the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<StreamStatus>,
-    /// The brokers, according to their leases.
+    /// State of each broker, read from its Lease. Absent with `embedded`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub members: Vec<MemberStatus>,
-    /// Ownership of the partition groups. Absent without leases.
+    /// Ownership of the partition groups. Absent with `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<PartitionGroupsStatus>,
-    /// The storage format, according to the member leases. Absent without leases, and until a broker has joined.
+    /// Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
-    /// Conditions.
+    /// Conditions of the cluster. `Ready` summarizes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -88,10 +89,10 @@ pub struct Endpoint {
     pub name: String,
     /// URL inside the Kubernetes cluster, for example `mqtt://demo-mqtt.default.svc:1883`.
     pub url: String,
-    /// Port on every node, for the Service types NodePort and LoadBalancer.
+    /// Node port of a `NodePort` or `LoadBalancer` Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_port: Option<i32>,
-    /// Addresses given by the load balancer.
+    /// IP addresses or host names of the load balancer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub load_balancer: Vec<String>,
 }
@@ -100,40 +101,41 @@ pub struct Endpoint {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicStatus {
-    /// Full name.
+    /// Name of the topic, including the prefix.
     pub name: String,
-    /// Id that Kafka gave it. A topic that is deleted and made again has another one.
+    /// Kafka topic ID. A recreated topic has a different ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }
 
-/// A stream of the spec.
+/// State of one stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StreamStatus {
-    /// Its name.
+    /// Name of the stream.
     pub name: String,
-    /// Whether every broker captures it as specified. Absent if that is unknown: an embedded broker has no lease to say so.
+    /// Whether every broker captures the stream as specified. Absent if that is unknown, because an embedded broker
+    /// has no Lease in which to report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
-    /// Its topic in Kafka.
+    /// Name of the stream's Kafka topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Why it is not ready.
+    /// Reason why the stream is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
-/// One broker, according to its lease.
+/// State of one broker, read from its Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// Member id: the pod's name.
+    /// Member ID, which is the name of the pod.
     pub name: String,
-    /// Member epoch: grows with every start of the broker. 0 before the first.
+    /// Member epoch. It increases each time the broker starts, and is 0 before the first start.
     pub epoch: i32,
-    /// `Joining`, `Serving`, `Draining` or `Leaving`; `Absent` when nobody holds the lease.
+    /// State of the broker: `Joining`, `Serving`, `Draining` or `Leaving`. It is `Absent` if the Lease has no holder.
     pub state: String,
-    /// Number of partition groups it owns.
+    /// Number of partition groups that the broker owns.
     pub partition_groups: i32,
 }
 
@@ -141,11 +143,11 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PartitionGroupsStatus {
-    /// All groups of the cluster.
+    /// Number of partition groups in the cluster.
     pub total: i32,
-    /// Groups with an owner.
+    /// Number of partition groups whose owner holds its member Lease.
     pub owned: i32,
-    /// Groups without an owner.
+    /// Number of partition groups without such an owner.
     pub unowned: i32,
 }
 
@@ -153,9 +155,9 @@ pub struct PartitionGroupsStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageFormatStatus {
-    /// The format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 does not start.
+    /// Storage format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 cannot start.
     pub active: u16,
-    /// What the switch to the next format waits for: older brokers by name, or `allowRollback`.
+    /// Reasons why the next format is not active yet: the names of older brokers, or `allowRollback`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
 }

@@ -7,96 +7,106 @@ use serde::{Deserialize, Serialize};
 
 const SPAN: &str = "^([0-9]+(ms|s|m|h|d))+$";
 
-/// A queue that keeps the messages of topic filters.
+/// A stream, which stores all messages that match its topic filters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("self.partitions == oldSelf.partitions").message("partitions of a stream cannot change"),
     validation = Rule::new("self.key == oldSelf.key").message("key of a stream cannot change"),
     validation = Rule::new("has(self.archive) || !has(oldSelf.archive)")
-        .message("archive cannot be taken away, because it has messages")
+        .message("archive cannot be removed from an existing stream because it may contain messages")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Stream {
-    /// Unique name: at most 63 of a-z, 0-9 and '-'.
+    /// Unique name of the stream: at most 63 characters from a-z, 0-9 and '-'. Required.
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// Topic filters that it captures. Whoever may read `$stream/NAME` may read all of that.
+    /// Topic filters of the messages to store, 1 to 64. A client with permission to read `$stream/NAME` can read all
+    /// these messages. Required.
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 256)))]
     pub filters: Vec<String>,
-    /// Messages with the same key keep their order: `topic`, `clientId`, `none`, or a level of the topic such as
-    /// `level:2`. Cannot change.
+    /// Ordering key. Messages with the same key are delivered in order. The key is `topic`, `clientId`, `none`, or
+    /// one topic level such as `level:2`. Cannot change. Default: `topic`.
     #[serde(default = "default_key")]
     #[schemars(length(min = 4, max = 9), regex(pattern = "^(topic|clientId|none|level:[1-9][0-9]*)$"))]
     pub key: String,
-    /// At most as many as the cluster has. Cannot change.
+    /// Number of partitions of the stream. Must not exceed the number of partitions of the cluster. Cannot change.
+    /// Default: 1.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 64))]
     pub partitions: u16,
-    /// How often a consumer is offered a message that names no guarantee: 1 to 65535, or `untilAcked`. Default: `untilAcked`.
+    /// Maximum number of deliveries of a message to each consumer: 1 to 65535, or `untilAcked`. A message can
+    /// override it with its own `deliveries`. Default: `untilAcked`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries: Option<IntOrString>,
-    /// Deliveries after which a message of `untilAcked` is a dead letter. Default: 20.
+    /// Number of delivery attempts after which an `untilAcked` message becomes a dead letter. Default: 20.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub max_attempts: Option<u16>,
-    /// How long a consumer has a message, at most `12h`. Default: `30s`.
+    /// Time that a consumer has to acknowledge a message before it can be redelivered, as a duration of at most
+    /// `12h`. Default: `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub visibility_timeout: Option<String>,
-    /// A consumer is forgotten this long after its last call. Default: `7d`.
+    /// Time after its last request at which a consumer expires, as a duration such as `36h`. Default: `7d`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub consumer_expiry: Option<String>,
-    /// Older messages move to the archive. Default: `1d`.
+    /// Age at which messages move from the message log to the archive, as a duration such as `36h`. Default: `1d`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub hot_for: Option<String>,
-    /// With more than this in the log, the oldest messages move to the archive whatever their age. Default: 10 GiB.
+    /// Maximum size of the stream's message log in bytes. Above it, the oldest messages move to the archive
+    /// regardless of their age. Default: 10 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576, max = 9_007_199_254_740_991_u64))]
     pub hot_bytes: Option<u64>,
-    /// How often old messages are archived that do not fill a segment. Default: `6h`.
+    /// Interval at which old messages are archived even if they do not fill an archive segment, as a duration such as
+    /// `30m`. Default: `6h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub purge_every: Option<String>,
-    /// What is kept, in log and archive together.
+    /// Retention limits for the message log and the archive together. When either limit is exceeded, the oldest
+    /// messages are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<StreamRetention>,
-    /// Where old messages go. Without it they stay in the log. Cannot be taken away.
+    /// Object store or directory to which old messages move. It cannot be removed once it is set. Default: none, so
+    /// messages stay in the message log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<StreamArchive>,
 }
 
-/// The oldest messages are deleted beyond either limit.
+/// Retention limits of a stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 pub struct StreamRetention {
-    /// Older messages are deleted. Default: `7d`; with an archive no limit.
+    /// Maximum age of a message, as a duration such as `30d`. Default: `7d`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub time: Option<String>,
-    /// Beyond this size the oldest messages are deleted. Default: `hotBytes`; with an archive no limit.
+    /// Maximum size of the stream in bytes. Default: the value of `hotBytes`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576, max = 9_007_199_254_740_991_u64))]
     pub bytes: Option<u64>,
 }
 
-/// Where the old messages of a stream are.
+/// The archive of a stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StreamArchive {
-    /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/FOLDER`. With `embedded`
-    /// also `file:///var/lib/tidemill/archive`, on the broker's volume.
+    /// Location of the archive: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or
+    /// `hdfs://HOST:PORT/DIRECTORY`. With `embedded`, `file:///var/lib/tidemill/archive` selects the broker's volume.
+    /// Required.
     #[schemars(length(min = 1, max = 512), regex(pattern = "^(s3|gs|az|hdfs|file)://"))]
     pub url: String,
-    /// The address of a store that is not the provider's own.
+    /// URL of a compatible object store, such as `https://s3.example:9000`. Default: the cloud provider's endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub endpoint: Option<String>,
-    /// The region of an S3 bucket.
+    /// Region of the S3 bucket. Default: `AWS_REGION` if it is set, otherwise `us-east-1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub region: Option<String>,
-    /// A file with lines such as `AWS_ACCESS_KEY_ID=…`, or with the JSON of a Google service account.
+    /// Credentials for the object store: lines such as `AWS_ACCESS_KEY_ID=…`, or the JSON key of a Google service
+    /// account. Default: environment variables, or the identity of the pod or node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<FileSource>,
 }

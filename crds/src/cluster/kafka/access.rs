@@ -5,87 +5,88 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// TLS to Kafka. Changed Secrets are used without a restart.
+/// TLS for connections to Kafka. Brokers reload changed Secrets without a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaTls {
-    /// Secret with the certificate of Kafka's authority at `ca.crt`. With Strimzi it is `<kafka>-cluster-ca-cert`.
-    /// Default: public authorities are trusted.
+    /// Name of the Secret with Kafka's CA certificate in the key `ca.crt`. Strimzi names it
+    /// `<kafka>-cluster-ca-cert`. Default: public CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
-    /// Secret with a client certificate at `user.crt` and its key at `user.key`. With Strimzi it has the name of the
-    /// `KafkaUser`.
+    /// Name of the Secret with a client certificate in the key `user.crt` and its private key in `user.key`. Strimzi
+    /// names it after the `KafkaUser`. Default: no client certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
 }
 
-/// SASL to Kafka. Changed Secrets are used without a restart.
+/// SASL authentication to Kafka. Brokers reload changed Secrets without a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("self.mechanism != 'OAUTHBEARER' || (has(self.tokenEndpoint) && has(self.clientId))")
-        .message("OAUTHBEARER needs tokenEndpoint and clientId"),
+        .message("OAUTHBEARER requires tokenEndpoint and clientId"),
     validation = Rule::new("self.mechanism == 'OAUTHBEARER' || !(has(self.tokenEndpoint) || has(self.clientId) || has(self.scope) || has(self.caSecretName))")
-        .message("tokenEndpoint, clientId, scope and caSecretName are only for mechanism: OAUTHBEARER"),
+        .message("tokenEndpoint, clientId, scope and caSecretName require mechanism: OAUTHBEARER"),
     validation = Rule::new("self.mechanism != 'OAUTHBEARER' || !has(self.username)")
-        .message("OAUTHBEARER takes clientId instead of username")
+        .message("username is not allowed with OAUTHBEARER; use clientId")
         .field_path(".username")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaSasl {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
+    /// SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required.
     pub mechanism: SaslMechanism,
-    /// Secret with the password at `password`, or with `OAUTHBEARER` the secret of the client at `clientSecret`. With
-    /// Strimzi it has the name of the `KafkaUser`.
+    /// Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With
+    /// `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
-    /// Name of the user. Default: that of the Secret, as with Strimzi.
+    /// SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
-    /// With `OAUTHBEARER`: the address that gives tokens for client credentials, `https://host/path`.
+    /// URL of the OAuth 2.0 token endpoint for the client credentials grant, as `https://host/path`. Required with
+    /// `OAUTHBEARER`, and not allowed otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048), regex(pattern = "^https?://[^/]"))]
     pub token_endpoint: Option<String>,
-    /// With `OAUTHBEARER`: the id of the client.
+    /// OAuth 2.0 client ID. Required with `OAUTHBEARER`, and not allowed otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_id: Option<String>,
-    /// With `OAUTHBEARER`: the scope of the tokens. Default: what the server gives.
+    /// OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub scope: Option<String>,
-    /// With `OAUTHBEARER`: Secret with the certificate of the token server's authority at `ca.crt`. Default: public
-    /// authorities are trusted.
+    /// Name of the Secret with the CA certificate of the token endpoint in the key `ca.crt`. Requires `OAUTHBEARER`.
+    /// Default: public CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
 }
 
-/// How brokers prove to Kafka who they are.
+/// SASL mechanism for connections to Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SaslMechanism {
-    /// Sends the password as it is: use it with `tls`.
+    /// Sends the password in clear text. Use it with `tls`.
     #[serde(rename = "PLAIN")]
     Plain,
-    /// Proves that the password is known.
+    /// Challenge-response authentication with SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
-    /// Proves that the password is known.
+    /// Challenge-response authentication with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
-    /// Tokens of an OAuth 2.0 server.
+    /// Tokens from an OAuth 2.0 server.
     #[serde(rename = "OAUTHBEARER")]
     OAuthBearer,
 }
 
-/// How the records of messages are compressed. Default: `none`.
+/// Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`.
 // The definition describes an optional enum by the comment of its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
     /// Small, and slow to write.
     Gzip,
@@ -97,7 +98,7 @@ pub enum Compression {
     Zstd,
 }
 
-/// The value of a setting of the Kafka client.
+/// Value of a librdkafka property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct ClientSetting(#[schemars(length(min = 0, max = 1024))] pub String);
