@@ -57,7 +57,7 @@ fn assert_reference(page: &str, definition: &Value) {
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
     let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    let mut table = String::from("| key | default | what |\n|---|---|---|\n");
+    let mut table = String::from("| Field | Default | Description |\n|---|---|---|\n");
     list_keys("", spec, &mut table);
 
     assert_golden(&path, &format!("{before}{BEGIN}{table}{END}{after}"));
@@ -70,12 +70,14 @@ fn list_keys(prefix: &str, schema: &Value, table: &mut String) {
             Some(_) => (format!("{prefix}{name}[]"), &property["items"]),
             None => (format!("{prefix}{name}"), property),
         };
+        let description = property["description"].as_str().unwrap_or_default().replace('\n', " ");
+        // A description ends with its default. The schema lacks the defaults that the broker or the operator applies.
+        let (what, stated) = description.rsplit_once(" Default: ").unwrap_or((description.as_str(), ""));
         let default = match &property["default"] {
-            Value::Null | Value::Array(_) | Value::Object(_) => String::new(),
+            Value::Null | Value::Array(_) | Value::Object(_) => stated.trim_end_matches('.').to_owned(),
             Value::String(text) => format!("`{text}`"),
             number @ (Value::Bool(_) | Value::Number(_)) => format!("`{number}`"),
         };
-        let what = property["description"].as_str().unwrap_or_default().replace('\n', " ");
         writeln!(table, "| `{path}` | {default} | {what} |").expect("a String takes everything");
         // Kubernetes documents its own types, and the page says once how a file is named.
         if path != "resources" && nested["properties"]["configMapName"].is_null() {
