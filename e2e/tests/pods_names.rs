@@ -32,7 +32,7 @@ async fn a_service_of_somebody_else_is_left_alone_and_named() {
         let status = clusters.get(&name).await?.status.unwrap_or_default();
         let degraded = status.conditions.into_iter().find(|condition| condition.type_ == "Degraded");
         let message = degraded.map(|condition| condition.message).unwrap_or_default();
-        ensure!(message.contains("Service taken-mqtt is not part of this cluster"), "{message:?}");
+        ensure!(message.contains("Service taken-mqtt is not owned by this MqttCluster"), "{message:?}");
         Ok(Some(()))
     });
     told.await.unwrap();

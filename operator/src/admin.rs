@@ -71,7 +71,7 @@ pub fn router(metrics: Arc<Metrics>, readiness: Arc<Readiness>) -> Router {
             "/readyz",
             get(async move || match readiness.is_ready() {
                 true => (StatusCode::OK, "ready"),
-                false => (StatusCode::SERVICE_UNAVAILABLE, "waiting for the first list of clusters"),
+                false => (StatusCode::SERVICE_UNAVAILABLE, "waiting for the initial list of MqttClusters"),
             }),
         )
         .route("/metrics", get(show_metrics))

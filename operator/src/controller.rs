@@ -201,7 +201,7 @@ fn without_errors<K: Send + 'static>(
     let context = context.clone();
     stream.filter_map(move |change| {
         if let Err(error) = &change {
-            warn!(kind, %error, "watch failed; repeating it");
+            warn!(kind, %error, "watch failed; retrying");
             context.metrics.count_watch_error(kind);
         }
         std::future::ready(change.ok().map(Ok))
@@ -233,12 +233,12 @@ async fn reconcile_guarded(guarded: Arc<Guarded>, passes: Arc<Passes>) -> Result
 
 /// Reports a resource that does not parse. Without the guard one such resource would stop the watch of all clusters.
 async fn report_unreadable(guarded: &Guarded, error: &str, context: &Context) {
-    warn!(%error, "not readable as an MqttCluster");
+    warn!(%error, "cannot parse the MqttCluster; skipping it");
     context.metrics.count_pass(Outcome::Unreadable, 0.0);
     let event = Event {
         type_: EventType::Warning,
         reason: "Unreadable".to_owned(),
-        note: Some(format!("not readable as an MqttCluster: {error}").chars().take(1_000).collect()),
+        note: Some(format!("cannot parse the MqttCluster: {error}").chars().take(1_000).collect()),
         action: "Reconcile".to_owned(),
         secondary: None,
     };
@@ -255,7 +255,7 @@ fn after_failure(guarded: Arc<Guarded>, error: &PassError, passes: Arc<Passes>) 
         *count = count.saturating_add(1);
         backoff(*count)
     };
-    warn!(cluster = %reference, %error, pause_secs = pause.as_secs(), "reconcile failed; trying again after a pause");
+    warn!(cluster = %reference, %error, pause_secs = pause.as_secs(), "reconcile failed; retrying with back-off");
     Action::requeue(pause)
 }
 

@@ -10,10 +10,10 @@ use tidemill_contract::names;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LeasesError {
-    #[error("the config says coordination: local, which uses no leases")]
+    #[error("the config has coordination: local, which uses no leases; set coordination: kubernetes")]
     NoCoordination,
     /// The name of a member is part of its lease's name.
-    #[error("'{0}' is not a member name: it must be of a-z, 0-9 and '-'")]
+    #[error("invalid member name '{0}': use only a-z, 0-9 and '-'")]
     Member(String),
     #[error(transparent)]
     Apply(#[from] ApplyError),

@@ -21,7 +21,7 @@ use tracing::info;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The Tidemill operator: reconciles MqttCluster resources.
+/// The Tidemill operator for Kubernetes. It reconciles MqttCluster and MqttUser resources.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Arguments {
@@ -31,37 +31,37 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Reconcile clusters until SIGTERM.
+    /// Run the operator until it receives SIGTERM or SIGINT.
     Run {
-        /// Only clusters in this namespace; may be repeated. Default: all namespaces.
+        /// Watch only this namespace. Can be repeated. Default: all namespaces.
         #[arg(long = "watch-namespace", value_name = "NS")]
         watch_namespaces: Vec<String>,
-        /// Image of the brokers of clusters that name none.
+        /// Broker image for new clusters that do not set spec.image.
         #[arg(
             long,
             value_name = "IMAGE",
             default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION"))
         )]
         broker_image: String,
-        /// Allow this volume type in spec.pod.volumes, such as csi; may be repeated. Always allowed: configMap, secret,
-        /// emptyDir and downwardAPI.
+        /// Allow an additional volume type in spec.pod.volumes, such as csi. Can be repeated. The types configMap,
+        /// secret, emptyDir and downwardAPI are always allowed.
         #[arg(long = "extra-volume-type", value_name = "TYPE")]
         extra_volume_types: Vec<String>,
-        /// Address of /healthz, /readyz and /metrics.
+        /// Listen address for /healthz, /readyz and /metrics.
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
         admin: SocketAddr,
     },
-    /// Print the custom resource definitions.
+    /// Print the CustomResourceDefinitions as YAML.
     Crds,
-    /// Create the leases of brokers that coordinate through Kubernetes without an MqttCluster.
+    /// Create the Kubernetes Leases for a cluster that runs without an MqttCluster resource.
     Leases {
-        /// The brokers' config file.
+        /// Path of the brokers' config file.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Members, separated by commas.
+        /// Comma-separated member names of all brokers.
         #[arg(long, value_name = "A,B,C", value_delimiter = ',', required = true)]
         members: Vec<String>,
-        /// No broker of this cluster has ever run: its groups may be claimed at once.
+        /// Let brokers claim the partition groups immediately. Use this only if no broker of the cluster has ever run.
         #[arg(long)]
         new_cluster: bool,
     },
@@ -71,9 +71,12 @@ fn main() -> anyhow::Result<()> {
     // Chosen here, because rustls has no default as soon as a dependency enables a second provider.
     rustls::crypto::ring::default_provider()
         .install_default()
-        .map_err(|_| anyhow::anyhow!("another TLS provider is installed already"))?;
+        .map_err(|_| anyhow::anyhow!("another TLS provider is already installed"))?;
     let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")?;
     match arguments.command {
         Command::Crds => {
             print!("{}---\n{}", tidemill_crds::mqtt_cluster_yaml(), tidemill_crds::mqtt_user_yaml());
@@ -120,8 +123,10 @@ async fn run(
         true => vec![Scope::AllNamespaces],
         false => watch_namespaces.into_iter().map(Scope::Namespace).collect(),
     };
-    let client = Client::try_default().await.context("no access to a Kubernetes API")?;
-    let platform = Platform::detect(&client).await.context("the Kubernetes API does not answer")?;
+    let client = Client::try_default()
+        .await
+        .context("cannot load a kubeconfig or the in-cluster Kubernetes configuration")?;
+    let platform = Platform::detect(&client).await.context("cannot query the Kubernetes API server")?;
     let metrics = Arc::new(Metrics::new()?);
     let readiness = Arc::new(Readiness::waiting_for(scopes.len()));
     let reporter =
@@ -160,7 +165,7 @@ async fn run(
         // A task that ends by itself or panics ends the process, because nobody would notice half an operator.
         Some(ended) => {
             ended?;
-            anyhow::bail!("a task of the operator ended unexpectedly");
+            anyhow::bail!("an operator task exited unexpectedly");
         }
         None => {
             while let Some(ended) = tasks.join_next().await {
@@ -189,13 +194,16 @@ async fn termination() -> anyhow::Result<()> {
 
 async fn make_leases(file: &Path, members: &[String], history: History) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let config: Config = serde_saphyr::from_str(&text).with_context(|| format!("in {}", file.display()))?;
-    config.check().with_context(|| format!("in {}", file.display()))?;
+    let config: Config =
+        serde_saphyr::from_str(&text).with_context(|| format!("invalid config file {}", file.display()))?;
+    config.check().with_context(|| format!("invalid config file {}", file.display()))?;
     let leases = leases_of(&config, members, history)?;
-    let client = Client::try_default().await.context("no access to a Kubernetes API")?;
+    let client = Client::try_default()
+        .await
+        .context("cannot load a kubeconfig or the in-cluster Kubernetes configuration")?;
     let namespace =
         config.membership.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     create_leases(&client, &namespace, &leases).await?;
-    println!("{} leases of cluster {} are in namespace {namespace}", leases.len(), config.cluster.0);
+    println!("{} leases of cluster {} exist in namespace {namespace}", leases.len(), config.cluster.0);
     Ok(())
 }

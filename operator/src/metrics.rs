@@ -47,27 +47,30 @@ impl Metrics {
     pub fn new() -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
         let passes = IntCounterVec::new(
-            Opts::new("tidemill_operator_reconciles_total", "Passes over clusters by outcome."),
+            Opts::new("tidemill_operator_reconciles_total", "Number of MqttCluster reconciles, by outcome."),
             &["outcome"],
         )?;
         let pass_seconds = HistogramVec::new(
-            HistogramOpts::new("tidemill_operator_reconcile_seconds", "Time of one pass over a cluster."),
+            HistogramOpts::new("tidemill_operator_reconcile_seconds", "Duration of a reconcile in seconds."),
             &["outcome"],
         )?;
         let cluster = ["namespace", "cluster"];
         let ready = IntGaugeVec::new(
-            Opts::new("tidemill_operator_cluster_ready", "1 when the cluster's condition Ready is true."),
+            Opts::new(
+                "tidemill_operator_cluster_ready",
+                "1 if the cluster's Ready condition is true, else 0.",
+            ),
             &cluster,
         )?;
         let certificate_expiry = IntGaugeVec::new(
             Opts::new(
                 "tidemill_operator_peer_certificate_expiry_timestamp_seconds",
-                "When the first peer certificate of the cluster ends.",
+                "Earliest expiry of the cluster's peer certificates, in seconds since the Unix epoch.",
             ),
             &cluster,
         )?;
         let watch_errors = IntCounterVec::new(
-            Opts::new("tidemill_operator_watch_errors_total", "Errors of watches, which are then repeated."),
+            Opts::new("tidemill_operator_watch_errors_total", "Number of failed watches, by resource kind."),
             &["kind"],
         )?;
         registry.register(Box::new(passes.clone()))?;

@@ -14,7 +14,7 @@ use rcgen::{
 const BACKDATED: SignedDuration = SignedDuration::from_hours(24);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate authority cannot sign: {0}")]
+#[error("cannot issue a certificate with the cluster's CA: {0}")]
 pub struct AuthorityError(#[from] rcgen::Error);
 
 /// Issues the certificates that `plan` asks for.

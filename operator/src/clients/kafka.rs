@@ -154,7 +154,7 @@ fn reason(error: DescribeError, settings: &ClientSettings, names: &Topics) -> St
         DescribeError::Request(error) => {
             let admitted = settings.check_admission(&names.log());
             let reason = admitted.map_or_else(|refusal| refusal.reason, |()| error.to_string());
-            format!("no answer from {}: {reason}", settings.bootstrap_servers)
+            format!("request to Kafka at {} failed: {reason}", settings.bootstrap_servers)
         }
     }
 }

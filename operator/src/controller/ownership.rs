@@ -10,11 +10,11 @@ use tidemill_crds::MqttCluster;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameConflict {
     /// The garbage collector is about to delete it, so the new cluster must not start with it.
-    #[error("{0} belongs to a former cluster of this name; waiting until it is gone")]
+    #[error("{0} belongs to a previous MqttCluster with this name; waiting for its deletion")]
     Former(String),
     #[error(
-        "the name is taken: {} not part of this cluster, and nothing was changed. Delete what is not needed, or give the \
-         MqttCluster another name",
+        "name conflict: {} not owned by this MqttCluster, so nothing was changed; delete the conflicting objects or \
+         use another name for the MqttCluster",
         are(.0)
     )]
     Taken(Vec<String>),
@@ -89,8 +89,8 @@ mod tests {
         let conflict = check_names(&cluster(), &observed).unwrap_err();
         assert_eq!(
             conflict.to_string(),
-            "the name is taken: ServiceAccount demo, ConfigMap demo-config are not part of this cluster, and nothing was \
-             changed. Delete what is not needed, or give the MqttCluster another name"
+            "name conflict: ServiceAccount demo, ConfigMap demo-config are not owned by this MqttCluster, so nothing was \
+             changed; delete the conflicting objects or use another name for the MqttCluster"
         );
     }
 

@@ -163,13 +163,15 @@ impl ValidatedPod {
             return Err(invalid("env", format!("{name} would change which code the broker loads")));
         }
         if let Some(name) = self.priority_class_name.as_ref().filter(|name| name.starts_with("system-")) {
-            let reason = format!("{name} is for Kubernetes' own components; create another PriorityClass");
+            let reason =
+                format!("{name} is reserved for Kubernetes components; create another PriorityClass");
             return Err(invalid("priorityClassName", reason));
         }
         for (index, toleration) in self.tolerations.iter().enumerate() {
             let taint = toleration.key.as_deref().unwrap_or_default();
             if taint.is_empty() || CONTROL_PLANE_TAINTS.contains(&taint) {
-                let reason = "it would allow brokers on control-plane nodes; set key to another taint";
+                let reason =
+                    "the toleration would allow brokers on control-plane nodes; set key to another taint";
                 return Err(invalid(format!("tolerations[{index}]"), reason));
             }
         }
@@ -279,10 +281,13 @@ mod tests {
             (json!({"env": [{"name": "LD_PRELOAD"}]}), "pod.env: LD_PRELOAD would change"),
             (json!({"annotations": {apparmor: "unconfined"}}), "pod.annotations: container.apparmor"),
             (json!({"priorityClassName": "system-node-critical"}), "pod.priorityClassName: system-"),
-            (json!({"tolerations": [{"operator": "Exists"}]}), "pod.tolerations[0]: it would allow"),
+            (
+                json!({"tolerations": [{"operator": "Exists"}]}),
+                "pod.tolerations[0]: the toleration would allow",
+            ),
             (
                 json!({"tolerations": [{"key": CONTROL_PLANE_TAINTS[0]}]}),
-                "pod.tolerations[0]: it would allow",
+                "pod.tolerations[0]: the toleration would allow",
             ),
             (json!({"volumes": [{"name": "a"}]}), "pod.volumes[0]: a volume needs exactly one type"),
             (

@@ -72,9 +72,9 @@ pub enum PassError {
     Topics(#[from] CreateError),
     #[error("writing the status failed: {}", describe(.0))]
     Status(#[source] kube::Error),
-    #[error("the system gives no random numbers")]
+    #[error("cannot get random numbers from the operating system")]
     Random,
-    #[error("the pass took longer than {} s", PASS_TIMEOUT.as_secs())]
+    #[error("reconcile timed out after {} s", PASS_TIMEOUT.as_secs())]
     TimedOut,
 }
 
@@ -273,7 +273,7 @@ async fn report_failure(cluster: &MqttCluster, context: &Context, error: &PassEr
             warn!(cluster = cluster.name_any(), %error, "cannot report the failure in the status")
         }
         Err(_) => {
-            warn!(cluster = cluster.name_any(), "cannot report the failure in the status: no answer in time")
+            warn!(cluster = cluster.name_any(), "cannot report the failure in the status: request timed out")
         }
     }
 }
@@ -300,7 +300,7 @@ async fn publish(cluster: &MqttCluster, context: &Context, reason: &str, note: &
     match tokio::time::timeout(REPORT_TIMEOUT, published).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => warn!(cluster = cluster.name_any(), %error, "cannot publish the event"),
-        Err(_) => warn!(cluster = cluster.name_any(), "cannot publish the event: no answer in time"),
+        Err(_) => warn!(cluster = cluster.name_any(), "cannot publish the event: request timed out"),
     }
 }
 

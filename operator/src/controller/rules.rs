@@ -18,13 +18,13 @@ pub enum RulesError {
     #[error(transparent)]
     Encoding(#[from] LineError),
     /// The parser's own message would quote the file, which may come from a Secret.
-    #[error("line {line} does not fit a file of rules")]
+    #[error("invalid ACL file syntax at line {line}")]
     Syntax { line: u64 },
-    #[error("a rule has a character that a file of rules cannot hold")]
+    #[error("a rule contains a character that is not allowed in an ACL file")]
     Character,
-    #[error("the cluster has no listener {0}")]
+    #[error("a rule refers to the unknown listener {0}")]
     Listener(String),
-    #[error("the rules take more than 256 KiB: move them to acl.files")]
+    #[error("the rules exceed the size limit of 256 KiB; move them to acl.files")]
     TooLarge,
 }
 

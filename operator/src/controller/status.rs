@@ -89,7 +89,7 @@ fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus]) {
         Some(StreamStatus { ready: None, .. }) => (
             ConditionStatus::Unknown,
             "SingleBroker",
-            "the broker takes changes when Kubernetes updates its files",
+            "an embedded broker does not report its streams; it applies changes when the kubelet updates its files",
         ),
         Some(_) => (ConditionStatus::True, "Capturing", "every broker captures all streams"),
     };
@@ -139,9 +139,12 @@ fn amended_status(cluster: &MqttCluster, findings: Vec<Finding>, now: Timestamp)
 #[must_use]
 pub fn user_status(user: &MqttUser, refusal: Option<&UserRefusal>, now: Timestamp) -> MqttUserStatus {
     let ready = match refusal {
-        None => {
-            Finding::new(condition::READY, ConditionStatus::True, "Written", "written to the cluster's files")
-        }
+        None => Finding::new(
+            condition::READY,
+            ConditionStatus::True,
+            "Written",
+            "the user is in the cluster's access Secret",
+        ),
         Some(refusal) => {
             Finding::new(condition::READY, ConditionStatus::False, refusal.reason(), &refusal.to_string())
         }

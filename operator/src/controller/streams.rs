@@ -90,7 +90,7 @@ fn stored(cluster: &ValidatedCluster, observed: &Observed) -> Result<Catalogs, R
     let record = maps.get(&name).filter(|map| map.labels().get(LABEL_CLUSTER) == Some(&cluster.name));
     let needs_record = mounted.revision > 0 || !cluster.streams.definitions.is_empty();
     if needs_record && record.is_none() && maps.contains_key(&name) {
-        return Err(unusable("is not part of this cluster, which needs that name"));
+        return Err(unusable("belongs to something else, but this cluster needs the name for its streams"));
     }
     let released = newer(mounted, read(record, STREAMS_FILE)?);
     Ok(Catalogs { next: newer(read(record, NEXT_FILE)?, released.clone()), released })
@@ -136,9 +136,9 @@ impl Situation<'_> {
             let waits_for = obstacle.filter(|_| released.get(&name) != Some(made));
             let message = self
                 .topic_fault(made)
-                .or_else(|| Some(format!("waits for the topic of stream {}", waits_for?.definition.name)))
+                .or_else(|| Some(format!("waiting for the topic of stream {}", waits_for?.definition.name)))
                 .or_else(|| self.credentials_fault(&name))
-                .or_else(|| (!behind.is_empty()).then(|| format!("waits for {}", behind.join(", "))));
+                .or_else(|| (!behind.is_empty()).then(|| format!("waiting for {}", behind.join(", "))));
             let ready = (message.is_some() || self.cluster.has_leases()).then_some(message.is_none());
             StreamStatus {
                 name,
@@ -200,10 +200,14 @@ impl Situation<'_> {
         };
         let fault = match report.missing.first() {
             Some(topic) if self.is_released(made) => {
-                format!("{} has disappeared: take the stream out and add it again", topic.name)
+                format!("{} no longer exists; remove the stream from the spec and add it again", topic.name)
             }
             Some(topic) => {
-                format!("{} does not exist. This helps: {}", topic.name, topic.creation_command(&connection))
+                format!(
+                    "{} does not exist; to create it, run: {}",
+                    topic.name,
+                    topic.creation_command(&connection)
+                )
             }
             None => refusal(&report, &connection)?,
         };

@@ -71,7 +71,7 @@ pub fn report_topics(
     if !lost.is_empty() {
         let ValidatedCluster { name, namespace, .. } = cluster;
         report.problems.push(format!(
-            "{}. Restore what is gone, or begin anew without it: kubectl patch mqttcluster {name} \
+            "{}; restore the original topics, or accept the data loss with: kubectl patch mqttcluster {name} \
              --namespace {namespace} --subresource status --type merge --patch '{{\"status\":{{\"topics\":null}}}}'",
             lost.join(", ")
         ));
@@ -81,10 +81,10 @@ pub fn report_topics(
 
 fn loss(known: &TopicStatus, observed: Option<&ObservedTopic>) -> Option<String> {
     let name = &known.name;
-    let Some(observed) = observed else { return Some(format!("{name} has disappeared")) };
+    let Some(observed) = observed else { return Some(format!("{name} no longer exists")) };
     match (&known.id, &observed.id) {
         (Some(known), Some(TopicId(found))) if known != found => {
-            Some(format!("{name} is another topic than before: its id is {found} instead of {known}"))
+            Some(format!("{name} was recreated: its topic ID is {found} instead of {known}"))
         }
         (Some(_) | None, Some(_) | None) => None,
     }
@@ -115,7 +115,7 @@ pub fn refusal(report: &TopicReport, connection: &str) -> Option<String> {
     let mut message = report.refusals().join("; ");
     let commands = commands(&report.alterations, connection);
     if !commands.is_empty() {
-        message = format!("{message}. This helps: {}", commands.join("; "));
+        message = format!("{message}; to fix this, run: {}", commands.join("; "));
     }
     (!message.is_empty()).then_some(message)
 }
@@ -166,7 +166,7 @@ mod tests {
         let report = report_topics(&cluster(), &observed, &known);
 
         assert!(report.missing.is_empty());
-        assert!(report.problems[0].starts_with("messaging.demo.log has disappeared."), "{report:?}");
+        assert!(report.problems[0].starts_with("messaging.demo.log no longer exists;"), "{report:?}");
         assert!(report.problems[0].contains("kubectl patch mqttcluster demo --namespace messaging"));
         assert_eq!(remember_topics(&cluster(), &observed, &known), known);
     }
@@ -180,7 +180,7 @@ mod tests {
         let report = report_topics(&cluster(), &observed, &known);
 
         assert!(
-            report.problems[0].contains("its id is new instead of id of messaging.demo.log"),
+            report.problems[0].contains("its topic ID is new instead of id of messaging.demo.log"),
             "{report:?}"
         );
         assert_eq!(remember_topics(&cluster(), &observed, &known), known);

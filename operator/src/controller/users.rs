@@ -50,31 +50,33 @@ impl SecretContent {
 /// Why a user is not in the files of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UserRefusal {
-    #[error("there is no MqttCluster {0} in this namespace")]
+    #[error("MqttCluster {0} does not exist in this namespace")]
     NoCluster(String),
-    #[error("MqttCluster {0} takes no users: set its auth.mqttUsers to true")]
+    #[error("MqttUsers are disabled in MqttCluster {0}; set its auth.mqttUsers to true")]
     UsersOff(String),
-    #[error("a user name has no control characters, no spaces at its ends and no # at its start")]
+    #[error("the username must not contain control characters, start or end with a space, or start with #")]
     Name,
-    #[error("the user name is taken by {0}")]
+    #[error("the username is already used by {0}")]
     Duplicate(String),
     #[error(transparent)]
     Rules(#[from] RulesError),
     #[error(transparent)]
     Test(#[from] TestError),
     #[error(
-        "a cluster with auth.jwt or auth.http takes rules of users only if it has acl: set its acl.otherwise"
+        "MqttUser rules require spec.acl in a cluster with auth.jwt or auth.http; set acl.otherwise in the MqttCluster"
     )]
     NoAcl,
     #[error(transparent)]
     Missing(#[from] Missing),
-    #[error("the password in Secret {0} must have 1 to 65535 bytes")]
+    #[error("the password in Secret {0} must be 1 to 65535 bytes long")]
     Password(String),
-    #[error("Secret {0} was not made for this user: delete it, or name it in passwordFrom")]
+    #[error("Secret {0} is not owned by this MqttUser; delete it, or refer to it in passwordFrom")]
     ForeignSecret(String),
     #[error("{0}")]
     SecretNotWritten(String),
-    #[error("the hashes and rules of the cluster's users fill the 1 MiB of a Secret")]
+    #[error(
+        "the cluster's access Secret has reached its size limit of 1 MiB; remove users or rules, or use auth.passwordFiles"
+    )]
     Full,
     #[error("the password is waiting to be hashed")]
     Pending,

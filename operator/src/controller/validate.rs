@@ -24,10 +24,10 @@ pub enum Refusal {
     MetadataMissing(&'static str),
     /// No valid names of pods and Services follow from this name.
     #[error(
-        "the name '{0}' must have at most 40 characters of a-z, 0-9 and '-', begin with a letter and not end with '-'"
+        "invalid name '{0}': use at most 40 characters from a-z, 0-9 and '-', start with a letter, and do not end with '-'"
     )]
     Name(String),
-    #[error("replicas is {0}, allowed is 1 to 64")]
+    #[error("replicas must be between 1 and 64, but is {0}")]
     Replicas(i32),
     #[error("{key}: {reason}")]
     Value { key: &'static str, reason: String },
@@ -37,9 +37,9 @@ pub enum Refusal {
     Pod(#[from] PodError),
     #[error("acl: {0}")]
     Rules(#[from] RulesError),
-    #[error("exactly one of kafka and embedded must be given: it is where messages are kept")]
+    #[error("exactly one of kafka and embedded must be set to select the message store")]
     StoreChoice,
-    #[error("embedded keeps everything in one broker: replicas must be 1, not {0}")]
+    #[error("replicas must be 1 with embedded, but is {0}; use kafka to run more brokers")]
     EmbeddedReplicas(i32),
     /// Names the field: `name` or `port`.
     #[error("two listeners have the same {0}")]

@@ -21,7 +21,7 @@ const BYTES_MAX: usize = 192 << 10;
 pub enum StreamsError {
     #[error("streams[{name}]: {reason}")]
     Stream { name: String, reason: String },
-    #[error("streams: all together have more than 192 KiB")]
+    #[error("spec.streams exceeds the size limit of 192 KiB")]
     TooLarge,
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -47,7 +47,7 @@ pub(crate) fn wanted_streams(
         if let Some(archive) = &stream.archive {
             if archive.url.starts_with("file:") && (spec.embedded.is_none() || archive.url != on_volume) {
                 return Err(wrong(format!(
-                    "a folder of a pod does not last: file:// is only for embedded, as {on_volume}"
+                    "a file:// archive requires embedded and the URL {on_volume}, because other pod directories are not persistent"
                 )));
             }
             if let Some(file) = &archive.credentials_file {

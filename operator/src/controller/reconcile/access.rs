@@ -77,7 +77,7 @@ pub(crate) async fn write_user_status(
     {
         Ok(Ok(_)) => {}
         Ok(Err(kube::Error::Api(status))) if status.is_not_found() => {}
-        Ok(Err(error)) => warn!(user = name, %error, "cannot write the status of the user"),
-        Err(_) => warn!(user = name, "cannot write the status of the user: no answer in time"),
+        Ok(Err(error)) => warn!(user = name, %error, "cannot update the MqttUser status"),
+        Err(_) => warn!(user = name, "cannot update the MqttUser status: request timed out"),
     }
 }

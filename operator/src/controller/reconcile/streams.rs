@@ -58,7 +58,7 @@ async fn look(
     let Observed { kafka: Some(KafkaObservation::Reached { .. }), kafka_access: Some(access), .. } =
         situation.observed
     else {
-        return Err("Kafka cannot be asked; see KafkaReady".to_owned());
+        return Err("cannot check the Kafka topic; see the KafkaReady condition".to_owned());
     };
     match context.kafka.observe(access, names, situation.topic_names()).await {
         KafkaObservation::Reached { topics } => Ok(topics),

@@ -11,11 +11,10 @@ use tidemill_contract::admin::trouble::Affected;
 use tidemill_crds::{Kafka, MqttClusterStatus, TopicManagement, condition};
 
 /// Kafka keeps a single copy and does not flush each record to the disk.
-pub(crate) const NOT_POWER_LOSS_DURABLE: &str =
-    "replicationFactor 1 is not power-loss durable: Kafka acknowledges before the disk has it";
+pub(crate) const NOT_POWER_LOSS_DURABLE: &str = "with replicationFactor 1, a power failure can lose acknowledged messages because Kafka does not sync each write to disk";
 /// Brokers that are not ready this long after the beginning of a change count as a problem.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-const PAUSED: &str = "spec.paused is set: nothing is changed";
+const PAUSED: &str = "reconciliation is paused by spec.paused";
 const MESSAGE_LENGTH_MAX: usize = 1_024;
 
 /// The `status` of a condition.
@@ -175,7 +174,7 @@ fn access_ready(facts: &Facts<'_>) -> Finding {
     } else if !told.is_empty() {
         finding(ConditionStatus::False, "ReportedByBrokers", &told.join("; "))
     } else {
-        finding(ConditionStatus::True, "NoFault", "no fault of certificates, users or rules is known")
+        finding(ConditionStatus::True, "NoFault", "no known problems with certificates, users or ACLs")
     }
 }
 
@@ -188,7 +187,7 @@ fn kafka_ready(seen: &KafkaObservation, silent_for: &[String]) -> Finding {
             &silent_for.join("; "),
         ),
         KafkaObservation::Reached { .. } => {
-            Finding::new(condition::KAFKA_READY, ConditionStatus::True, "Reached", "Kafka answers")
+            Finding::new(condition::KAFKA_READY, ConditionStatus::True, "Reached", "Kafka is reachable")
         }
         KafkaObservation::Unreachable { reason } => {
             Finding::new(condition::KAFKA_READY, ConditionStatus::False, "Unreachable", reason)
@@ -208,10 +207,14 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
     match seen {
         KafkaObservation::Reached { .. } => {}
         KafkaObservation::Unreachable { .. } => {
-            return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka does not answer");
+            return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka is unreachable");
         }
         KafkaObservation::NoCredentials { .. } => {
-            return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka cannot be asked");
+            return finding(
+                ConditionStatus::Unknown,
+                "KafkaUnreachable",
+                "the Kafka credentials are unusable",
+            );
         }
     }
     let connection = format!("--bootstrap-server {}", kafka.bootstrap_servers);
@@ -222,10 +225,10 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
         let names: Vec<_> = plan.topics.missing.iter().map(|topic| topic.name.as_str()).collect();
         return match kafka.topic_management {
             TopicManagement::Managed => {
-                finding(ConditionStatus::False, CREATING, &format!("being created: {}", names.join(", ")))
+                finding(ConditionStatus::False, CREATING, &format!("creating topics: {}", names.join(", ")))
             }
             TopicManagement::Observe => {
-                finding(ConditionStatus::False, "Missing", &format!("missing: {}", names.join(", ")))
+                finding(ConditionStatus::False, "Missing", &format!("missing topics: {}", names.join(", ")))
             }
         };
     }
@@ -235,7 +238,7 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
     }
     let (reason, message) = match kafka.replication_factor {
         1 => ("SingleReplica", NOT_POWER_LOSS_DURABLE),
-        _ => ("AsSpecified", "all topics are as specified"),
+        _ => ("AsSpecified", "all topics match the spec"),
     };
     finding(ConditionStatus::True, reason, &format!("{message}{rejected}"))
 }
@@ -248,29 +251,29 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
     let finding =
         |reason, message: &str| Finding::new(condition::PROGRESSING, ConditionStatus::True, reason, message);
     match plan.operation {
-        Operation::Create => finding("Creating", "the brokers are started for the first time"),
-        Operation::Expand => finding("Expanding", &format!("brokers are added up to {}", cluster.replicas)),
+        Operation::Create => finding("Creating", "creating the brokers"),
+        Operation::Expand => finding("Expanding", &format!("scaling up to {} brokers", cluster.replicas)),
         Operation::Shrink => {
             let target = cluster.replicas;
-            finding("Shrinking", &format!("brokers are taken away one by one down to {target}"))
+            finding("Shrinking", &format!("scaling down to {target} replicas, one broker at a time"))
         }
         Operation::Roll if plan.holds_brokers => Finding::new(
             condition::PROGRESSING,
             ConditionStatus::False,
             "Held",
-            "the brokers keep their config and image, because they could not start again; see AccessReady, KafkaReady and TopicsReady",
+            "the rolling restart is on hold because restarted brokers would fail to start; see AccessReady, KafkaReady and TopicsReady",
         ),
-        Operation::Roll => finding("Rolling", "the brokers are restarted one by one with a new pod template"),
+        Operation::Roll => finding("Rolling", "rolling restart with a new pod template"),
         Operation::Steady
             if !replicas.current || !replicas.settled || replicas.present != cluster.replicas =>
         {
-            finding("Settling", "the brokers are not all as specified yet")
+            finding("Settling", "waiting for the broker pods to match the spec")
         }
         Operation::Steady if facts.starting && (replicas.ready < cluster.replicas || !membership.holds()) => {
             finding("Starting", "the brokers are starting")
         }
         Operation::Steady => {
-            Finding::new(condition::PROGRESSING, ConditionStatus::False, "Steady", "nothing is being changed")
+            Finding::new(condition::PROGRESSING, ConditionStatus::False, "Steady", "no change is in progress")
         }
     }
 }
@@ -279,7 +282,7 @@ fn membership_healthy(cluster: &ValidatedCluster, membership: &Membership) -> Fi
     let finding =
         |status, reason, message: &str| Finding::new(condition::MEMBERSHIP_HEALTHY, status, reason, message);
     if !cluster.has_leases() {
-        return finding(ConditionStatus::True, "SingleBroker", "one broker owns everything");
+        return finding(ConditionStatus::True, "SingleBroker", "the single broker owns all partition groups");
     }
     let serving = |pod: &String| {
         membership.members.get(pod).and_then(|member| member.state.as_deref()) == Some("Serving")
@@ -296,7 +299,11 @@ fn membership_healthy(cluster: &ValidatedCluster, membership: &Membership) -> Fi
     if unowned > 0 {
         return finding(ConditionStatus::False, "UnownedGroups", "some partition groups have no owner");
     }
-    finding(ConditionStatus::True, "AllServing", "every broker serves and every partition group has an owner")
+    finding(
+        ConditionStatus::True,
+        "AllServing",
+        "all brokers are serving and all partition groups have an owner",
+    )
 }
 
 /// Degraded is for problems that a change under way does not solve. `problems`: reasons and messages, the cause first.
@@ -322,7 +329,7 @@ fn degraded(
     if !progressing.holds() && !membership.holds() {
         return finding(membership.reason, &membership.message);
     }
-    Finding::new(condition::DEGRADED, ConditionStatus::False, "Healthy", "nothing needs attention")
+    Finding::new(condition::DEGRADED, ConditionStatus::False, "Healthy", "no known problems")
 }
 
 fn ready(
@@ -369,6 +376,6 @@ fn paused(cluster: &ValidatedCluster) -> Finding {
     if cluster.paused {
         Finding::new(condition::PAUSED, ConditionStatus::True, "Paused", PAUSED)
     } else {
-        Finding::new(condition::PAUSED, ConditionStatus::False, "NotPaused", "changes are applied")
+        Finding::new(condition::PAUSED, ConditionStatus::False, "NotPaused", "reconciliation is active")
     }
 }

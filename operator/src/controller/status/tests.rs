@@ -110,7 +110,7 @@ fn one_replica_in_kafka_is_said_to_be_not_power_loss_durable() {
 
     let status = status(&cluster, &observed);
 
-    assert!(condition_of(&status, condition::TOPICS_READY).message.contains("not power-loss durable"));
+    assert!(condition_of(&status, condition::TOPICS_READY).message.contains("a power failure can lose"));
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_stream_is_ready_and_its_topic_goes_only_when_all_members_have_the_revision(
     let mut world = World::new();
 
     let added = world.set(&["chat"]).released.revision;
-    assert_eq!(message(&world.announce(2, added)), "waits for demo-2");
+    assert_eq!(message(&world.announce(2, added)), "waiting for demo-2");
     assert_eq!(world.announce(3, added).statuses[0].ready, Some(true));
 
     let removed = world.set(&[]).released.revision;
@@ -127,7 +127,7 @@ fn a_lost_topic_is_told_and_not_made_again_and_holds_up_no_other_stream() {
 
     let plan = world.set(&["chat", "push"]);
 
-    assert!(message(&plan).contains("has disappeared") && !world.topics.contains_key(CHAT));
+    assert!(message(&plan).contains("no longer exists") && !world.topics.contains_key(CHAT));
     assert!(plan.released.get("push").is_some());
 }
 
@@ -178,7 +178,7 @@ fn a_change_of_what_is_fixed_and_a_foreign_config_map_are_refused() {
     world.resource.spec.streams[0].partitions = 2;
     assert!(world.pass().unwrap_err().to_string().contains("streams[chat].partitions"));
     world.observed.access.config_maps.insert("demo-streams".to_owned(), ConfigMap::default());
-    assert!(world.pass().unwrap_err().to_string().contains("demo-streams is not part of this cluster"));
+    assert!(world.pass().unwrap_err().to_string().contains("demo-streams belongs to something else"));
 }
 
 #[test]

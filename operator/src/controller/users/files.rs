@@ -98,10 +98,12 @@ impl<'a> Reader<'a> {
         let Some(first) = self.read(&tls.certificate_file, |_, bytes| certificate(bytes)) else { return };
         self.read(&tls.key_file, |_, bytes| {
             let key = PrivateKeyDer::from_pem_slice(decode(bytes)?.as_bytes());
-            let key = key.map_err(|_| "it has no private key in PEM format")?;
+            let key = key.map_err(|_| "no private key in PEM format found")?;
             // Other errors are left to the brokers, which may take certificates that this check cannot read.
             match CertifiedKey::from_der(vec![first], key, &rustls::crypto::ring::default_provider()) {
-                Err(rustls::Error::InconsistentKeys(_)) => Err("it is not the key of the certificate".into()),
+                Err(rustls::Error::InconsistentKeys(_)) => {
+                    Err("the private key does not match the certificate".into())
+                }
                 Ok(_) | Err(_) => Ok(()),
             }
         });
@@ -110,5 +112,5 @@ impl<'a> Reader<'a> {
 
 fn certificate(bytes: &[u8]) -> Result<CertificateDer<'static>, Fault> {
     CertificateDer::from_pem_slice(decode(bytes)?.as_bytes())
-        .map_err(|_| "it has no certificate in PEM format".into())
+        .map_err(|_| "no certificate in PEM format found".into())
 }

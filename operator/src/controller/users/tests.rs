@@ -157,12 +157,12 @@ fn a_bad_user_is_told_why_and_changes_no_file() {
         (allowing("a\u{FEFF}"), "SpecInvalid"),
         (json!({"rules": [{"topics": ["a"]}]}), "exactly one of allow and deny"),
         (json!({"rules": [{"allow": ["all"], "addresses": ["here"]}]}), "'here' is not an IP address"),
-        (json!({"rules": [{"allow": ["all"], "listeners": ["web"]}]}), "no listener web"),
-        (json!({"username": "a\nb"}), "no control characters"),
-        (json!({"username": "good"}), "taken by MqttUser good"),
-        (json!({"username": "good", "external": true}), "taken by MqttUser good"),
-        (json!({"username": "default"}), "taken by the cluster's generated user"),
-        (json!({}), "Secret bad-mqtt was not made for this user"),
+        (json!({"rules": [{"allow": ["all"], "listeners": ["web"]}]}), "unknown listener web"),
+        (json!({"username": "a\nb"}), "must not contain control characters"),
+        (json!({"username": "good"}), "already used by MqttUser good"),
+        (json!({"username": "good", "external": true}), "already used by MqttUser good"),
+        (json!({"username": "default"}), "already used by the cluster's generated user"),
+        (json!({}), "Secret bad-mqtt is not owned by this MqttUser"),
         (json!({"passwordFrom": {"secretName": "none"}}), "Secret none does not exist"),
         (json!({"passwordFrom": {"secretName": "bad-mqtt", "key": "pin"}}), "Secret bad-mqtt has no key pin"),
         (json!({"passwordFrom": {"secretName": "bad-mqtt"}}), "1 to 65535 bytes"),
@@ -244,7 +244,7 @@ fn the_file_of_users_changes_nothing_for_tokens_and_for_rules_of_other_sources()
     world.pass();
 
     assert_eq!(world.cluster.config.acl, Acl::default());
-    assert!(world.status("bound").contains("set its acl.otherwise"));
+    assert!(world.status("bound").contains("set acl.otherwise"));
     let otherwise = |auth| cluster(json!({"auth": auth})).config.acl.otherwise;
     let file = json!({"secretName": "files", "key": "file"});
     assert_eq!(otherwise(json!({"mosquitto": {"aclFile": file}})), None);
@@ -269,9 +269,9 @@ fn a_missing_or_broken_file_is_named_and_not_quoted() {
         [
             "ConfigMap rules does not exist",
             "Secret files has no key absent",
-            "plain of Secret files: line 1 does not fit a file of rules",
+            "plain of Secret files: invalid ACL file syntax at line 1",
             "plain of Secret files: line 1: the password is not hashed, or the hash format is not supported",
-            "tls.key of Secret tls: it is not the key of the certificate",
+            "tls.key of Secret tls: the private key does not match the certificate",
         ]
     );
 }
