@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tidemill-crds
-description: The custom resource definitions of Tidemill. Install and upgrade it before the chart tidemill.
+description: The CustomResourceDefinitions of Tidemill. Install and upgrade this chart before the tidemill chart.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

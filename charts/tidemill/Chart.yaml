@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tidemill
-description: The Tidemill operator, which runs distributed MQTT brokers. Needs the chart tidemill-crds.
+description: The Tidemill operator, which runs distributed MQTT brokers. Requires the tidemill-crds chart.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

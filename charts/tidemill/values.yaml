@@ -1,29 +1,32 @@
-# Image of the operator.
+# Container image of the operator.
 image:
   repository: tidemill/operator
   # Default: the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 
-# Image of the brokers of clusters that name none. Such a cluster keeps the image it was created with.
+# Broker image for new clusters that do not set spec.image. Changing this value does not upgrade existing clusters.
 # Default: tidemill/broker with the chart's appVersion.
 brokerImage: ""
 
-# Secrets with credentials for the operator's image, as in `[{name: registry}]`. Broker pods use spec.pod.imagePullSecrets
-# of their MqttCluster.
+# Pull secrets for the operator image, such as `[{name: registry}]`.
+# For the broker image, set spec.pod.imagePullSecrets in the MqttCluster.
 imagePullSecrets: []
 
-# Volume types that spec.pod.volumes may use besides configMap, secret, emptyDir and downwardAPI, such as csi or projected.
-# Every user who may write an MqttCluster can then mount them. hostPath gives these users access to the nodes.
+# Additional volume types to allow in spec.pod.volumes, such as csi or projected.
+# The types configMap, secret, emptyDir and downwardAPI are always allowed.
+# Every user who may write an MqttCluster can mount the allowed types. hostPath gives these users access to the nodes.
 extraVolumeTypes: []
 
-# Namespaces whose MqttClusters are reconciled. Empty: all of them, with a ClusterRole, which lets the operator read and
-# write every Secret of the Kubernetes cluster (it keeps certificates in them). Name the namespaces to have a Role in each.
+# Namespaces that the operator watches. The chart creates a Role in each of them.
+# An empty list selects all namespaces and creates a ClusterRole. The operator stores certificates in Secrets, so the
+# ClusterRole lets it read and write every Secret in the Kubernetes cluster.
 watchNamespaces: []
 
-# What the operator writes to its log, as `TIDEMILL_LOG` takes it.
+# Log level or log filter of the operator, such as info or debug. It sets the environment variable TIDEMILL_LOG.
 logLevel: info
 
+# CPU and memory of the operator container.
 resources:
   requests:
     cpu: 50m
@@ -31,24 +34,25 @@ resources:
   limits:
     memory: 256Mi
 
+# Scheduling and metadata of the operator pod. For broker pods, set spec.pod in the MqttCluster.
 nodeSelector: {}
 tolerations: []
 affinity: {}
 podAnnotations: {}
 podLabels: {}
 
-# Names instead of the derived ones.
+# Overrides for the generated names of the chart's resources.
 nameOverride: ""
 fullnameOverride: ""
 
 serviceAccount:
-  # Make a ServiceAccount. Without it, name one that exists.
+  # Create the operator's ServiceAccount. If false, set name to an existing ServiceAccount.
   create: true
   name: ""
   annotations: {}
 
 rbac:
-  # Make the (Cluster)Roles and their bindings.
+  # Create the Roles or ClusterRoles and their bindings.
   create: true
-  # Let the built-in roles view, edit and admin see and change MqttClusters and MqttUsers.
+  # Extend the built-in roles: view can read MqttClusters and MqttUsers, and edit and admin can also change them.
   aggregate: true

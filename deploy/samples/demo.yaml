@@ -1,4 +1,5 @@
-# Three brokers on a Kafka of one node, as `make demo` starts it. One replica of each topic is not power-loss durable.
+# Three brokers on the single-node Kafka that `make demo` starts.
+# With a replication factor of 1, a power failure can lose acknowledged messages.
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttCluster
 metadata:

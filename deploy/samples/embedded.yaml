@@ -1,4 +1,4 @@
-# One broker that keeps everything on its own volume; it needs no Kafka.
+# A single broker that stores messages and state on a persistent volume. It does not need Kafka.
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttCluster
 metadata:

@@ -1,4 +1,5 @@
-# Devices log in by certificates, everybody else as an MqttUser. Needs the Secret demo-tls and the ConfigMap devices-ca.
+# Devices authenticate with client certificates. All other clients authenticate as an MqttUser.
+# Requires the Secret demo-tls and the ConfigMap devices-ca.
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttCluster
 metadata:

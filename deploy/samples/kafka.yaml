@@ -1,8 +1,9 @@
-# A small Kafka of three nodes for clusters that have none yet: `kubectl apply -f kafka.yaml`, then
-# `bootstrapServers: kafka.kafka.svc:9092`. One node may fail, or be replaced, without anybody noticing.
+# A small Kafka cluster of three nodes. It stays available while one node fails or is replaced.
+# Run `kubectl apply -f kafka.yaml`, and set `bootstrapServers: kafka.kafka.svc:9092` in the MqttCluster.
 #
-# It asks for 1 GiB of memory and half a core for each node, and for a volume of 20 GiB from the default storage class. It
-# has neither encryption nor passwords: whoever reaches it reads and writes everything, so keep it inside.
+# Each node requests 1 GiB of memory, half a core, and a 20 GiB volume from the default StorageClass.
+# There is no encryption or authentication, so any client that can connect can read and write all topics.
+# Do not expose it outside the Kubernetes cluster.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -22,7 +23,7 @@ data:
     listeners=CLIENTS://:9092,CONTROLLER://:9093
     listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT
     log.dirs=/var/lib/kafka/data/log
-    # What one node has acknowledged, another one has too.
+    # Every acknowledged record is on at least two nodes.
     default.replication.factor=3
     min.insync.replicas=2
     offsets.topic.replication.factor=3
@@ -30,11 +31,11 @@ data:
     transaction.state.log.min.isr=2
     unclean.leader.election.enable=false
     auto.create.topics.enable=false
-    # Few, because nobody else uses this Kafka.
+    # Few partitions are enough, because only Tidemill uses this Kafka cluster.
     offsets.topic.num.partitions=4
     transaction.state.log.num.partitions=16
 ---
-# The names of the nodes, also of those that are starting: they need each other to become ready.
+# DNS names of the nodes. Unready nodes are included, because the nodes must connect to each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,7 +52,7 @@ spec:
     - name: controller
       port: 9093
 ---
-# Where clients begin. Any node tells them the names of all.
+# The bootstrap Service. Any node returns the addresses of all nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,7 +84,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: kafka-nodes
-  # Two nodes are needed before any is ready.
+  # No node becomes ready until two are running.
   podManagementPolicy: Parallel
   # A restarted node catches up before the next one restarts.
   minReadySeconds: 30
@@ -95,7 +96,7 @@ spec:
       labels:
         app.kubernetes.io/name: kafka
     spec:
-      # Otherwise Kubernetes sets variables such as KAFKA_PORT, which Kafka's scripts take for their own.
+      # Otherwise Kubernetes sets variables such as KAFKA_PORT, which Kafka's scripts read as configuration.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 120
@@ -107,7 +108,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # All nodes on one machine would fail together.
+      # Spread the pods, so that the failure of one Kubernetes node does not stop all of them.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -137,7 +138,7 @@ spec:
               containerPort: 9092
             - name: controller
               containerPort: 9093
-          # A node opens this port when it has joined the others.
+          # A node opens this port after it has joined the Kafka cluster.
           readinessProbe:
             tcpSocket:
               port: clients

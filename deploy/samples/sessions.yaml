@@ -1,4 +1,4 @@
-# Three brokers for devices that are often away: what may wait for each of them, and what becomes of the rest.
+# Three brokers for devices that are often offline, with queue limits and dead letters.
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttCluster
 metadata:
@@ -13,10 +13,10 @@ spec:
       messages: 20000
       bytes: 67108864
       ageSecs: 604800
-      # Subscribe to $dead/# to see what was given up.
+      # Subscribe to $dead/# to receive the messages that exceed the limits.
       policy: deadLetter
     maxDeliveries: 10
-    # Many devices come back at once after an outage; what is published meanwhile does not wait for them.
+    # Limit the backlog replay rate, so that new messages are not delayed when many devices reconnect after an outage.
     replayPerSession: 500
     replayTotal: 20000
   auth:

@@ -1,6 +1,7 @@
-# Two streams: a chat whose old messages move to a bucket, and notifications that are offered three times.
+# Two streams. The stream chat archives old messages to S3. The stream push delivers each message at most three times.
+# Create the Secret for the archive first:
 #   kubectl create secret generic bucket --from-file=credentials
-# The file has the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=….
+# The file credentials contains the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=….
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttCluster
 metadata:

@@ -1,4 +1,4 @@
-# A user of the cluster in internet.yaml. Its password is generated into the Secret pump-7-mqtt.
+# A user of the cluster in internet.yaml. The operator generates its password in the Secret pump-7-mqtt.
 apiVersion: tidemill.dev/v1alpha1
 kind: MqttUser
 metadata:

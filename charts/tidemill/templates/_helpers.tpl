@@ -33,12 +33,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if .Values.serviceAccount.create }}
 {{- default (include "tidemill.fullname" .) .Values.serviceAccount.name }}
 {{- else }}
-{{- required "serviceAccount.name is needed when serviceAccount.create is false" .Values.serviceAccount.name }}
+{{- required "serviceAccount.name is required when serviceAccount.create is false" .Values.serviceAccount.name }}
 {{- end }}
 {{- end }}
 
-{{/* What the operator may do where it reconciles. It includes what it grants to brokers, or the API server would refuse
-the grant: get, list, watch and update of leases, and get, list and watch of pods. */}}
+{{/* The operator's permissions in the watched namespaces. The API server lets it grant only permissions that it holds,
+so they include those of the brokers: get, list, watch and update on leases, and get, list and watch on pods. */}}
 {{- define "tidemill.rules" -}}
 - apiGroups: [tidemill.dev]
   resources: [mqttclusters, mqttusers]
@@ -46,7 +46,7 @@ the grant: get, list, watch and update of leases, and get, list and watch of pod
 - apiGroups: [tidemill.dev]
   resources: [mqttclusters/status, mqttusers/status]
   verbs: [get, patch, update]
-# An owner reference that blocks deletion asks for this right where the API server checks it.
+# Some API servers require this permission to set blockOwnerDeletion in an owner reference.
 - apiGroups: [tidemill.dev]
   resources: [mqttclusters/finalizers]
   verbs: [update]

@@ -6,8 +6,8 @@ metadata:
   labels:
     {{- include "tidemill.labels" . | nindent 4 }}
 spec:
-  # One operator at a time: it has no leader election yet, so the old pod stops before the new one starts. Brokers do not
-  # need the operator to serve.
+  # The operator has no leader election, so the old pod must stop before the new one starts.
+  # Brokers keep serving clients while the operator is unavailable.
   replicas: 1
   strategy:
     type: Recreate
@@ -33,7 +33,7 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
-        {{- /* OpenShift gives each pod a user id and admits none that asks for one. */}}
+        {{- /* OpenShift assigns each pod a user ID and rejects pods that request one. */}}
         {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
         runAsUser: 65532
         runAsGroup: 65532
