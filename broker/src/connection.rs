@@ -27,7 +27,7 @@ pub use threads::{ConnectionThreads, default_count};
 
 use crate::access::LoginEnd;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
-use crate::metrics::{ClosedBy, Visitor};
+use crate::metrics::{ClosedBy, Visitor, reason_label};
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
@@ -210,8 +210,8 @@ impl Connection {
     fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
         let (kind, usual) = match reason {
             CloseReason::ClientDisconnect(_) => return,
-            CloseReason::ConnectionLost => ("connection lost", Some("it ended without DISCONNECT".into())),
-            CloseReason::Broker(code) => (code.name(), reason_string(Answer::Disconnect, code)),
+            CloseReason::ConnectionLost => ("connection_lost", Some("it ended without DISCONNECT".into())),
+            CloseReason::Broker(code) => (reason_label(code), reason_string(Answer::Disconnect, code)),
         };
         let request = &self.registered.request;
         let visitor = Visitor {

@@ -1,9 +1,11 @@
 //! What this broker counts, in the names that `/metrics` shows. Cheap to clone.
 
 mod doors;
+mod reason_label;
 mod totals;
 
 pub use doors::{DoorMetrics, Visitor, shortened};
+pub use reason_label::reason_label;
 pub use totals::{SessionTotals, Totals};
 
 use prometheus::{

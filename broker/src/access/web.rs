@@ -92,6 +92,6 @@ impl Web {
     }
 }
 
-fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| explained(&error), root_cause)
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    error.source().map_or_else(|| explained(error), root_cause)
 }

@@ -8,7 +8,7 @@ use super::rights::judge_resumed;
 use super::{Origin, Services};
 use crate::access::{Certificate, Credentials, Gate, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
-use crate::metrics::Visitor;
+use crate::metrics::{Visitor, reason_label};
 use crate::owner::OwnerSideExt;
 use crate::registry::{Registered, TakenOver};
 use bytestring::ByteString;
@@ -202,7 +202,7 @@ impl Handshake<'_> {
     /// The user name is not logged: it may be a token, or a password in the wrong field.
     fn refuse(&self, error: &HandshakeError, codec: &Codec, client_id: Option<&str>) {
         if self.wait.refusal().is_none() && !matches!(error, HandshakeError::Silent) {
-            let reason = error.reason().map_or("connection lost", ReasonCode::name);
+            let reason = error.reason().map_or("connection_lost", reason_label);
             self.services.metrics.doors().refused(
                 Visitor { client_id, ..self.origin.visitor() },
                 reason,

@@ -39,12 +39,13 @@ impl Limit {
         }
     }
 
-    fn name(self) -> &'static str {
+    /// The value of the `reason` label.
+    fn label(self) -> &'static str {
         match self {
-            Self::Connections => "connection limit",
-            Self::Rate => "connection rate limit",
-            Self::Pending => "pending limit",
-            Self::Memory => "memory limit",
+            Self::Connections => "connection_limit",
+            Self::Rate => "connection_rate_limit",
+            Self::Pending => "pending_limit",
+            Self::Memory => "memory_limit",
         }
     }
 }
@@ -120,7 +121,7 @@ impl Lobby {
                 .map(|_| Limit::Rate)
         };
         let count = |origin: &Origin, limit: Limit| {
-            self.services.metrics.doors().refused(origin.visitor(), limit.name(), &limit)
+            self.services.metrics.doors().refused(origin.visitor(), limit.label(), &limit)
         };
         let (stage, wait) = if let Some(limit) = limit {
             count(origin, limit);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,12 +114,10 @@ pub(super) fn trimmed(body: &[u8]) -> &[u8] {
 /// An empty body is an empty object.
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     let body = Some(trimmed(body)).filter(|body| !body.is_empty()).unwrap_or(b"{}");
+    IS_LIST_TOO_LONG.set(false);
     serde_json::from_slice(body).map_err(|error| {
-        let status = if error.to_string().starts_with(TOO_LONG) {
-            StatusCode::PAYLOAD_TOO_LARGE
-        } else {
-            StatusCode::BAD_REQUEST
-        };
+        let status =
+            if IS_LIST_TOO_LONG.get() { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST };
         // Following the path is slower, so it is done only to name the field.
         match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(body)) {
             Err(located) if error.is_data() => Failure::new(status, located),
@@ -127,7 +126,11 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     })
 }
 
-const TOO_LONG: &str = "too many entries";
+thread_local! {
+    /// Whether an [`AtMost`] exceeded its limit during the current call of [`parse`]. A serde error can carry only text,
+    /// so the cause is recorded here. Parsing is synchronous and stays on one thread.
+    static IS_LIST_TOO_LONG: Cell<bool> = const { Cell::new(false) };
+}
 
 /// A list that is refused at its first entry beyond `MAX`: a short entry takes far more memory than JSON.
 pub(super) struct AtMost<T, const MAX: usize>(pub(super) Vec<T>);
@@ -135,7 +138,8 @@ pub(super) struct AtMost<T, const MAX: usize>(pub(super) Vec<T>);
 impl<T, const MAX: usize> AtMost<T, MAX> {
     pub(super) fn push<E: Error>(&mut self, entry: T) -> Result<(), E> {
         if self.0.len() == MAX {
-            return Err(E::custom(format!("{TOO_LONG}, expected at most {MAX}")));
+            IS_LIST_TOO_LONG.set(true);
+            return Err(E::custom(format!("too many entries, expected at most {MAX}")));
         }
         self.0.push(entry);
         Ok(())
@@ -182,6 +186,17 @@ mod tests {
 
         assert_eq!([shares[0].0, shares[999].0], [crate::streams::calls::ANSWER_BYTES_MAX, FREE_BYTES]);
         assert!(shares.iter().map(|(bytes, _)| bytes - FREE_BYTES).sum::<usize>() <= TOTAL_BYTES_MAX);
+    }
+
+    #[test]
+    fn only_a_list_above_its_limit_is_rejected_with_413() {
+        let status = |body: &str| {
+            parse::<AtMost<u8, 2>>(body.as_bytes()).err().map(|failure| failure.into_response().status())
+        };
+
+        assert_eq!(status("[1, 2]"), None);
+        assert_eq!(status("[1, 2, 3]"), Some(StatusCode::PAYLOAD_TOO_LARGE));
+        assert_eq!(status("[1, true]"), Some(StatusCode::BAD_REQUEST));
     }
 
     #[tokio::test]

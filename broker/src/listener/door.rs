@@ -119,9 +119,9 @@ impl Door {
     fn report(&self, error: &GreetingError, origin: &Origin, wait: &Wait) {
         let reason = match error {
             GreetingError::Silent | GreetingError::Upgrade(UpgradeError::Silent) => return,
-            GreetingError::Proxy(_) => "proxy header",
-            GreetingError::Tls(_) => "tls handshake",
-            GreetingError::Upgrade(_) => "websocket upgrade",
+            GreetingError::Proxy(_) => "proxy_header",
+            GreetingError::Tls(_) => "tls_handshake",
+            GreetingError::Upgrade(_) => "websocket_upgrade",
         };
         if wait.refusal().is_none() {
             self.metrics.doors().refused(origin.visitor(), reason, error);

@@ -129,7 +129,7 @@ impl Desk {
     /// The headers that let the page of a request, if it has one, read the answer.
     fn admit_page(&self, headers: &HeaderMap) -> Result<HeaderMap, Failure> {
         let forbidden = |detail: &str| {
-            self.api.services.metrics.doors().refused(self.origin.visitor(), "web page", &detail);
+            self.api.services.metrics.doors().refused(self.origin.visitor(), "web_page", &detail);
             Err(Failure::new(StatusCode::FORBIDDEN, detail))
         };
         let (pages, host) = (&self.door.upgrade.pages, headers.get(header::HOST).map(text));

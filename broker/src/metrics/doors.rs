@@ -74,6 +74,7 @@ impl DoorMetrics {
         })
     }
 
+    /// Counts and logs a rejected connection. `reason` is the exact label value.
     pub fn refused(&self, visitor: Visitor<'_>, reason: &'static str, detail: &dyn Display) {
         self.refused.inc();
         self.tell(&self.refusals, "client refused", visitor, reason, detail);
@@ -85,7 +86,7 @@ impl DoorMetrics {
         self.refusals.with_label_values(&["timeout"]).inc();
     }
 
-    /// A connection has ended without a DISCONNECT of its client.
+    /// A connection has ended without a DISCONNECT of its client. `reason` is the exact label value.
     pub fn closed(&self, visitor: Visitor<'_>, reason: &'static str, detail: &dyn Display) {
         self.tell(&self.disconnects, "client closed", visitor, reason, detail);
     }
@@ -115,12 +116,11 @@ impl DoorMetrics {
         counts: &IntCounterVec,
         event: &str,
         visitor: Visitor<'_>,
-        kind: &'static str,
+        reason: &'static str,
         detail: &dyn Display,
     ) {
-        let reason = kind.to_lowercase().replace(' ', "_");
-        counts.with_label_values(&[&reason]).inc();
-        if let Some(left_out) = self.take_line(kind) {
+        counts.with_label_values(&[reason]).inc();
+        if let Some(left_out) = self.take_line(reason) {
             let Visitor { address, listener, client_id, user } = visitor;
             let (client_id, user, detail) =
                 (client_id.map(shortened), user.map(shortened), detail.to_string());

@@ -1,20 +1,62 @@
-//! The usual causes behind errors of TLS. They reach us inside of other errors, so they are known by their text.
+//! Hints about the usual causes of TLS errors.
 
-const HINTS: [(&str, &str); 5] = [
-    ("CaUsedAsEndEntity", "the certificate is that of an authority (CA:TRUE); issue one with it"),
-    ("InvalidContentType", "the other side does not speak TLS"),
-    ("alert: UnknownCA", "the other side does not trust the authority of this broker's certificate"),
-    ("alert: CertificateUnknown", "the other side does not trust this broker's certificate"),
-    (
-        "alert: InternalError",
-        "mosquitto's clients say so if the host that they call is not named in the certificate",
-    ),
-];
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use std::error::Error;
+use std::io;
 
-pub(crate) fn explained(error: &dyn std::fmt::Display) -> String {
-    let text = error.to_string();
-    match HINTS.iter().find(|(sign, _)| text.contains(sign)) {
-        Some((_, hint)) => format!("{text}: {hint}"),
-        None => text,
+/// The text of `error`, followed by a hint if it is a TLS error with a known cause.
+pub(crate) fn explained(error: &(dyn Error + 'static)) -> String {
+    match tls_error(error).and_then(hint_for) {
+        Some(hint) => format!("{error}: {hint}"),
+        None => error.to_string(),
+    }
+}
+
+/// Unwraps the I/O errors around a TLS error. `io::Error::source` skips the wrapped error, so this uses `get_ref`.
+fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    match error.downcast_ref::<io::Error>() {
+        Some(wrapper) => wrapper.get_ref().and_then(|inner| tls_error(inner)),
+        None => error.downcast_ref::<rustls::Error>(),
+    }
+}
+
+fn hint_for(error: &rustls::Error) -> Option<&'static str> {
+    if let rustls::Error::InvalidCertificate(CertificateError::Other(cause)) = error {
+        // rustls does not export the error type of webpki, so the variant is identified by its name.
+        let is_ca = format!("{cause:?}").contains("CaUsedAsEndEntity");
+        return is_ca.then_some("the certificate is that of an authority (CA:TRUE); issue one with it");
+    }
+    let hints = [
+        (
+            rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType),
+            "the other side does not speak TLS",
+        ),
+        (
+            rustls::Error::AlertReceived(AlertDescription::UnknownCA),
+            "the other side does not trust the authority of this broker's certificate",
+        ),
+        (
+            rustls::Error::AlertReceived(AlertDescription::CertificateUnknown),
+            "the other side does not trust this broker's certificate",
+        ),
+        (
+            rustls::Error::AlertReceived(AlertDescription::InternalError),
+            "mosquitto's clients say so if the host that they call is not named in the certificate",
+        ),
+    ];
+    hints.into_iter().find_map(|(known, hint)| (known == *error).then_some(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tls_error_inside_io_errors_gets_its_hint() {
+        let alert = rustls::Error::AlertReceived(AlertDescription::UnknownCA);
+        let expected = format!("{alert}: {}", hint_for(&alert).unwrap());
+
+        assert_eq!(explained(&io::Error::other(io::Error::other(alert))), expected);
+        assert_eq!(explained(&io::Error::other("alert: UnknownCA")), "alert: UnknownCA");
     }
 }

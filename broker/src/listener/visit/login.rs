@@ -3,6 +3,7 @@
 use crate::access::{Certificate, Credentials, Gate, Guard, LoginError};
 use crate::connection::{Origin, Services};
 use crate::http::{Caller, Failure};
+use crate::metrics::reason_label;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::net::IpAddr;
@@ -46,7 +47,7 @@ impl Login {
         });
         if !is_same || self.caller.check_login().is_err() {
             let report = |error: &LoginError| {
-                services.metrics.doors().refused(origin.visitor(), error.reason().name(), error)
+                services.metrics.doors().refused(origin.visitor(), reason_label(error.reason()), error)
             };
             self.caller.guard =
                 Box::pin(self.log_in(&services.gate, origin, authorization)).await.inspect_err(report)?;
