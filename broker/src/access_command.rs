@@ -26,15 +26,15 @@ pub enum CommandError {
     Topic(#[from] TopicError),
     #[error("{0}")]
     Usage(&'static str),
-    #[error("standard input or output")]
+    #[error("cannot read standard input or write standard output")]
     Terminal(#[from] io::Error),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Passwd {
-    /// The password file; it is made if it is missing.
+    /// The password file. It is created if it does not exist.
     file: PathBuf,
-    /// The user name.
+    /// The username.
     user: String,
     /// Remove the user.
     #[arg(long)]
@@ -48,12 +48,12 @@ impl Passwd {
     pub fn run(&self) -> Result<(), CommandError> {
         if !password_file::takes_name(&self.user) {
             return Err(CommandError::Usage(
-                "a user name has no # in front, no space at its ends and no control character",
+                "a username must not start with #, start or end with a space, or contain control characters",
             ));
         }
         let hash = if self.delete { None } else { Some(ask_for_hash()?) };
         let failed =
-            |error: io::Error| FileError::new(&self.file, format_args!("it cannot be written: {error}"));
+            |error: io::Error| FileError::new(&self.file, format_args!("cannot write the file: {error}"));
         let path =
             fs::canonicalize(&self.file).or_else(|_| std::path::absolute(&self.file)).map_err(failed)?;
         // Commands that run at the same time take turns.
@@ -62,7 +62,7 @@ impl Passwd {
         let former = if path.try_exists().map_err(failed)? { read_text(&self.file)? } else { String::new() };
         let text = password_file::with_user(&former, &self.user, hash.as_deref());
         if self.delete && text.lines().eq(former.lines()) {
-            return Err(FileError::new(&self.file, format_args!("there is no user {:?}", self.user)).into());
+            return Err(FileError::new(&self.file, format_args!("user {:?} not found", self.user)).into());
         }
         password_file::parse(&text).map_err(|error| FileError::new(&self.file, error))?;
         // A running broker rejects an empty file.
@@ -75,8 +75,8 @@ impl Passwd {
 fn ask_for_hash() -> Result<String, CommandError> {
     let password = if io::stdin().is_terminal() {
         let password = rpassword::prompt_password("Password: ")?;
-        if rpassword::prompt_password("Again: ")? != password {
-            return Err(CommandError::Usage("the two passwords differ"));
+        if rpassword::prompt_password("Repeat password: ")? != password {
+            return Err(CommandError::Usage("the passwords do not match"));
         }
         password
     } else {
@@ -86,7 +86,7 @@ fn ask_for_hash() -> Result<String, CommandError> {
         return Err(CommandError::Usage("the password is empty"));
     }
     let salt = ring::rand::generate(&SystemRandom::new())
-        .map_err(|_| CommandError::Usage("the system has no random bytes"))?;
+        .map_err(|_| CommandError::Usage("the system random number generator failed"))?;
     Ok(hash::hash_chosen(password.as_bytes(), &salt.expose()))
 }
 
@@ -109,25 +109,25 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct CheckAcl {
-    /// The user name, or `anonymous`.
+    /// The username, or `anonymous`.
     user: String,
     /// The client id.
     client: String,
-    /// `read` is subscribe and receive.
+    /// The action to check. `read` checks both subscribe and receive. `write` is the same as publish.
     #[arg(value_parser = ["publish", "subscribe", "receive", "read", "write"])]
     action: String,
-    /// A topic, or the filter of a subscription.
+    /// The topic name, or the topic filter of a subscription.
     topic: String,
-    /// Where the client connects from.
+    /// The client's IP address.
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
-    /// The listener that it connects to.
+    /// The listener that the client connects to.
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
     /// QoS of the message or the subscription.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
-    /// The message is published with the retain flag.
+    /// Check a publish with the retain flag set.
     #[arg(long)]
     retain: bool,
 }
@@ -141,7 +141,7 @@ impl CheckAcl {
     pub fn run(&self, config: &Config, output: &mut impl Write) -> Result<bool, CommandError> {
         if rule_files::paths(config).is_empty() {
             return Err(CommandError::Usage(
-                "there are no rules: name them with --config FILE or --set acl.files=FILE",
+                "no ACL rules are configured; use --config FILE or --set acl.files=FILE",
             ));
         }
         let policy = rule_files::read(config)?;
@@ -174,10 +174,10 @@ impl CheckAcl {
             is_allowed &= verdict.is_allowed;
         }
         if !is_allowed && config.acl.mode == AclMode::Report {
-            writeln!(output, "with acl.mode: report, the broker lets it through")?;
+            writeln!(output, "acl.mode is report, so the broker allows the request")?;
         }
         expectation::check_with_streams(&policy, &config.streams)
-            .map_err(|unmet| FileError::new("a broker does not take these rules", unmet))?;
+            .map_err(|unmet| FileError::new("a broker would reject these rules", unmet))?;
         Ok(is_allowed)
     }
 }

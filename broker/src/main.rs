@@ -36,35 +36,36 @@ struct CommandLine {
 enum Command {
     /// Run the broker (the default).
     Serve(Serve),
-    /// Set the password of a user in a password file. It is asked for, or read from standard input.
+    /// Set a user's password in a password file. Prompts for the password, or reads it from standard input.
     Passwd(Passwd),
-    /// Say which rule decides. Exits with 0 if it allows, 1 if it denies, 2 if the rules cannot be used.
+    /// Show which ACL rule allows or denies a request. Exits with 0 if the request is allowed, 1 if it is
+    /// denied, and 2 if the rules cannot be used.
     CheckAcl {
         #[command(flatten)]
         question: CheckAcl,
         /// The broker's config file.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
-        /// One config key, such as acl.files=rules.yaml. Repeatable.
+        /// Set a config key, such as acl.files=rules.yaml. Can be repeated.
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
-    /// Check a config file, and the certificates, users and rules that it names.
+    /// Validate a config file and the certificate, user and ACL files that it references.
     CheckConfig {
         /// The config file.
         file: PathBuf,
     },
-    /// Translate the users and rights of another broker.
+    /// Convert the users and ACLs of another MQTT broker.
     Import(tidemill_import::Import),
-    /// Look at the embedded log of a broker that does not run. Exits with 0 if it is fine, 1 if something is damaged, 2
-    /// if it cannot be looked at.
+    /// Inspect the embedded log of a stopped broker. Exits with 0 if the log is intact, 1 if it is corrupt,
+    /// and 2 if it cannot be inspected.
     #[command(subcommand)]
     Log(LogCommand),
 }
 
 #[derive(Debug, Subcommand)]
 enum LogCommand {
-    /// Read everything and say what does not fit.
+    /// Verify the message log and report corruption.
     Check {
         /// Data directory.
         #[arg(long, value_name = "DIR")]
@@ -79,29 +80,30 @@ struct Dump {
     /// Data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The log of this stream, as `log check` names it, instead of that of the sessions.
+    /// Dump the log of this stream instead of the session log. Use the name that `log check` prints.
     #[arg(long, value_parser = StreamName::parse)]
     stream: Option<StreamName>,
-    /// Only records of this partition.
+    /// Print only the records of this partition.
     #[arg(long, value_name = "N")]
     partition: Option<u16>,
-    /// Only records from this offset on.
+    /// Start at this offset.
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from: u64,
-    /// At most so many records.
+    /// Maximum number of records to print.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Print payloads, too, with escapes for bytes that are not text.
+    /// Also print payloads. Non-printable bytes are escaped.
     #[arg(long)]
     payload: bool,
 }
 
 #[derive(Debug, Args)]
 struct Serve {
-    /// Config file, YAML. Flags win over it.
+    /// YAML config file. Flags override its values.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where clients connect, such as mqtt://127.0.0.1:1883, ws://[::]:8083 or http://[::]:8085; replaces the listeners of the file. Repeatable.
+    /// Listener URL, such as mqtt://127.0.0.1:1883, ws://[::]:8083 or http://[::]:8085. Replaces the
+    /// listeners in the config file. Can be repeated.
     #[arg(long, value_name = "URL")]
     listen: Vec<String>,
     /// Address of the admin port.
@@ -110,10 +112,10 @@ struct Serve {
     /// Data directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Let clients in without credentials, also beyond loopback.
+    /// Allow clients without credentials, including on non-loopback listeners.
     #[arg(long)]
     allow_anonymous: bool,
-    /// One config key, such as limits.connections=1000. Repeatable.
+    /// Set a config key, such as limits.connections=1000. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
 }
@@ -160,7 +162,7 @@ fn end_process_on_panic() {
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     log_warnings();
     app::check_files(&config_file::load(Some(file), &Overrides::default(), &Environment::read())?)?;
-    writeln!(std::io::stdout(), "{} is valid", file.display()).context("standard output")
+    writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 
 fn check_acl(question: &CheckAcl, file: Option<PathBuf>, settings: Vec<String>) -> ExitCode {
@@ -229,7 +231,7 @@ fn run(serve: Serve) -> anyhow::Result<()> {
         // Owners that load or catch up are always ready, and their turns are long. Leases and pings must not wait for 61 of them.
         runtime.event_interval(3).global_queue_interval(3);
     }
-    let runtime = runtime.enable_all().build().context("the system gives no threads")?;
+    let runtime = runtime.enable_all().build().context("cannot start the runtime threads")?;
     let outcome = runtime.block_on(serve_until_signal(&config, &environment));
     // Whatever still runs ends with the process; it must not hold it up.
     runtime.shutdown_background();
@@ -240,13 +242,13 @@ fn run(serve: Serve) -> anyhow::Result<()> {
 async fn serve_until_signal(config: &Config, environment: &Environment) -> anyhow::Result<()> {
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
-    let mut hangups = signal(SignalKind::hangup()).context("signals cannot be received")?;
+    let mut hangups = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
     let clock =
         (config.coordination == Coordination::Local).then(|| ExpiryClock::start(&config.data.directory));
     let mut running = tokio::select! {
         started = assembly::start(config, environment) => started?,
         () = signals.received() => {
-            tracing::info!("stopped before it had started");
+            tracing::info!("stopped during startup");
             return Ok(());
         }
     };
@@ -274,7 +276,7 @@ struct Signals {
 
 impl Signals {
     fn listen() -> anyhow::Result<Self> {
-        let listen = |kind| signal(kind).context("signals cannot be received");
+        let listen = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
     }
 
@@ -310,11 +312,11 @@ fn log_filter(directives: &str) -> anyhow::Result<EnvFilter> {
     let mut words = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ']', '{', '}']));
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
         anyhow::bail!(
-            "TIDEMILL_LOG: '{word}' is no level: these are off, error, warn, info, debug and trace; for a module write \
-             {word}=debug"
+            "TIDEMILL_LOG: '{word}' is not a log level; expected off, error, warn, info, debug or trace; \
+             to select a module, use {word}=debug"
         );
     }
-    EnvFilter::builder().parse(directives).context("TIDEMILL_LOG names no log lines")
+    EnvFilter::builder().parse(directives).context("TIDEMILL_LOG is not a valid log filter")
 }
 
 #[cfg(test)]
