@@ -51,7 +51,7 @@ pub type Withdrawal = Box<dyn Fn() -> Option<LoginEnd> + Send + Sync>;
 /// Why the broker closes a connection that it had let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LoginEnd {
-    #[error("the token or the login has expired")]
+    #[error("the token or login has expired")]
     Expired,
     #[error("the password was changed")]
     PasswordChanged,
@@ -59,7 +59,7 @@ pub enum LoginEnd {
     UserRemoved,
     #[error("the certificate was revoked")]
     Revoked,
-    #[error("the session has its right to a shared subscription back; connect again")]
+    #[error("the session is authorized for a shared subscription again; reconnect to resume it")]
     Rejoin,
 }
 
@@ -102,7 +102,7 @@ pub struct Credentials<'a> {
 /// A client does not get in. The words are for the log: the client learns only the code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    #[error("it has no credentials, and anonymous clients are not allowed")]
+    #[error("the client sent no credentials, and anonymous access is disabled")]
     Anonymous,
     #[error("{0}")]
     Wrong(String),
@@ -175,14 +175,17 @@ impl Gate {
         }
         let own = config.clone();
         if config.acl.mode == AclMode::Report {
-            tracing::warn!("acl.mode is report: no rule of any file, token or service refuses anything");
+            tracing::warn!(
+                "acl.mode is report: ACL rules from files, tokens and the HTTP service are not enforced"
+            );
         }
         if sources.is_empty()
             && !rule_files::paths(config).is_empty()
             && !config.listeners.0.iter().any(Listener::takes_certificates)
         {
             tracing::warn!(
-                "there is no source of users: to the rules every client is anonymous, whatever name it sends"
+                "no authentication source is configured: ACL rules treat every client as anonymous, \
+                 regardless of its username"
             );
         }
         Ok(Arc::new(Self {

@@ -55,7 +55,7 @@ use tokio::sync::watch;
 
 /// The admin port cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("admin port cannot listen on {address}")]
+#[error("cannot bind the admin port to {address}")]
 pub struct AdminError {
     pub address: String,
     /// Often another process uses the port.
@@ -207,7 +207,11 @@ async fn bind_local(admin_port: u16) -> Option<TcpListener> {
     match TcpListener::bind(address).await {
         Ok(socket) => Some(socket),
         Err(error) => {
-            tracing::warn!(port = address.1, %error, "the port for /v1 on loopback is taken; /v1 is not served");
+            tracing::warn!(
+                port = address.1,
+                %error,
+                "cannot bind the loopback port for /v1; /v1 is unavailable"
+            );
             None
         }
     }
@@ -259,12 +263,12 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
 }
 
 async fn not_found(request: axum::extract::Request) -> Response {
-    let detail = format!("there is nothing at {}", request.uri().path());
+    let detail = format!("path {} not found", request.uri().path());
     problem(StatusCode::NOT_FOUND, "not found", detail)
 }
 
 async fn wrong_method(request: axum::extract::Request) -> Response {
-    let detail = format!("{} does not take {}", request.uri().path(), request.method());
+    let detail = format!("{} does not support the method {}", request.uri().path(), request.method());
     problem(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", detail)
 }
 

@@ -53,10 +53,10 @@ pub enum StartError {
     #[error(transparent)]
     Admin(#[from] AdminError),
     /// The system provides no threads, or no random bytes.
-    #[error("the system provides no threads or no random bytes")]
+    #[error("cannot start threads or read the system random number generator")]
     Threads(#[source] io::Error),
     /// A metric is registered twice, which is a bug.
-    #[error("metrics cannot be registered")]
+    #[error("cannot register metrics")]
     Metrics(#[from] prometheus::Error),
 }
 
@@ -172,7 +172,7 @@ async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Lis
         let door = Door::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
         match Listener::bind(listener, door).await {
             Err(error) if listener.is_optional() && !listeners.is_empty() => {
-                tracing::warn!(%error, cause = %error.source, "a default listener is left out")
+                tracing::warn!(%error, cause = %error.source, "cannot bind a default listener; skipping it")
             }
             bound => listeners.push(bound?),
         }
@@ -252,8 +252,8 @@ impl Running {
             reason = self.logs.failed() => reason,
             reason = &mut self.failed => reason,
             Some(ended) = self.tasks.join_next() => match ended {
-                Ok(()) => "a task of the broker ended".to_owned(),
-                Err(error) => format!("a task of the broker failed: {error}"),
+                Ok(()) => "a broker task exited unexpectedly".to_owned(),
+                Err(error) => format!("a broker task failed: {error}"),
             },
         }
     }
@@ -271,7 +271,7 @@ impl Running {
             leave.await;
         }
         if tokio::time::timeout(LOG_WAIT, self.logs.close()).await.is_err() {
-            tracing::warn!("log did not close in time");
+            tracing::warn!("timed out closing the message log");
         }
         self.tasks.shutdown().await;
         tracing::info!("broker stopped");

@@ -280,8 +280,8 @@ fn failed(
             biased;
             reason = coordination.ended() => reason,
             Some(ended) = tasks.join_next() => match ended {
-                Ok(()) => "a task of the cluster ended".to_owned(),
-                Err(error) => format!("a task of the cluster failed: {error}"),
+                Ok(()) => "a cluster task exited unexpectedly".to_owned(),
+                Err(error) => format!("a cluster task failed: {error}"),
             },
         }
     })

@@ -24,7 +24,7 @@ impl Background {
             if cfg!(target_os = "linux")
                 && let Err(error) = rustix::process::nice(NICENESS)
             {
-                tracing::debug!(%error, "the priority of a thread cannot be lowered");
+                tracing::debug!(%error, "cannot lower the thread priority");
             }
         };
         let runtime = Builder::new_multi_thread()

@@ -115,7 +115,11 @@ impl ExpiryClock {
                 let stored =
                     tokio::task::spawn_blocking(move || write_step(&path, Step { system_ms, ahead_ms }));
                 if let Ok(Err(error)) = stored.await {
-                    tracing::error!(file = %self.path.display(), %error, "cannot store the clock step; a restart applies it");
+                    tracing::error!(
+                        file = %self.path.display(),
+                        %error,
+                        "cannot store the clock step; after a restart, the step will affect expiry"
+                    );
                 }
                 tracing::warn!(
                     ahead_secs = ahead_ms / 1_000,

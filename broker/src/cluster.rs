@@ -181,7 +181,7 @@ pub trait Coordination: Send + Sync + 'static {
 
 /// Some members have not confirmed a route in time, so nobody may be told that it is effective.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("members that did not confirm the route in time: {missing:?}")]
+#[error("these brokers did not confirm the route in time: {missing:?}")]
 pub struct GateClosed {
     /// The members that have not confirmed it.
     pub missing: Vec<MemberId>,

@@ -17,7 +17,7 @@ const KAFKA_CLIENT: &str = "kafka.client.";
 /// The config cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigFileError {
-    #[error("config file {} cannot be read", path.display())]
+    #[error("cannot read config file {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
@@ -35,7 +35,7 @@ pub enum ConfigFileError {
     )]
     Listen { url: String },
     /// The Kafka client does not know a setting, or does not take its value.
-    #[error("kafka.client: {reason} (names and values are those of librdkafka)")]
+    #[error("kafka.client: {reason} (see the librdkafka configuration properties)")]
     KafkaClient { reason: String },
     /// Keys contradict each other.
     #[error(transparent)]
@@ -225,7 +225,7 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
         None => key.split('.').collect(),
     };
     if levels.len() > KEY_LEVELS_MAX || levels.iter().any(|level| level.is_empty()) {
-        return Err(wrong("the key has an empty level or too many".to_owned()));
+        return Err(wrong("the key has an empty level or too many levels".to_owned()));
     }
     let mut place = &mut document;
     for level in levels {
@@ -238,9 +238,9 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
                 .parse::<usize>()
                 .ok()
                 .and_then(|index| items.get_mut(index))
-                .ok_or_else(|| wrong(format!("'{level}' is not an index of the list")))?,
+                .ok_or_else(|| wrong(format!("'{level}' is not a valid index for the list")))?,
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                return Err(wrong(format!("there is no key '{level}' below a plain value")));
+                return Err(wrong(format!("cannot set key '{level}' inside a scalar value")));
             }
         };
     }
@@ -309,12 +309,12 @@ mod tests {
     #[test]
     fn a_setting_that_is_no_key_is_refused() {
         for (setting, told) in [
-            ("limits.nothing=1", "there is no key limits.nothing"),
+            ("limits.nothing=1", "unknown field 'limits.nothing'"),
             ("limits", "expected KEY=VALUE"),
             ("limits..x=1", "the key has an empty level"),
-            ("limits.connections=many", "limits.connections: expected a whole number"),
+            ("limits.connections=many", "limits.connections: expected an integer"),
             ("auth.anonymous='true'", "auth.anonymous: expected true or false"),
-            ("member.x=1", "there is no key 'x'"),
+            ("member.x=1", "cannot set key 'x'"),
         ] {
             let overrides = Overrides { settings: vec![setting.into()], ..Overrides::default() };
             let error = load_text("member: a\n", &overrides).unwrap_err();

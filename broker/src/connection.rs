@@ -210,7 +210,9 @@ impl Connection {
     fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
         let (kind, usual) = match reason {
             CloseReason::ClientDisconnect(_) => return,
-            CloseReason::ConnectionLost => ("connection_lost", Some("it ended without DISCONNECT".into())),
+            CloseReason::ConnectionLost => {
+                ("connection_lost", Some("the connection closed without DISCONNECT".into()))
+            }
             CloseReason::Broker(code) => (reason_label(code), reason_string(Answer::Disconnect, code)),
         };
         let request = &self.registered.request;

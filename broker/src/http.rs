@@ -124,7 +124,7 @@ pub fn harden(mut response: Response) -> Response {
 fn check_consumer(name: &str) -> Result<(), Failure> {
     if name.starts_with(SESSION_CONSUMER) {
         return Err(Failure::invalid(format!(
-            "consumer: names that begin with {SESSION_CONSUMER} belong to MQTT sessions"
+            "consumer: names that begin with {SESSION_CONSUMER} are reserved for MQTT sessions"
         )));
     }
     if !(1..=256).contains(&name.len()) {

@@ -243,7 +243,7 @@ impl Mailbox {
         let encoder = inner.encoder;
         let chunk = inner.buffer.back();
         if let Err(error) = encoder.encode(packet, chunk.encode_into(0)) {
-            tracing::debug!(%error, "packet cannot be sent; closing connection");
+            tracing::debug!(%error, "cannot send a packet; closing connection");
             chunk.uncount(0);
             // CONNACK must be the first packet (MQTT-3.2.0-1), so without one there can be no DISCONNECT either.
             let is_first = matches!(packet, Packet::ConnAck(_));

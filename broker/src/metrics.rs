@@ -138,11 +138,11 @@ impl Metrics {
             let counters = counter_vec(&registry, name, help, "qos")?;
             Ok(["0", "1", "2"].map(|qos| counters.with_label_values(&[qos])))
         };
-        let closed = counter_vec(&registry, "connections_closed_total", "Connections that ended", "by")?;
+        let closed = counter_vec(&registry, "connections_closed_total", "Connections closed", "by")?;
         let drops = counter_vec(
             &registry,
             "messages_dropped_total",
-            "Messages that did not reach a receiver",
+            "Messages dropped before delivery to a subscriber",
             "reason",
         )?;
         let instruments = Instruments {
@@ -152,44 +152,52 @@ impl Metrics {
             connections_opened: counter(&registry, "connections_opened_total", "Connections accepted")?,
 
             connections_closed: ["client", "network", "broker"].map(|by| closed.with_label_values(&[by])),
-            received: by_qos("messages_received_total", "PUBLISH packets from clients")?,
-            received_bytes: counter(&registry, "received_payload_bytes_total", "Payload from clients")?,
-            sent: by_qos("messages_sent_total", "PUBLISH packets to clients")?,
-            sent_bytes: counter(&registry, "sent_payload_bytes_total", "Payload to clients")?,
-            packets_received: counter(&registry, "packets_received_total", "MQTT packets from clients")?,
-            packets_sent: counter(&registry, "packets_sent_total", "MQTT packets to clients")?,
+            received: by_qos("messages_received_total", "PUBLISH packets received from clients")?,
+            received_bytes: counter(&registry, "received_payload_bytes_total", "Payload bytes received")?,
+            sent: by_qos("messages_sent_total", "PUBLISH packets sent to clients")?,
+            sent_bytes: counter(&registry, "sent_payload_bytes_total", "Payload bytes sent")?,
+            packets_received: counter(&registry, "packets_received_total", "MQTT packets received")?,
+            packets_sent: counter(&registry, "packets_sent_total", "MQTT packets sent")?,
             bytes_received: counter(&registry, "bytes_received_total", "Bytes read from clients")?,
             bytes_sent: counter(&registry, "bytes_sent_total", "Bytes written to clients")?,
             drops: DropReason::ALL.map(|reason| drops.with_label_values(&[reason.label()])),
             publish_seconds: histogram(
                 &registry,
                 "publish_acknowledge_seconds",
-                "From a QoS > 0 PUBLISH to its acknowledgement",
+                "Time from a QoS 1 or 2 PUBLISH to its acknowledgement",
             )?,
-            appends: counter(&registry, "log_appends_total", "Records handed to the log")?,
-            appends_failed: counter(&registry, "log_appends_failed_total", "Records the log did not take")?,
-            append_seconds: histogram(&registry, "log_append_seconds", "From an append to its commit")?,
+            appends: counter(&registry, "log_appends_total", "Records submitted to the message log")?,
+            appends_failed: counter(&registry, "log_appends_failed_total", "Failed message log appends")?,
+            append_seconds: histogram(&registry, "log_append_seconds", "Time from an append to its commit")?,
             forwards: counter(&registry, "peer_forwards_total", "Messages forwarded to peers")?,
-            forwarded_in: counter(&registry, "peer_forwards_received_total", "Messages forwarded by peers")?,
+            forwarded_in: counter(&registry, "peer_forwards_received_total", "Messages received from peers")?,
             subscriptions: gauge(&registry, "live_subscriptions", "Subscriptions served from memory")?,
             unknown_acks: counter(
                 &registry,
                 "unknown_acknowledgements_total",
-                "Acknowledgements of packet ids that are not in use",
+                "Acknowledgements with an unknown packet identifier",
             )?,
             retained: gauge(&registry, "retained_messages", "Retained messages")?,
-            retained_bytes: gauge(&registry, "retained_bytes", "Memory of retained messages")?,
-            retained_damaged: gauge(&registry, "retained_damaged", "Stored, found damaged at start")?,
-            retained_no_room: gauge(&registry, "retained_not_loaded", "Stored, no room for them at start")?,
+            retained_bytes: gauge(&registry, "retained_bytes", "Memory used by retained messages")?,
+            retained_damaged: gauge(
+                &registry,
+                "retained_damaged",
+                "Stored retained messages that were found corrupt at startup",
+            )?,
+            retained_no_room: gauge(
+                &registry,
+                "retained_not_loaded",
+                "Stored retained messages that did not fit in limits.retainedBytes at startup",
+            )?,
             retained_stores: counter(
                 &registry,
                 "retained_stores_total",
-                "Retained messages handed to the store",
+                "Retained messages submitted to the store",
             )?,
             redistributed: counter(
                 &registry,
                 "shared_redistributed_total",
-                "Messages of shared subscriptions taken back from lost members for others",
+                "Shared subscription messages redistributed from disconnected group members",
             )?,
             registry,
         };

@@ -80,7 +80,7 @@ pub trait HostSide: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeadLetterError {
     /// The log refuses such a record, so a retry cannot succeed. The message is dropped.
-    #[error("dead letter refused: {reason}")]
+    #[error("dead letter rejected: {reason}")]
     Refused { reason: String },
     /// Temporary: the same message is published again.
     #[error("dead letter not published")]

@@ -58,7 +58,7 @@ pub struct Attaching {
 
 /// The connection was taken over before it had begun. It closes with 0x8E.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the connection was taken over while it attached")]
+#[error("the connection was taken over while attaching to its session")]
 pub struct TakenOver;
 
 impl Registry {
@@ -179,7 +179,7 @@ impl Registry {
                 self.report(group, registered.acked(registered.mailbox.done_since(&told.in_flight)));
             }
             (Some(registered), Err(error)) => {
-                tracing::info!(%client_id, %error, "not re-attached");
+                tracing::info!(%client_id, %error, "cannot re-attach the session; closing connection");
                 registered.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
             }
             (None, Ok(_)) => {
@@ -241,7 +241,10 @@ impl Registry {
         async move {
             let closed = registered.closed.wait();
             if tokio::time::timeout(TAKE_OVER_WAIT, closed).await.is_err() {
-                tracing::warn!(client_id = %registered.request.client_id, "taken-over connection is slow to close");
+                tracing::warn!(
+                    client_id = %registered.request.client_id,
+                    "connection is slow to close after a session takeover"
+                );
             }
         }
         .boxed()

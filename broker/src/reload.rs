@@ -38,8 +38,8 @@ impl FileError {
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
-    let hint = if path.starts_with("~") { "; only a shell knows ~" } else { "" };
-    let failed = |error| FileError::new(path, format_args!("it cannot be read: {error}{hint}"));
+    let hint = if path.starts_with("~") { "; ~ is not expanded, so use an absolute path" } else { "" };
+    let failed = |error| FileError::new(path, format_args!("cannot read the file: {error}{hint}"));
     let file = std::fs::metadata(path).map_err(failed)?;
     if !file.is_file() || file.len() > FILE_BYTES_MAX {
         return Err(FileError::new(path, "expected a file of at most 256 MiB"));
@@ -62,7 +62,7 @@ pub(crate) fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, File
         return Err(FileError::new(path, "the secret is empty"));
     }
     if secret.len() < bytes_min {
-        return Err(FileError::new(path, format_args!("the secret has fewer than {bytes_min} bytes")));
+        return Err(FileError::new(path, format_args!("the secret is shorter than {bytes_min} bytes")));
     }
     Ok(secret)
 }
@@ -199,7 +199,8 @@ impl Reloads {
         }
         if is_asked {
             tracing::info!(
-                "looked at all certificates, users and rules; the config file is read only at a start"
+                "checked all certificate, user and ACL files for changes; the config file is read only at \
+                 startup"
             );
         }
     }
@@ -211,14 +212,17 @@ impl Reloads {
         match &outcome {
             Ok(()) => {
                 self.generation.fetch_add(1, Ordering::AcqRel);
-                tracing::info!(key, "files were read again");
+                tracing::info!(key, "files reloaded");
             }
             Err(error) => {
-                tracing::error!(key, %error, "changed files cannot be used; the former ones stay in force")
+                tracing::error!(key, %error, "cannot load the changed files; keeping the previous version")
             }
         }
         self.metrics.doors().count_reload(outcome.is_ok());
-        self.complain(key, outcome.err().map(|error| format!("the former files stay in force: {error}")));
+        self.complain(
+            key,
+            outcome.err().map(|error| format!("reload failed, so the previous files remain in use: {error}")),
+        );
     }
 }
 

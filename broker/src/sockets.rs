@@ -24,7 +24,10 @@ pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
 pub(crate) fn bind_twin(address: &str, port: u16) -> Option<TcpListener> {
     let twin = address.starts_with("localhost:").then(|| listen((Ipv6Addr::LOCALHOST, port).into()))?;
     if twin.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-        tracing::warn!(port, "another program has this port on ::1; clients of localhost may reach that one");
+        tracing::warn!(
+            port,
+            "another program listens on this port on ::1; clients that connect to localhost may reach that program"
+        );
     }
     twin.ok()
 }

@@ -155,7 +155,7 @@ impl Streams {
         let changed = tokio::time::timeout(calls::WAIT_MAX, changing).await.ok().flatten();
         changed.ok_or_else(|| StreamError::Unavailable {
             stream,
-            reason: "the change is not in force yet".into(),
+            reason: "the change has not taken effect yet".into(),
         })?
     }
 
@@ -223,7 +223,7 @@ impl Streams {
         let asking = self.asking(name)?;
         if !self.is_v2() {
             let reason =
-                "this call needs storage format V2; upgrade all brokers and unset allowRollback".into();
+                "this request requires storage format V2; upgrade all brokers and unset allowRollback".into();
             return Err(StreamError::Conflict { stream: name.to_owned(), reason });
         }
         let replies = join_all(asking.partitions().map(|partition| asking.ask(partition, request))).await;
@@ -247,7 +247,11 @@ impl Streams {
     pub async fn accept_log_losses(&self, home: Partition) -> Result<bool, String> {
         let Some(owners) = self.owners.get() else { return Ok(false) };
         owners.local.accept_log_losses(home).await.map_err(|refusal| {
-            if let Refusal::Unavailable(reason) = refusal { reason } else { "its owner has changed".into() }
+            if let Refusal::Unavailable(reason) = refusal {
+                reason
+            } else {
+                "the partition owner has changed".into()
+            }
         })
     }
 

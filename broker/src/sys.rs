@@ -77,7 +77,7 @@ impl SysPublisher {
     fn publish(&self, topic: &str, payload: &str) {
         match TopicName::parse(topic.to_owned()) {
             Ok(topic) => self.router.publish_own(topic, payload.to_owned().into()),
-            Err(error) => tracing::debug!(topic, %error, "a figure has no valid topic"),
+            Err(error) => tracing::debug!(topic, %error, "skipping a $SYS value with an invalid topic"),
         }
     }
 }

@@ -64,22 +64,29 @@ fn explain(path: &str, error: &Error) -> Option<String> {
         ));
     }
     if let Error::MultipleDocuments { .. } = error {
-        return Some("a second document begins, expected is one".to_owned());
+        return Some("expected one YAML document, found a second one".to_owned());
     }
     if let Error::NullIntoString { .. } = error {
-        return Some(format!("{subject}: expected text, found nothing"));
+        return Some(format!("{subject}: expected a string, found null"));
     }
     if let Error::SerdeUnknownVariant { variant, expected, .. } = error {
-        return Some(format!("{subject} is '{variant}', allowed is {}", expected.join(", ")));
+        return Some(format!(
+            "{subject}: unknown value '{variant}'; expected one of {}",
+            expected.join(", ")
+        ));
     }
     if let Error::SerdeUnknownField { field, expected, .. } = error {
-        return Some(format!("there is no key {}, there are {}", join(path, field), expected.join(", ")));
+        return Some(format!(
+            "unknown field '{}'; expected one of {}",
+            join(path, field),
+            expected.join(", ")
+        ));
     }
     if let Error::SerdeMissingField { field, .. } = error {
         return Some(format!("{} is missing", join(path, field)));
     }
     if let Error::DuplicateMappingKey { key: Some(key), .. } = error {
-        return Some(format!("{} is there twice", join(path, key)));
+        return Some(format!("duplicate field '{}'", join(path, key)));
     }
     None
 }
@@ -95,17 +102,17 @@ fn join(path: &str, key: &str) -> String {
 
 fn expected_words(expected: &str) -> String {
     let words = match expected {
-        "u8" => "a whole number from 0 to 255",
-        "u16" => "a whole number from 0 to 65535",
-        "u32" => "a whole number from 0 to 4294967295",
-        "u64" => "a whole number from 0 on",
-        "i16" => "a whole number from -32768 to 32767",
+        "u8" => "an integer from 0 to 255",
+        "u16" => "an integer from 0 to 65535",
+        "u32" => "an integer from 0 to 4294967295",
+        "u64" => "a non-negative integer",
+        "i16" => "an integer from -32768 to 32767",
         "boolean" => "true or false",
         "sequence start" | "a sequence" => "a list",
-        "mapping start" | "a map" => "keys with values below it",
-        "a string" | "path string" | "string" => "text",
-        "scalar" | "string scalar" => "one value, in quotes if it has brackets",
-        _ if expected.starts_with("struct ") => "keys with values below it",
+        "mapping start" | "a map" => "a map",
+        "a string" | "path string" | "string" => "a string",
+        "scalar" | "string scalar" => "a single value (quote it if it contains brackets)",
+        _ if expected.starts_with("struct ") => "a map",
         _ => expected,
     };
     words.to_owned()
@@ -114,11 +121,11 @@ fn expected_words(expected: &str) -> String {
 fn found_words(found: &str) -> String {
     let words = match found {
         "sequence" => "a list",
-        "map" => "keys with values",
-        "unit value" | "null" => "nothing",
+        "map" => "a map",
+        "unit value" | "null" => "null",
         _ => found,
     };
-    words.replace("string ", "the text ").replace('`', "")
+    words.replace("string ", "the string ").replace('`', "")
 }
 
 #[cfg(test)]
@@ -133,42 +140,42 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_told_by_its_key_and_in_the_words_of_the_manual() {
         let cases = [
-            (
-                "limits: {connections: many}",
-                "limits.connections: expected a whole number from 0 to 4294967295",
-            ),
+            ("limits: {connections: many}", "limits.connections: expected an integer from 0 to 4294967295"),
             (
                 "kafka: {bootstrapServers: 'k:1', partitions: 70000}",
-                "kafka.partitions: expected a whole number from 0 to 65535",
+                "kafka.partitions: expected an integer from 0 to 65535",
             ),
-            ("embedded: {partitions: -1}", "embedded.partitions: expected a whole number from 0 to 65535"),
-            ("threads: [1]", "threads: expected one value"),
-            ("sessions: 5", "sessions: expected keys with values below it"),
-            ("sessions: [5]", "sessions: expected keys with values below it"),
+            ("embedded: {partitions: -1}", "embedded.partitions: expected an integer from 0 to 65535"),
+            ("threads: [1]", "threads: expected a single value"),
+            ("sessions: 5", "sessions: expected a map"),
+            ("sessions: [5]", "sessions: expected a map"),
             ("listeners: {name: a}", "listeners: expected a list"),
-            ("listeners: [5]", "listeners[0]: expected keys with values below it"),
-            ("member: {a: b}", "member: expected one value"),
-            ("cluster: [a]", "cluster: expected one value"),
+            ("listeners: [5]", "listeners[0]: expected a map"),
+            ("member: {a: b}", "member: expected a single value"),
+            ("cluster: [a]", "cluster: expected a single value"),
             (
                 "auth: {anonymous: \"yes\"}",
-                "auth.anonymous: expected true or false, without quotes, found the text \"yes\"",
+                "auth.anonymous: expected true or false, without quotes, found the string \"yes\"",
             ),
             ("auth: {anonymous: maybe}", "auth.anonymous: expected true or false"),
-            ("coordination: kubernets", "coordination is 'kubernets', allowed is local, kubernetes"),
+            (
+                "coordination: kubernets",
+                "coordination: unknown value 'kubernets'; expected one of local, kubernetes",
+            ),
             (
                 "listeners: [{name: a, protocol: quic, address: b}]",
-                "listeners[0].protocol is 'quic', allowed is mqtt, mqtts, ws, wss",
+                "listeners[0].protocol: unknown value 'quic'; expected one of mqtt, mqtts, ws, wss",
             ),
             ("listeners: [{name: a, protocol: mqtt}]", "listeners[0].address is missing"),
             (
                 "limits: {mailboxMesages: 5}",
-                "there is no key limits.mailboxMesages, there are maximumPacketBytes, ",
+                "unknown field 'limits.mailboxMesages'; expected one of maximumPacketBytes, ",
             ),
-            ("limit: {}", "there is no key limit, there are member, cluster, "),
-            ("limits: {connections: 1, connections: 2}", "limits.connections is there twice"),
-            ("member: a\nmember: b", "member is there twice"),
-            ("member: a\n---\nmember: b", "a second document begins, expected is one"),
-            ("- a", "the config: expected keys with values below it"),
+            ("limit: {}", "unknown field 'limit'; expected one of member, cluster, "),
+            ("limits: {connections: 1, connections: 2}", "duplicate field 'limits.connections'"),
+            ("member: a\nmember: b", "duplicate field 'member'"),
+            ("member: a\n---\nmember: b", "expected one YAML document, found a second one"),
+            ("- a", "the config: expected a map"),
         ];
 
         for (text, told) in cases {

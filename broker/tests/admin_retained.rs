@@ -189,7 +189,11 @@ async fn what_is_wrong_with_a_request_is_named() {
     let address = broker.running.admin_address();
     let own = request(address, "DELETE", "/v1/retained/$SYS/broker/uptime").await;
     assert_problem(&own, 403, "by the broker itself");
-    assert_problem(&request(address, "POST", "/v1/retained").await, 405, "/v1/retained does not take POST");
+    assert_problem(
+        &request(address, "POST", "/v1/retained").await,
+        405,
+        "/v1/retained does not support the method POST",
+    );
     broker.until(|broker| broker.data_path.metrics.totals().retained > 0).await;
     assert!(topics(&page(&broker, "?filter=$SYS/%23").await).contains(&"$SYS/broker/version"));
     assert_eq!(topics(&page(&broker, "").await), Vec::<&str>::new());

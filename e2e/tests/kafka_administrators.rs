@@ -162,10 +162,10 @@ async fn a_state_that_was_deleted_is_an_alarm_and_no_new_beginning_until_somebod
     assert!(!broker.wait_for_end(PATIENCE).await.unwrap().success());
 
     broker.relaunch().unwrap();
-    wait_for_trouble(broker, Some("its state is empty")).await;
+    wait_for_trouble(broker, Some("the state is empty")).await;
     broker.terminate().await.unwrap();
     broker.relaunch().unwrap();
-    wait_for_trouble(broker, Some("its state is empty")).await;
+    wait_for_trouble(broker, Some("the state is empty")).await;
 
     let accepting = tokio::spawn(accept_losses(admin_of(broker)));
     wait_for_trouble(broker, None).await;

@@ -77,7 +77,7 @@ async fn every_broker_lists_shows_and_ends_all_sessions_and_gives_no_list_with_a
 
     cluster.brokers[2].kill().await.unwrap();
     let (status, problem) = get(cluster.brokers[0].admin(), "/v1/sessions").await.unwrap();
-    assert!(status == 503 && problem.contains(&format!("{name}-2 cannot be reached")), "{problem}");
+    assert!(status == 503 && problem.contains(&format!("{name}-2 is unreachable")), "{problem}");
     assert_eq!(list(&cluster.brokers[..2], "sessions", "clientId").await, kept);
 }
 

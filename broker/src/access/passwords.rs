@@ -45,7 +45,7 @@ impl Passwords {
                 {
                     return Err(FileError::new(
                         &path,
-                        "it is empty; to remove all users, leave a comment in it",
+                        "the file is empty; to remove all users, leave a comment in the file",
                     ));
                 }
                 let hashes = password_file::parse(&text).map_err(|error| FileError::new(&path, error))?;
@@ -57,7 +57,7 @@ impl Passwords {
             hashing: Background::start("passwords", THREADS_MAX)
                 .map_err(|error| FileError::new(key, error))?,
             key: hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
-                .map_err(|_| FileError::new(key, "the system has no random bytes"))?,
+                .map_err(|_| FileError::new(key, "the system random number generator failed"))?,
         })
     }
 
@@ -69,7 +69,7 @@ impl Passwords {
         };
         if !self.verify(&user, credentials.password.unwrap_or_default()).await {
             let fault = if credentials.password.is_some() { "wrong" } else { "missing" };
-            return Err(LoginError::Wrong(format!("the password of {name:?} is {fault}")));
+            return Err(LoginError::Wrong(format!("the password for user {name:?} is {fault}")));
         }
         let login = Login::of_user("password", Some(name.clone()));
         let withdrawal: Withdrawal = Box::new(move || match file.get().get(&*name) {

@@ -18,14 +18,17 @@ pub(super) fn load(config: &Config, former: Option<&Policy>) -> Result<Policy, F
     if let Some(path) = former.and(of_mosquitto(config))
         && read_text(path)?.trim().is_empty()
     {
-        return Err(FileError::new(path, "it is empty; if nobody is to have rights, say so in a comment"));
+        return Err(FileError::new(
+            path,
+            "the file is empty; to remove all permissions, leave a comment in the file",
+        ));
     }
     let policy = read(config)?;
     expectation::check_with_streams(&policy, &config.streams)
-        .map_err(|unmet| FileError::new("a test of the rules fails", unmet))?;
+        .map_err(|unmet| FileError::new("ACL test failed", unmet))?;
     let is_unknown = |name: &&str| config.listeners.0.iter().all(|listener| listener.name != *name);
     if let Some(listener) = policy.files.iter().flat_map(RuleSet::listeners).find(is_unknown) {
-        tracing::warn!(listener, "a rule names a listener that this broker does not have, or a test does");
+        tracing::warn!(listener, "an ACL rule or test refers to an unknown listener");
     }
     Ok(policy)
 }
@@ -37,7 +40,7 @@ pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
         let is_of_mosquitto =
             text.lines().any(|line| line.starts_with("topic ") || line.starts_with("pattern "));
         let hint =
-            if is_of_mosquitto { "; a file of mosquitto belongs in auth.mosquitto.aclFile" } else { "" };
+            if is_of_mosquitto { "; for a Mosquitto ACL file, use auth.mosquitto.aclFile" } else { "" };
         let file = yaml::parse(&text).map_err(|fault| FileError::new(path, format_args!("{fault}{hint}")))?;
         files.push(
             RuleSet::compile(&file, &path.to_string_lossy()).map_err(|error| FileError::new(path, error))?,
@@ -50,7 +53,7 @@ pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
             tracing::warn!(
                 file,
                 line,
-                "%u or %c inside of a level is replaced, as by mosquitto 2.0 and unlike 2.1"
+                "%u or %c inside a topic level is substituted, as in Mosquitto 2.0 but not in 2.1"
             );
         }
     }

@@ -69,7 +69,7 @@ impl Service {
 
     pub(super) async fn identify(&self, credentials: &Credentials<'_>) -> Result<Finding, LoginError> {
         let Ok(password) = str::from_utf8(credentials.password.unwrap_or_default()) else {
-            return Ok(Finding::Unknown("its password is no text"));
+            return Ok(Finding::Unknown("the password is not valid UTF-8"));
         };
         let mut values = values_of(&credentials.claimed, None);
         values.insert("password", password.to_owned());
@@ -81,7 +81,9 @@ impl Service {
         }
         match self.call(&values).await? {
             Answer::Allow(grant) if grant.ends_ms.is_some_and(|ends_ms| ends_ms <= calendar_ms()) => {
-                Err(LoginError::Denied("expire_at of the answer of auth.http.login has passed".to_owned()))
+                Err(LoginError::Denied(
+                    "the expire_at time in the auth.http.login response is in the past".to_owned(),
+                ))
             }
             Answer::Allow(grant) => {
                 // A service that is not shown the name cannot vouch for it.
@@ -93,8 +95,8 @@ impl Service {
                     withdrawal: None,
                 }))
             }
-            Answer::Deny => Err(LoginError::Denied("auth.http.login denies it".to_owned())),
-            Answer::Ignore => Ok(Finding::Unknown("auth.http.login answers ignore, 401 or 403")),
+            Answer::Deny => Err(LoginError::Denied("auth.http.login denied the client".to_owned())),
+            Answer::Ignore => Ok(Finding::Unknown("auth.http.login returned ignore, 401 or 403")),
         }
     }
 

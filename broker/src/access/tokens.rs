@@ -86,14 +86,16 @@ impl Tokens {
         };
         let Some(token) = text.and_then(Token::parse) else {
             return Ok(Finding::Unknown(
-                "it has nothing in the form of a token (three parts, without Bearer)",
+                "the credentials contain no JWT (expected three parts, without a Bearer prefix)",
             ));
         };
         let claims = match (token.verify(&self.of_files.get()), &self.issuer) {
             (None, Some(issuer)) => issuer.verify(&token).await?,
             (claims, _) => claims,
         };
-        let Some(claims) = claims else { return Ok(Finding::Unknown("no known key has signed its token")) };
+        let Some(claims) = claims else {
+            return Ok(Finding::Unknown("the token is not signed by a known key"));
+        };
         let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
         Ok(Finding::Known(Login { source: "jwt", grant, withdrawal: None }))
@@ -132,9 +134,9 @@ impl Issuer {
 
     async fn fetch(&self) -> Result<Vec<Key>, String> {
         let request = Web::request_of(Call { url: self.url.clone(), headers: Vec::new(), body: None });
-        match self.web.send(request.ok_or("it is no URL")?).await? {
+        match self.web.send(request.ok_or("the URL is not valid")?).await? {
             (200, body) => keys::parse(&body).map_err(|error| error.to_string()),
-            (status, _) => Err(format!("it answers with the status {status}")),
+            (status, _) => Err(format!("the server returned HTTP status {status}")),
         }
     }
 }
@@ -144,11 +146,14 @@ fn shared_secret(path: &Path) -> Result<Key, FileError> {
     if keys::has_public_key(&secret) || keys::has_public_key(&read(path)?) {
         return Err(FileError::new(
             path,
-            "it contains a public key or PEM, so anyone could sign tokens; put public keys in auth.jwt.keysFile, as PEM or JWKS",
+            "the file contains a public key or PEM data, so anyone could sign tokens; put public keys in \
+             auth.jwt.keysFile, as PEM or JWKS",
         ));
     }
     if secret.len() < SECRET_BYTES_MIN {
-        tracing::warn!("auth.jwt.secretFile has fewer than 32 bytes: it may be guessed from one token");
+        tracing::warn!(
+            "auth.jwt.secretFile is shorter than 32 bytes: the secret could be brute-forced from a single token"
+        );
     }
     Ok(Key::secret(&secret))
 }

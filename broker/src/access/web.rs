@@ -49,7 +49,7 @@ impl Web {
                 None => Vec::new(),
             });
             if has_tls && roots.is_empty() {
-                return Err(FileError::new("it is needed", "there are no certificate authorities to trust"));
+                return Err(FileError::new("a CA file is required", "no trusted CA certificates were found"));
             }
             let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
             let connector =
@@ -74,7 +74,9 @@ impl Web {
     /// Status and body of the answer, or in words why there is none.
     pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> Result<(u16, Bytes), String> {
         let turn = timeout(TURN_WAITS * self.wait, self.turns.acquire()).await;
-        let _turn = turn.map_err(|_| "it is too slow for so many requests")?;
+        let _turn = turn.map_err(
+            |_| "the request timed out in the queue because the service is too slow for the request rate",
+        )?;
         let client = self.client.get();
         let exchange = async {
             let answer = match client.request(request.clone()).await {
@@ -87,7 +89,7 @@ impl Web {
         };
         let answer = timeout(self.wait, exchange)
             .await
-            .map_err(|_| format!("no answer within {} s", self.wait.as_secs()))?;
+            .map_err(|_| format!("no response within {} s", self.wait.as_secs()))?;
         answer.map_err(|error: Box<dyn Error + Send + Sync>| root_cause(&*error))
     }
 }

@@ -55,7 +55,9 @@ fn refusal(proof: &Proof, headers: &HeaderMap) -> Option<Response> {
             if shown.is_some_and(|(_, shown)| shown.trim().as_bytes().ct_eq(&token.get()).into()) {
                 return None;
             }
-            let detail = "send the content of admin.tokenFile as Authorization: Bearer".to_owned();
+            let detail =
+                "missing or invalid token; send the content of admin.tokenFile as Authorization: Bearer"
+                    .to_owned();
             Some(
                 (
                     [(header::WWW_AUTHENTICATE, "Bearer")],
@@ -65,11 +67,10 @@ fn refusal(proof: &Proof, headers: &HeaderMap) -> Option<Response> {
             )
         }
         Proof::LocalName if !text(header::HOST).is_none_or(names_this_machine) => {
-            forbidden("/v1 answers to localhost, 127.0.0.1 and [::1] only")
+            forbidden("/v1 requires the Host header to be localhost, 127.0.0.1 or [::1]")
         }
         // A page may send a POST anywhere, and the browser says so.
-        Proof::LocalName | Proof::Certificate => {
-            text(header::ORIGIN).and_then(|_| forbidden("/v1 is not for web pages"))
-        }
+        Proof::LocalName | Proof::Certificate => text(header::ORIGIN)
+            .and_then(|_| forbidden("/v1 rejects browser requests (requests with an Origin header)")),
     }
 }

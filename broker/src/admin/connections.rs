@@ -64,7 +64,7 @@ impl axum::serve::Listener for AdminListener {
                     tracing::debug!(%address, "too many connections to the admin port");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "admin port cannot accept");
+                    tracing::warn!(%error, "cannot accept a connection on the admin port");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -10,7 +10,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The data path does not work.
 #[derive(Debug, thiserror::Error)]
-#[error("thread {thread} of connections did not deliver a message within {} s", DEADLINE.as_secs())]
+#[error("connection thread {thread} did not deliver a message within {} s", DEADLINE.as_secs())]
 pub(super) struct Stuck {
     thread: usize,
 }

@@ -34,7 +34,9 @@ impl Span {
         let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
         let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
         if !(1..=LIMIT_MAX).contains(&limit) {
-            return Err(Refusal::BadRequest(format!("limit {limit} is not within 1 to {LIMIT_MAX}")));
+            return Err(Refusal::BadRequest(format!(
+                "limit {limit} is out of range; expected 1 to {LIMIT_MAX}"
+            )));
         }
         let after = query.after.as_deref().map(decode_cursor).transpose()?;
         Ok(Self { prefix: query.prefix.unwrap_or_default(), after, limit: limit + 1 })
@@ -59,7 +61,11 @@ fn decode_cursor(cursor: &str) -> Result<String, Refusal> {
         let text = std::str::from_utf8(name).ok()?;
         (*version == CURSOR_VERSION).then(|| text.to_owned())
     };
-    decode().ok_or_else(|| Refusal::BadRequest(format!("after {cursor:?} is not what a page gave as next")))
+    decode().ok_or_else(|| {
+        Refusal::BadRequest(format!(
+            "after {cursor:?} is not a valid cursor; use the next value of the previous page"
+        ))
+    })
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub enum AcceptLossError {
     #[error("partition {partition} cannot be served: {reason}")]
     Impossible { partition: u16, reason: String },
     /// Its group is not open at this broker. Answered with 503; a retry can succeed.
-    #[error("partition {partition} is not open at this broker now")]
+    #[error("partition {partition} is not open on this broker; retry later")]
     Unavailable { partition: u16 },
 }
 
@@ -75,10 +75,10 @@ async fn accept_loss(
     let parts = &state.parts;
     let partition = parts.partitioning.partitions().find(|partition| partition.0 == number);
     let partition =
-        partition.ok_or_else(|| Refusal::NoPartition(format!("there is no partition {number}")))?;
+        partition.ok_or_else(|| Refusal::NoPartition(format!("partition {number} does not exist")))?;
     if let Some(owner) = owner_elsewhere(parts.partitioning, &parts.view.borrow(), partition) {
         return Err(Refusal::Elsewhere(format!(
-            "partition {number} is served by broker {owner}: ask that one"
+            "partition {number} is served by broker {owner}; send the request to that broker"
         )));
     }
     accept(&state, partition).await
@@ -99,7 +99,10 @@ async fn accept(state: &AdminState, partition: Partition) -> Result<StatusCode, 
     let of_streams = streams(state).accept_log_losses(partition).await.map_err(impossible)?;
     match if of_streams { LossAccepted::Begun } else { of_sessions } {
         LossAccepted::Begun => {
-            tracing::warn!(partition = partition.0, "an administrator accepts what the partition has lost");
+            tracing::warn!(
+                partition = partition.0,
+                "an administrator accepted the data loss in the partition"
+            );
             Ok(StatusCode::ACCEPTED)
         }
         LossAccepted::NothingLost => Ok(StatusCode::NO_CONTENT),

@@ -11,13 +11,13 @@ pub enum Refusal {
     BadRequest(String),
     #[error("client id {client_id:?} has no persistent session")]
     NoSession { client_id: String },
-    #[error("there is no group {name:?}")]
+    #[error("shared subscription group {name:?} does not exist")]
     NoGroup { name: String },
     /// An owner cannot answer at the moment. A retry can succeed.
     #[error("sessions are temporarily unavailable: {reason}")]
     SessionsUnavailable { reason: String },
     /// The same for groups.
-    #[error("groups are temporarily unavailable: {reason}")]
+    #[error("shared subscription groups are temporarily unavailable: {reason}")]
     GroupsUnavailable { reason: String },
 }
 

@@ -64,7 +64,7 @@ async fn list(
         .map_err(|error| Refusal::BadRequest(format!("filter {filter:?}: {error}")))?;
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Refusal::BadRequest(format!("limit {limit} is not within 1 to {LIMIT_MAX}")));
+        return Err(Refusal::BadRequest(format!("limit {limit} is out of range; expected 1 to {LIMIT_MAX}")));
     }
     let from = query.after.as_deref().map(decode_cursor).transpose()?;
     catch_up(&state.parts.router).await?;
@@ -103,12 +103,13 @@ async fn clear(
             Ok(StatusCode::NO_CONTENT)
         }
         Ok(Ok(false)) => Err(Refusal::NotFound(topic)),
-        Ok(Err(error)) => {
-            Err(Refusal::Unavailable(format!("the clear of topic {topic:?} is not stored: {error}")))
-        }
+        Ok(Err(error)) => Err(Refusal::Unavailable(format!(
+            "cannot store the deletion of the retained message of topic {topic:?}: {error}"
+        ))),
         Err(_) => {
             let detail = format!(
-                "the clear of topic {topic:?} is not stored within {} s; it will be",
+                "the deletion of the retained message of topic {topic:?} was not stored within {} s; it \
+                 will be stored later",
                 CLEAR_DEADLINE.as_secs()
             );
             Err(Refusal::Unavailable(detail))
@@ -124,8 +125,9 @@ fn parse_topic(topic: Result<Path<String>, PathRejection>) -> Result<TopicName, 
 /// Waits until this broker has what other brokers have retained.
 async fn catch_up(router: &Router) -> Result<(), Refusal> {
     let caught_up = tokio::time::timeout(CLEAR_DEADLINE, router.catch_up_retained()).await;
-    caught_up
-        .map_err(|_| Refusal::Unavailable("the retained messages cannot be read from Kafka now".to_owned()))
+    caught_up.map_err(|_| {
+        Refusal::Unavailable("cannot read the retained messages from Kafka; retry later".to_owned())
+    })
 }
 
 fn encode_cursor(position: &Position) -> String {
@@ -139,7 +141,11 @@ fn decode_cursor(cursor: &str) -> Result<Position, Refusal> {
         let text = std::str::from_utf8(position).ok()?;
         (*version == CURSOR_VERSION).then(|| Position::from_text(text))
     };
-    decode().ok_or_else(|| Refusal::BadRequest(format!("after {cursor:?} is not what a page gave as next")))
+    decode().ok_or_else(|| {
+        Refusal::BadRequest(format!(
+            "after {cursor:?} is not a valid cursor; use the next value of the previous page"
+        ))
+    })
 }
 
 fn build_summary(message: &Message) -> RetainedSummary {

@@ -60,7 +60,9 @@ async fn define(
     let read = state.parts.streams.read(request).await;
     let stream: Stream = read.map_err(|failure| failure.of_stream(&name))?;
     if !stream.name.is_empty() && stream.name != name {
-        return Err(Failure::invalid("the body has another name than the path").of_stream(&name));
+        return Err(
+            Failure::invalid("the name in the body does not match the name in the path").of_stream(&name)
+        );
     }
     let stream = Stream { name, ..stream };
     let is_new = streams(&state).define(stream.clone()).await?;
@@ -93,7 +95,8 @@ fn status_of_repair(has_changed: bool) -> StatusCode {
 async fn call(state: Admin, seat: ConnectInfo<Seat>, request: Request) -> Result<Response, Failure> {
     if !seat.move_to_streams() {
         let detail = format!(
-            "the admin port serves streams on {STREAM_CONNECTIONS} connections; an http listener takes more"
+            "the admin port allows at most {STREAM_CONNECTIONS} connections for streams; use an http \
+             listener for more"
         );
         let failure = Failure::new(StatusCode::TOO_MANY_REQUESTS, detail);
         return Ok(([(header::CONNECTION, "close")], failure).into_response());

@@ -52,7 +52,7 @@ impl Listener for TlsListener {
                 }
                 Some(Ok((shaken, address))) = self.handshakes.join_next() => match shaken {
                     Ok(stream) => return (stream, address),
-                    Err(error) => tracing::debug!(%address, %error, "refused a client of the admin API"),
+                    Err(error) => tracing::debug!(%address, %error, "TLS handshake with an admin API client failed"),
                 },
             }
         }

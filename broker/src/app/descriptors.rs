@@ -14,13 +14,12 @@ pub(super) fn make_room_for_clients(wanted: u32) -> u32 {
     let current = match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
-            tracing::warn!(%error, "limit of open files cannot be raised");
+            tracing::warn!(%error, "cannot raise the open file limit");
             limit.current
         }
     };
     let fitting = clients_that_fit(current, wanted);
-    const WHY: &str =
-        "the limit of open files of this process allows fewer connections than limits.connections";
+    const WHY: &str = "the open file limit of the process allows fewer connections than limits.connections";
     // No warning about the default: nobody asked for it.
     if fitting < wanted && wanted != Limits::default().connections {
         tracing::warn!(connections = fitting, open_files = current, "{WHY}");

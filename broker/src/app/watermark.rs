@@ -24,7 +24,8 @@ pub(super) async fn watch(services: Arc<Services>, troubles: Arc<Troubles>) {
         services.short_of_memory.store(is_short, Ordering::Relaxed);
         if is_short {
             let reason = format!(
-                "memory is above {} MiB (limits.memoryBytes): new clients are refused, publishers are slowed",
+                "memory usage is above {} MiB (limits.memoryBytes): new clients are rejected and \
+                 publishers are throttled",
                 mark >> 20
             );
             troubles.report(Trouble::new(Affected::Memory, reason));

@@ -22,12 +22,11 @@ impl AbsentOwners {
         let groups = (0..).map(PartitionGroup).zip(&view.owners).filter(|_| is_member);
         let absent: BTreeMap<_, _> = groups
             .filter_map(|(group, owner)| match owner {
-                None => Some((group, "no broker owns them".to_owned())),
+                None => Some((group, "no owner is assigned".to_owned())),
                 Some(owner) if owner.member == view.own || is_linked(&owner.member) => None,
-                Some(owner) => Some((
-                    group,
-                    format!("{}, which owns them, cannot be reached from here", owner.member.id),
-                )),
+                Some(owner) => {
+                    Some((group, format!("the owner {} is unreachable from this broker", owner.member.id)))
+                }
             })
             .collect();
         self.0.retain(|group, _| absent.contains_key(group));
@@ -70,8 +69,8 @@ mod tests {
         let told: Vec<_> =
             troubles.iter().map(|trouble| (trouble.affected, trouble.reason.as_str())).collect();
         let expected = [
-            (Affected::Group(PartitionGroup(2)), "c, which owns them, cannot be reached from here"),
-            (Affected::Group(PartitionGroup(3)), "no broker owns them"),
+            (Affected::Group(PartitionGroup(2)), "the owner c is unreachable from this broker"),
+            (Affected::Group(PartitionGroup(3)), "no owner is assigned"),
         ];
         assert_eq!(told, expected);
         assert!(troubles.iter().all(|trouble| trouble.since == start));

@@ -98,7 +98,12 @@ impl LocalBroker for ClusterBridge {
         let receivers = self.router.reliable_receivers(&self.router.announced_live());
         self.gaps.add(&receivers);
         let closed = receivers.len();
-        tracing::warn!(member = %peer, closed, "messages of a peer may be lost; closing clean sessions with QoS 1 or 2 subscriptions");
+        tracing::warn!(
+            member = %peer,
+            closed,
+            "messages from a peer may have been lost; disconnecting clean sessions with QoS 1 or 2 \
+             subscriptions"
+        );
     }
 
     fn handle_late_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
@@ -106,7 +111,11 @@ impl LocalBroker for ClusterBridge {
         self.gaps.add(&receivers);
         let closed = receivers.len();
         if closed > 0 {
-            tracing::warn!(member = %peer, closed, "a peer did not know new subscriptions; closed their clean sessions");
+            tracing::warn!(
+                member = %peer,
+                closed,
+                "a peer received new subscriptions too late; disconnected the affected clean sessions"
+            );
         }
     }
 
@@ -205,7 +214,7 @@ impl Surroundings for BrokerSurroundings {
             match published.await {
                 Ok(Ok(())) => WillPublished::Over,
                 Ok(Err(error @ AppendError::Refused { .. })) => {
-                    tracing::warn!(%client_id, %error, "the log refuses a will");
+                    tracing::warn!(%client_id, %error, "the message log rejected a will message");
                     WillPublished::Over
                 }
                 Ok(Err(AppendError::ProducerFailed { .. } | AppendError::Closed)) | Err(_) => {

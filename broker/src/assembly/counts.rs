@@ -15,28 +15,28 @@ type Read = fn(&ClusterNode) -> &AtomicU64;
 const COUNTS: [(&str, &str, Read); 6] = [
     (
         "tidemill_live_gate_timeouts_total",
-        "Live SUBACKs sent after 200 ms although a peer had not confirmed the routes.",
+        "SUBACKs for clean sessions that were sent after 200 ms without route confirmation from a peer.",
         |node| &node.exchange().counts().live_timeouts,
     ),
     (
         "tidemill_durable_gates_closed_total",
-        "Durable SUBACKs that failed because a member did not confirm.",
+        "SUBACKs for persistent sessions that failed because a broker did not confirm the route.",
         |node| &node.exchange().counts().durable_closed,
     ),
-    (
-        "tidemill_route_divergences_total",
-        "Snapshots of routes requested because a digest did not match.",
-        |node| &node.exchange().counts().divergences,
-    ),
-    ("tidemill_forwards_shed_total", "QoS 0 messages dropped because a link was crowded or down.", |node| {
-        &node.forwards().counts().shed
+    ("tidemill_route_divergences_total", "Route snapshots requested because of a digest mismatch.", |node| {
+        &node.exchange().counts().divergences
     }),
     (
+        "tidemill_forwards_shed_total",
+        "QoS 0 messages dropped because a peer link was congested or down.",
+        |node| &node.forwards().counts().shed,
+    ),
+    (
         "tidemill_forwards_given_up_total",
-        "QoS > 0 messages acknowledged although a peer did not take them.",
+        "QoS 1 and 2 messages acknowledged although a peer did not accept them.",
         |node| &node.forwards().counts().given_up,
     ),
-    ("tidemill_forward_gaps_total", "Gaps found in what peers forwarded.", |node| {
+    ("tidemill_forward_gaps_total", "Gaps detected in the messages forwarded by peers.", |node| {
         &node.forwards().counts().gaps
     }),
 ];

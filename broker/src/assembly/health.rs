@@ -100,7 +100,7 @@ impl Observed {
         }
         let secs = (ahead_ms.unsigned_abs() + 500) / 1_000;
         let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        let reason = format!("the clock of this machine is {secs} s {side} the cluster's time");
+        let reason = format!("the system clock is {secs} s {side} the cluster time");
         troubles.report(Trouble::new(Affected::Clock, reason));
     }
 
@@ -139,13 +139,13 @@ impl Observed {
 
 fn report(told: &[Told]) {
     if told.is_empty() {
-        return tracing::info!("all users can be served again");
+        return tracing::info!("broker is no longer degraded");
     }
     if let [Told { affected: Named::Clock, reason, .. }] = told {
-        return tracing::warn!(reason, "the clock is off; using the cluster's time");
+        return tracing::warn!(reason, "clock skew detected; using the cluster time");
     }
     let troubles: Vec<_> = told.iter().map(Told::to_string).collect();
-    tracing::warn!(troubles = troubles.join("; "), "some users are not served");
+    tracing::warn!(troubles = troubles.join("; "), "broker is degraded");
 }
 
 /// The text for the member lease: JSON, shortened, because every member and the operator watch all leases.
@@ -230,7 +230,10 @@ struct HealthMetrics(IntGaugeVec);
 
 impl HealthMetrics {
     fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let options = Opts::new("tidemill_troubles", "What does not work now, although the broker runs");
+        let options = Opts::new(
+            "tidemill_troubles",
+            "Current health issues of the running broker, by affected component",
+        );
         let troubles = IntGaugeVec::new(options, &["affected"])?;
         registry.register(Box::new(troubles.clone()))?;
         Ok(Self(troubles))

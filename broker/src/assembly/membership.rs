@@ -26,7 +26,7 @@ pub enum MembershipError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The port of the links cannot be opened.
-    #[error("peers cannot connect on {address}")]
+    #[error("cannot bind the peer port to {address}")]
     Bind {
         address: String,
         #[source]
@@ -36,7 +36,7 @@ pub enum MembershipError {
     #[error("{0} is missing")]
     Missing(&'static str),
     /// The membership ended before it began.
-    #[error("cannot join: {0}")]
+    #[error("cannot join the cluster: {0}")]
     Ended(String),
 }
 
@@ -113,7 +113,7 @@ async fn wait_until_joined(leases: &LeaseCoordination) -> Result<(), MembershipE
     tokio::select! {
         joined = views.wait_for(|view| view.own_epoch > MemberEpoch(0)) => match joined {
             Ok(_) => Ok(()),
-            Err(_) => Err(MembershipError::Ended("the lease driver ended".to_owned())),
+            Err(_) => Err(MembershipError::Ended("the Lease management task exited".to_owned())),
         },
         reason = leases.ended() => Err(MembershipError::Ended(reason)),
     }
@@ -132,7 +132,7 @@ fn endpoint(peers: &Peers, listener: &TcpListener) -> Result<String, MembershipE
         None => {
             let address = listener.local_addr().map_err(failed)?;
             if address.ip().is_unspecified() {
-                return Err(MembershipError::Missing("peers.advertised (peers cannot dial 0.0.0.0)"));
+                return Err(MembershipError::Missing("peers.advertised (peers cannot connect to 0.0.0.0)"));
             }
             Ok(address.to_string())
         }

@@ -104,14 +104,14 @@ fn durability(embedded: &Embedded) -> Durability {
             let interval_ms = embedded.sync_interval_ms.unwrap_or(Embedded::SYNC_INTERVAL_MS);
             tracing::warn!(
                 interval_ms,
-                "embedded.durability is interval: a power cut can take what was acknowledged since the last sync"
+                "embedded.durability is interval: a power failure can lose data acknowledged since the last sync"
             );
             Durability::Interval(Duration::from_millis(interval_ms.into()))
         }
         config::Durability::None => {
             tracing::warn!(
-                "embedded.durability is none: a power cut can take whatever the system has not written to the disk, \
-                 up to half a minute or more of what was acknowledged"
+                "embedded.durability is none: a power failure can lose acknowledged data that the \
+                 operating system has not written to disk, possibly the last 30 seconds or more"
             );
             Durability::None
         }
@@ -130,11 +130,11 @@ async fn connect(
     let settings = KafkaSettings { format, ..settings };
     if kafka.replication_factor == 1 {
         tracing::warn!(
-            "kafka.replicationFactor is 1: what is acknowledged does not survive the loss of a Kafka broker"
+            "kafka.replicationFactor is 1: acknowledged data does not survive the loss of a Kafka broker"
         );
     }
     if kafka.sends_secrets_openly() {
-        tracing::warn!("kafka.sasl: the password or token is sent over a connection that is not encrypted");
+        tracing::warn!("kafka.sasl: the password or token is sent over an unencrypted connection");
     }
     tracing::info!(bootstrap_servers = kafka.bootstrap_servers, "connecting to Kafka");
     let creation = if kafka.create_topics { TopicCreation::Create } else { TopicCreation::Check };
@@ -142,7 +142,11 @@ async fn connect(
         Err(error @ TopicsError::Unavailable { .. }) => {
             // Fails if the clients cannot be made, because a password cannot be read, say. Then nothing is served.
             let storage = KafkaStorage::start(settings, creation)?;
-            tracing::warn!(%error, "starting without Kafka: what must be stored waits for it, the rest is served");
+            tracing::warn!(
+                %error,
+                "starting without Kafka: operations that need storage block until it is available; other \
+                 traffic is served"
+            );
             Ok(storage)
         }
         connected => Ok(connected?),

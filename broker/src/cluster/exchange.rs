@@ -181,7 +181,10 @@ impl Exchange {
             mirror::Outcome::Nothing => return Ok(()),
             mirror::Outcome::Diverged => {
                 self.inner.counts.divergences.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(member = %link.peer().id, "routes of a peer do not match their digest; requesting a snapshot");
+                tracing::warn!(
+                    member = %link.peer().id,
+                    "route digest mismatch for a peer; requesting a snapshot"
+                );
                 None
             }
             mirror::Outcome::Replaced(all) => {

@@ -170,7 +170,10 @@ impl Forwards {
 
     fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {
         self.counts.gaps.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(member = %sender.id, "messages from a peer were lost; closing clean sessions that may have missed them");
+        tracing::warn!(
+            member = %sender.id,
+            "messages from a peer were lost; disconnecting clean sessions that may have missed them"
+        );
         broker.handle_lost_forwards(&sender.id);
     }
 

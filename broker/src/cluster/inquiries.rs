@@ -70,7 +70,7 @@ impl Inquiries {
 
     pub(super) fn handle_inquiry(&self, link: &Arc<Link>, inquiry: Document) {
         if self.incoming.try_send((Arc::clone(link), inquiry)).is_err() {
-            tracing::debug!(peer = %link.peer().id, "dropped an inquiry");
+            tracing::debug!(peer = %link.peer().id, "dropped an admin API or $SYS request from a peer");
         }
     }
 

@@ -44,9 +44,9 @@ const LEAVE_WAIT: Duration = Duration::from_secs(15);
 /// The broker cannot use leases and refuses to start.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
-    #[error("no access to the Kubernetes API: {0}")]
+    #[error("cannot access the Kubernetes API: {0}")]
     Access(String),
-    #[error("cannot keep the member's identity in {path}: {error}")]
+    #[error("cannot store the member identity in {path}: {error}")]
     Identity {
         path: PathBuf,
         #[source]
@@ -238,7 +238,7 @@ impl Coordination for LeaseCoordination {
         Box::pin(async move {
             match ended.wait_for(Option::is_some).await {
                 Ok(reason) => reason.clone().unwrap_or_default(),
-                Err(_) => "the lease driver ended".to_owned(),
+                Err(_) => "the Lease management task exited".to_owned(),
             }
         })
     }

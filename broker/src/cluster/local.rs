@@ -102,7 +102,8 @@ impl Coordination for LocalCoordination {
 
     fn group_lost(&self, group: PartitionGroup) {
         self.end(format!(
-            "partition group {} was taken over by another start of this broker, or Kafka has lost its state",
+            "partition group {} was taken over by another instance of this broker, or Kafka lost the state \
+             of the group",
             group.0
         ));
     }
@@ -200,7 +201,8 @@ mod tests {
         assert!(!local.validity().is_valid());
         assert_eq!(
             ended.await,
-            "partition group 2 was taken over by another start of this broker, or Kafka has lost its state"
+            "partition group 2 was taken over by another instance of this broker, or Kafka lost the state of \
+             the group"
         );
     }
 }

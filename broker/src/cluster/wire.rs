@@ -63,9 +63,9 @@ impl Lane {
 /// A peer violated the protocol. Its link is broken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("frame is not protobuf: {0}")]
+    #[error("frame is not valid protobuf: {0}")]
     Protobuf(#[from] prost::DecodeError),
-    #[error("frame of {bytes} bytes, at most {bytes_max} are allowed")]
+    #[error("the frame of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge { bytes: usize, bytes_max: usize },
     #[error("field {field} is missing")]
     Missing { field: &'static str },

@@ -193,10 +193,12 @@ impl Connection {
                 Refusal::new(ReasonCode::QUOTA_EXCEEDED, format!("stream {}: {why}", target.stream))
             };
             if others.len() >= FEEDS_MAX {
-                return Err(full("a client has at most 32 subscriptions to streams"));
+                return Err(full("the limit of 32 stream subscriptions per client is reached"));
             }
             if others.iter().any(|other| target.collides_with(other)) {
-                return Err(full("the session reads it from another start; unsubscribe first"));
+                return Err(full(
+                    "the session already reads this stream from a different start position; unsubscribe first",
+                ));
             }
             others.push(target.clone());
         }
@@ -249,7 +251,7 @@ impl Connection {
         {
             let Refusal { reason, words } = Refusal::new(
                 ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
-                format!("{target} names a stream now; connect again"),
+                format!("{target} now refers to a stream; reconnect"),
             );
             self.words = Some(Box::new(words));
             self.mailbox.close(CloseReason::Broker(reason));

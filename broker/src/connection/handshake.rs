@@ -61,7 +61,7 @@ impl Resumed {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     /// There is nobody to tell, and nothing to log.
-    #[error("no CONNECT")]
+    #[error("no CONNECT received")]
     Silent,
     #[error("{0}")]
     Socket(#[from] io::Error),
@@ -72,17 +72,17 @@ pub(super) enum HandshakeError {
     Limit(Limit),
     #[error(transparent)]
     Login(#[from] LoginError),
-    #[error("the memory for incomplete CONNECT packets has run out")]
+    #[error("the memory limit for incomplete CONNECT packets is reached")]
     NoMemory,
-    #[error("the client has no right to publish its will")]
+    #[error("the client is not authorized to publish its will message")]
     Will,
     #[error("{}", reason_string(Answer::ConnAck, *.0).unwrap_or_default())]
     Refused(ReasonCode),
     /// The client accepts no packet as large as its CONNACK, so it gets no answer.
-    #[error("CONNACK is larger than the client accepts")]
+    #[error("CONNACK exceeds the client's Maximum Packet Size")]
     ConnAckTooLarge,
     /// The owner accepted it, but a newer connection replaced it; the client has its CONNACK and is told with 0x8E.
-    #[error("taken over while attaching")]
+    #[error("the session was taken over during the handshake")]
     TakenOver,
 }
 
@@ -195,7 +195,7 @@ impl Handshake<'_> {
             biased;
             guard = self.services.gate.log_in(credentials) => Ok(guard?),
             // In a storm, no hash is spent on a client that has given up.
-            () = self.input.abandoned() => Err(io::Error::other("it left during its login").into()),
+            () = self.input.abandoned() => Err(io::Error::other("the client disconnected during authentication").into()),
         }
     }
 

@@ -81,19 +81,22 @@ impl ConnectionThreads {
     pub async fn stop(&self, wait: Duration) {
         self.connections.close();
         if tokio::time::timeout(wait, self.connections.wait()).await.is_err() {
-            tracing::warn!(connections = self.connections.len(), "connections did not end in time");
+            tracing::warn!(
+                connections = self.connections.len(),
+                "timed out waiting for connections to close"
+            );
         }
         self.stop.cancel();
         let joins = std::mem::take(&mut *self.joins.lock());
         let joined = tokio::task::spawn_blocking(move || {
             for join in joins {
                 if join.join().is_err() {
-                    tracing::error!("a thread of connections panicked");
+                    tracing::error!("a connection thread panicked");
                 }
             }
         });
         if joined.await.is_err() {
-            tracing::error!("threads of connections could not be joined");
+            tracing::error!("cannot join the connection threads");
         }
     }
 }

@@ -21,7 +21,7 @@ const CONNECT_FREE_BYTES: usize = 16 << 10;
 const CONNECT_TOTAL_BYTES: usize = 32 << 20;
 
 const CLOSED: &str =
-    "its packet was the oldest incomplete one when the memory for incomplete packets ran out";
+    "the memory limit for incomplete packets was reached, and this client had the oldest incomplete packet";
 
 #[derive(Debug)]
 pub(super) struct UnfinishedPackets {

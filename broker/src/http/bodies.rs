@@ -43,7 +43,8 @@ impl Bodies {
 
     pub(super) async fn read(&self, request: Request, bytes_max: usize) -> Result<Bytes, Failure> {
         let (head, body) = request.into_parts();
-        let late = |_| Failure::new(StatusCode::REQUEST_TIMEOUT, "the body has not arrived within 30s");
+        let late =
+            |_| Failure::new(StatusCode::REQUEST_TIMEOUT, "the request body was not received within 30s");
         let bytes = tokio::time::timeout(BODY_WAIT, self.collect(body, bytes_max)).await.map_err(late)??;
         // A web page can send the other types without asking first.
         let kind =
@@ -51,7 +52,7 @@ impl Bodies {
         if !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json")) {
             return Err(Failure::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "send Content-Type: application/json, as curl --json does",
+                "unsupported content type; send Content-Type: application/json, for example with curl --json",
             ));
         }
         Ok(bytes)
@@ -66,14 +67,17 @@ impl Bodies {
             let more = cost(counted.bytes.len() + data.len()) - cost(counted.bytes.len());
             let mut room = Arc::clone(&self.requests)
                 .try_acquire_many_owned(more)
-                .map_err(|_| Failure::unavailable("too many large requests are under way"))?;
+                .map_err(|_| Failure::unavailable("too many large requests are in progress; retry later"))?;
             if let Some(before) = counted.room.take() {
                 room.merge(before);
             }
             counted.room = Some(room);
             counted.bytes.extend_from_slice(&data);
         }
-        Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the body has more than {bytes_max} bytes")))
+        Err(Failure::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the request body exceeds the limit of {bytes_max} bytes"),
+        ))
     }
 
     /// Bytes of messages that one receive may read, and its share until they are JSON. The more read at once, the less each
@@ -121,14 +125,14 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
         // Following the path is slower, so it is done only to name the field.
         match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(body)) {
             Err(located) if error.is_data() => Failure::new(status, located),
-            Err(_) | Ok(_) => Failure::invalid(format!("the body is not JSON: {error}")),
+            Err(_) | Ok(_) => Failure::invalid(format!("the request body is not valid JSON: {error}")),
         }
     })
 }
 
 thread_local! {
-    /// Whether an [`AtMost`] exceeded its limit during the current call of [`parse`]. A serde error can carry only text,
-    /// so the cause is recorded here. Parsing is synchronous and stays on one thread.
+    /// Whether an [`AtMost`] exceeded its limit during the current call of [`parse`]. A serde error can carry
+    /// only text, so the cause is recorded here. Parsing is synchronous and stays on one thread.
     static IS_LIST_TOO_LONG: Cell<bool> = const { Cell::new(false) };
 }
 

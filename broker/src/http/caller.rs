@@ -99,5 +99,8 @@ impl Caller {
 }
 
 fn forbidden(request: Request<'_>) -> Failure {
-    Failure::new(StatusCode::FORBIDDEN, format!("no right to {} to {}", request.act.as_str(), request.topic))
+    Failure::new(
+        StatusCode::FORBIDDEN,
+        format!("not authorized to {} to {}", request.act.as_str(), request.topic),
+    )
 }

@@ -90,14 +90,15 @@ impl From<StreamError> for Failure {
 impl From<LoginError> for Failure {
     fn from(error: LoginError) -> Self {
         match error {
-            LoginError::Anonymous => {
-                Self::new(StatusCode::UNAUTHORIZED, "send Authorization: Basic or Bearer")
-            }
+            LoginError::Anonymous => Self::new(
+                StatusCode::UNAUTHORIZED,
+                "authentication is required; send Authorization: Basic or Bearer",
+            ),
             LoginError::Wrong(_) | LoginError::Denied(_) => {
-                Self::new(StatusCode::UNAUTHORIZED, "the credentials are not accepted")
+                Self::new(StatusCode::UNAUTHORIZED, "the credentials were rejected")
             }
             LoginError::Unavailable(_) => {
-                Self::unavailable("the service for users or rights does not answer")
+                Self::unavailable("the authentication or authorization service is unavailable")
             }
         }
     }

@@ -79,7 +79,7 @@ impl Question {
             return Err(Failure::invalid(format!("wait: expected at most {WAIT_MAX:?}")));
         }
         if self.consumer.is_none() && self.visibility_timeout.is_some() {
-            return Err(Failure::invalid("visibilityTimeout: it needs a consumer"));
+            return Err(Failure::invalid("visibilityTimeout: requires a consumer"));
         }
         self.consumer.as_deref().map(check_consumer).transpose()?;
         let lease = self.visibility_timeout.map(|span| check_lease("visibilityTimeout", span)).transpose()?;

@@ -121,7 +121,7 @@ impl Envelope<'_> {
             (None, None) => return Ok(None),
         };
         if !(1..=256).contains(&key.len()) {
-            return Err(Failure::invalid("an idempotency key has 1 to 256 bytes"));
+            return Err(Failure::invalid("an idempotency key must be 1 to 256 bytes long"));
         }
         let mut hash = digest::Context::new(&digest::SHA256);
         hash.update(&place.to_le_bytes());
@@ -158,7 +158,8 @@ impl Envelope<'_> {
         };
         let (bytes, bytes_max) = (frame_bytes + message.bytes(), self.services.packet_bytes_max);
         if bytes > bytes_max as usize {
-            let detail = format!("the message takes {bytes} bytes, limits.maximumPacketBytes is {bytes_max}");
+            let detail =
+                format!("the message of {bytes} bytes exceeds limits.maximumPacketBytes ({bytes_max})");
             return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
         }
         Ok(message)
@@ -214,7 +215,7 @@ impl<'de> Visitor<'de> for Pairs {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object of texts, or a list of {name, value}")
+        formatter.write_str("an object with string values, or a list of {name, value}")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, entries: A) -> Result<Self, A::Error> {

@@ -36,7 +36,7 @@ pub struct Door {
 #[derive(Debug, thiserror::Error)]
 enum GreetingError {
     /// As a health check does.
-    #[error("it left without a word")]
+    #[error("the client disconnected without sending data")]
     Silent,
     #[error(transparent)]
     Proxy(#[from] ProxyError),
@@ -167,7 +167,7 @@ impl Door {
                 let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(GreetingError::Tls)?;
                 Ok((Either::Right(stream), certificate))
             }
-            (Some(_), _) => Err(GreetingError::Tls(io::Error::other("the client does not speak TLS"))),
+            (Some(_), _) => Err(GreetingError::Tls(io::Error::other("the client is not using TLS"))),
         }
     }
 

@@ -14,9 +14,9 @@ pub enum ProxyError {
     Missing,
     #[error("the PROXY header is malformed")]
     Malformed,
-    #[error("the address is not among trustedProxies")]
+    #[error("the source address is not in trustedProxies")]
     Untrusted,
-    #[error("the PROXY header is cut off")]
+    #[error("the PROXY header is truncated")]
     CutOff(#[from] io::Error),
 }
 

@@ -61,7 +61,7 @@ impl Tls {
         let paths = optional.chain([&config.certificate_file, &config.key_file]).cloned().collect();
         let (name, files) = (listener.to_owned(), config.clone());
         let loaded = reloads.watch(
-            &format!("tls of listener '{listener}'"),
+            &format!("TLS files of listener '{listener}'"),
             paths,
             move |former: Option<&Loaded>| {
                 let loaded = load(&name, &files)?;
@@ -95,7 +95,7 @@ impl Tls {
                 let days = (end.timestamp() as f64 - system_ms() as f64 / 1_000.0) / DAY_SECS;
                 self.metrics.doors().expiry_days.with_label_values(&[self.listener.as_str(), file]).set(days);
             }
-            self.reloads.complain(&key, loaded.date_fault().map(|fault| format!("its certificate {fault}")));
+            self.reloads.complain(&key, loaded.date_fault().map(|fault| format!("the certificate {fault}")));
             tokio::time::sleep(EXPIRY_EVERY).await;
         }
     }
@@ -128,7 +128,7 @@ impl Tls {
         });
         if user.is_some_and(str::is_empty) {
             return Err(rustls::Error::General(
-                "the certificate lacks the name that tls.userName asks for".to_owned(),
+                "the client certificate does not contain the name selected by tls.userName".to_owned(),
             ));
         }
         let (serials, loaded): (Vec<_>, _) = (chain.iter().map(Serial::of).collect(), self.loaded.clone());
@@ -174,12 +174,16 @@ fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
     let chain = pem::certificates(&files.certificate_file)?;
     let mut ends = vec![("certificate", first_end(&chain, &files.certificate_file)?)];
     let key = sign::any_supported_type(&pem::key(&files.key_file)?).map_err(|_| {
-        FileError::new(&files.key_file, "expected RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+        FileError::new(
+            &files.key_file,
+            "unsupported private key; expected RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+        )
     })?;
     let own = chain.first().and_then(|own| parse(own).ok());
     let own = own.filter(|own| key.public_key().is_some_and(|public| *public == *own.public_key().raw));
-    let own =
-        own.ok_or_else(|| FileError::new(&files.key_file, "it is not the key of the first certificate"))?;
+    let own = own.ok_or_else(|| {
+        FileError::new(&files.key_file, "the private key does not match the first certificate")
+    })?;
     let own_validity = own.validity().clone();
     let (mut verifier, mut validities) = (None, Vec::new());
     let builder = match &files.ca_file {
@@ -212,5 +216,5 @@ fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
 
 fn first_end(certificates: &[CertificateDer<'_>], path: &Path) -> Result<ASN1Time, FileError> {
     let ends = certificates.iter().map(|one| parse(one).ok().map(|one| one.validity().not_after));
-    ends.min().flatten().ok_or_else(|| FileError::new(path, "a certificate is damaged"))
+    ends.min().flatten().ok_or_else(|| FileError::new(path, "cannot parse a certificate"))
 }

@@ -41,9 +41,11 @@ pub enum UpgradeError {
     Silent,
     #[error("{0}")]
     BadRequest(&'static str),
-    #[error("the path is not that of the listener")]
+    #[error("the request path does not match the path of the listener")]
     Path,
-    #[error("pages of {0:?} may not connect, see allowedOrigins (null is a file or a sandbox)")]
+    #[error(
+        "origin {0:?} is not allowed; see allowedOrigins (a local file or a sandboxed page has the origin null)"
+    )]
     Page(String),
 }
 
@@ -65,7 +67,7 @@ impl Upgrade {
                 return Err(UpgradeError::Silent);
             }
             if bytes.len() > REQUEST_BYTES_MAX {
-                break Err(UpgradeError::BadRequest("the request has more than 32 KiB"));
+                break Err(UpgradeError::BadRequest("the request exceeds 32 KiB"));
             }
             // It is not parsed again for each byte of a slow client.
             if (before == 0 || bytes[before..].contains(&b'\n'))
@@ -86,14 +88,14 @@ impl Upgrade {
         Some(match request.parse(bytes) {
             Ok(Status::Partial) => return None,
             Ok(Status::Complete(count)) if count < bytes.len() => {
-                Err(UpgradeError::BadRequest("the client does not wait for the answer"))
+                Err(UpgradeError::BadRequest("the client sent data before the upgrade response"))
             }
             Ok(Status::Complete(_)) => {
                 *address = self.client_behind(*address, values(&request, "x-forwarded-for"));
                 self.judge(&request)
             }
             Err(_) => Err(UpgradeError::BadRequest(
-                "the client does not speak HTTP/1.1; is the scheme of its URL right?",
+                "the request is not valid HTTP/1.1; check the URL scheme that the client uses",
             )),
         })
     }
@@ -123,7 +125,7 @@ impl Upgrade {
         let chosen = match SUBPROTOCOLS.iter().find(|name| offered.contains(name)) {
             Some(name) => format!("Sec-WebSocket-Protocol: {name}\r\n"),
             None if offered.is_empty() => String::new(),
-            None => return Err(UpgradeError::BadRequest("the sub-protocol is not mqtt")),
+            None => return Err(UpgradeError::BadRequest("the WebSocket subprotocol must be mqtt")),
         };
         Ok(format!(
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\

@@ -65,13 +65,13 @@ impl Visit {
     pub(super) async fn serve(self, door: Arc<Door>, api: Arc<StreamApi>, stop: CancellationToken) {
         let Self { mut channel, origin, certificate, place: _until_closed, wait } = self;
         if let Err(error) = move_here(&mut channel) {
-            return tracing::debug!(%error, "socket cannot be served");
+            return tracing::debug!(%error, "cannot register the socket on a connection thread");
         }
         let (asks, requests) = mpsc::channel(1);
         let service = service_fn(|request: Request<Incoming>| {
             let (answers, answer) = oneshot::channel();
             let _ = asks.try_send((request.map(Body::new), answers));
-            let closing = |_| Failure::unavailable("the broker closes this connection").into_response();
+            let closing = |_| Failure::unavailable("the broker is closing this connection").into_response();
             async move { Ok::<_, Infallible>(harden(answer.await.unwrap_or_else(closing))) }
         });
         // With `writev` an answer is not copied, and so counts until it is written.
@@ -135,14 +135,15 @@ impl Desk {
         let (pages, host) = (&self.door.upgrade.pages, headers.get(header::HOST).map(text));
         if matches!(pages, Pages::OfThisMachine) && !host.is_none_or(names_this_machine) {
             return forbidden(
-                "without allowedOrigins, this listener answers to localhost, 127.0.0.1 and [::1] only",
+                "without allowedOrigins, this listener requires the Host header to be localhost, 127.0.0.1 \
+                 or [::1]",
             );
         }
         let mut cors = HeaderMap::new();
         let Some(page) = headers.get(header::ORIGIN) else { return Ok(cors) };
         if !pages.include(text(page), host.unwrap_or_default()) {
             return forbidden(&format!(
-                "pages of {:?} may not call, see allowedOrigins",
+                "origin {:?} is not allowed; see allowedOrigins",
                 shortened(text(page))
             ));
         }

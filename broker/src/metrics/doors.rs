@@ -45,30 +45,30 @@ pub struct DoorMetrics {
 impl DoorMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let by = |label, name, help| counter_vec(registry, name, help, label);
-        let expiry = Opts::new(full_name("tls_expiry_days"), "Days until a file of a listener expires");
+        let expiry = Opts::new(full_name("tls_expiry_days"), "Days until a listener's TLS file expires");
         let expiry_days = GaugeVec::new(expiry, &["listener", "file"])?;
         registry.register(Box::new(expiry_days.clone()))?;
         Ok(Self {
-            refused: counter(registry, "connections_refused_total", "Connections refused")?,
-            refusals: by("reason", "refusals_total", "Connections refused, by reason")?,
+            refused: counter(registry, "connections_refused_total", "Connections rejected")?,
+            refusals: by("reason", "refusals_total", "Connections rejected, by reason")?,
             disconnects: by("reason", "disconnects_total", "Connections lost, or closed by the broker")?,
-            reloads: by("result", "reloads_total", "Files of certificates, users and rules read again")?,
-            logins: by("source", "logins_total", "Clients that a source of users let in")?,
-            denied: by("action", "acl_denied_total", "What rules refused")?,
+            reloads: by("result", "reloads_total", "Reloads of certificate, user and ACL files")?,
+            logins: by("source", "logins_total", "Clients authenticated, by authentication source")?,
+            denied: by("action", "acl_denied_total", "Requests denied by ACL rules")?,
             would_deny: by(
                 "action",
                 "acl_would_deny_total",
-                "What rules would refuse without acl.mode: report",
+                "Requests that ACL rules would deny if acl.mode were not report",
             )?,
             unfit_names: counter(
                 registry,
                 "acl_unfit_names_total",
-                "Logins whose names cannot stand in a filter",
+                "Logins whose username or client id cannot be substituted into an ACL topic filter",
             )?,
             too_deep: counter(registry, "topics_too_deep_total", "Topics and filters with too many levels")?,
-            delayed: by("limit", "publishes_delayed_total", "Times that a publisher was not read")?,
-            handshakes: by("kind", "tls_handshakes_total", "Completed TLS handshakes of clients")?,
-            pending: gauge(registry, "connections_pending", "Connections that have not logged in")?,
+            delayed: by("limit", "publishes_delayed_total", "Times that the broker throttled a publisher")?,
+            handshakes: by("kind", "tls_handshakes_total", "Completed TLS handshakes with clients")?,
+            pending: gauge(registry, "connections_pending", "Connections that are not authenticated yet")?,
             expiry_days,
             lines: Mutex::default(),
         })

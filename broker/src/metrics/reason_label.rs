@@ -1,5 +1,5 @@
-//! The values of the `reason` label for MQTT reason codes. They are a released interface, so they are listed here and
-//! not derived from message text.
+//! The values of the `reason` label for MQTT reason codes. They are a released interface, so they are listed
+//! here and not derived from message text.
 
 use tidemill_core::packet::ReasonCode;
 

@@ -61,7 +61,7 @@ impl FenceSearch {
             info!(
                 publishes = search.wanted.len(),
                 found = findings.len(),
-                "searched the log for publishes without an outcome"
+                "searched the message log for publishes with an unknown outcome"
             );
             for (attempts, answer) in asked {
                 let ids = attempts.iter().map(|attempt| attempt.attempt_id);
@@ -94,14 +94,22 @@ impl Search<'_> {
     /// Tries for as long as the log is away: the publishes could not be repeated meanwhile anyway.
     async fn in_partition(&self, log: &dyn Log, partition: Partition) -> Vec<u128> {
         while let Err(error) = self.fence(log, partition).await {
-            warn!(partition = partition.0, %error, "fence was not appended; repeated publishes wait");
+            warn!(
+                partition = partition.0,
+                %error,
+                "cannot append a fence record; retried publishes are blocked"
+            );
             sleep(RETRY).await;
         }
         loop {
             match self.read(log, partition).await {
                 Ok(found) => return found,
                 Err(error) => {
-                    warn!(partition = partition.0, %error, "log cannot be searched; repeated publishes wait")
+                    warn!(
+                        partition = partition.0,
+                        %error,
+                        "cannot search the message log; retried publishes are blocked"
+                    )
                 }
             }
             sleep(RETRY).await;

@@ -145,7 +145,7 @@ impl Group {
     pub(super) async fn run(mut self) {
         debug!(group = self.group.0, epoch = self.owner.epoch().0, "owner started");
         self.parts.metrics.groups.inc();
-        self.report("the state is being loaded".to_owned());
+        self.report("the state is loading".to_owned());
         self.start_loading(Duration::ZERO);
         let mut alarm = Alarm::new();
         let mut format = self.parts.format.subscribe();
@@ -298,7 +298,7 @@ impl Group {
         let awaited = self.parts.surroundings.awaited_members();
         let now = self.now();
         if let Some(missing) = self.owner.handle_members(&awaited, now).filter(|missing| *missing > 0) {
-            info!(group = self.group.0, missing, "some members did not re-attach their connections in time");
+            info!(group = self.group.0, missing, "some brokers did not re-attach their connections in time");
         }
         self.carry_out();
     }
@@ -324,7 +324,10 @@ impl Group {
             // With stored cursors, less is delivered again. The next owner fences this one in any case.
             let last = tokio::time::timeout(LAST_COMMIT_WAIT, self.commit_last());
             if last.await.is_err() {
-                warn!(group = self.group.0, "last cursors were not stored in time; they are delivered again");
+                warn!(
+                    group = self.group.0,
+                    "timed out storing the final cursors; some messages will be redelivered"
+                );
             }
         }
         for (partition, run) in &self.runs {
@@ -347,12 +350,16 @@ impl Group {
                 stopped.map(|stopped| stopped.send(()));
             }
             Some(End::Fenced) => {
-                error!(group = self.group.0, epoch = self.owner.epoch().0, "owner fenced by another one");
+                error!(
+                    group = self.group.0,
+                    epoch = self.owner.epoch().0,
+                    "owner was fenced by another owner"
+                );
                 self.parts.metrics.fenced.inc();
                 self.parts.surroundings.fenced(self.group);
             }
             Some(End::Invalid) | None => {
-                warn!(group = self.group.0, "owner ended: this broker's membership is not valid");
+                warn!(group = self.group.0, "owner stopped: this broker's cluster membership is not valid");
             }
         }
     }

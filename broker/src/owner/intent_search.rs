@@ -139,7 +139,11 @@ impl IntentSearch {
                 // A queue that needs the record reports it; publishers must not be kept out because of it.
                 Err(error @ ReadError::Damaged { offset, .. }) => {
                     if !std::mem::replace(&mut is_damaged, true) {
-                        error!(partition = partition.0, %error, "damaged records skipped in the search for unfinished QoS 2 publishes");
+                        error!(
+                            partition = partition.0,
+                            %error,
+                            "skipped corrupt records while searching for incomplete QoS 2 publishes"
+                        );
                     }
                     reader = self.log.reader(partition, offset + 1);
                 }

@@ -89,21 +89,21 @@ impl OwnerMetrics {
             queue_drops: register_drops(registry)?,
             queues_near_limit: of_queues(
                 "tidemill_queues_near_limit",
-                "Queues beyond 4/5 of one of their bounds",
+                "Queues above 80% of one of their limits",
             )?,
-            queues_stopped: of_queues(
-                "tidemill_queues_stopped",
-                "Queues that cannot go on because a record that they need is damaged",
-            )?,
+            queues_stopped: of_queues("tidemill_queues_stopped", "Queues stopped at a corrupt record")?,
             parked_messages: plain(
                 "tidemill_queue_parked_messages_total",
-                "Messages kept outside the log for silent receivers",
+                "Unacknowledged messages copied out of the message log",
             )?,
             dead_letters: plain("tidemill_queue_dead_letters_total", "Dead letters published")?,
             top: register_top(registry)?,
             largest: Arc::default(),
             groups: gauge("groups", "Partition groups being served")?,
-            partitions_refused: gauge("refused_partitions", "Partitions whose log or state is refused")?,
+            partitions_refused: gauge(
+                "refused_partitions",
+                "Partitions rejected because of data loss or corruption in their message log or state",
+            )?,
             sessions: gauge("sessions", "Persistent sessions")?,
             attached: gauge("attached_clients", "Clients attached at this owner")?,
             attached_sessions: gauge(
@@ -113,28 +113,25 @@ impl OwnerMetrics {
             records_read: counter("records_read", "Records read at the head of a partition")?,
             records_read_behind: counter(
                 "records_read_behind",
-                "Records read behind the head of a partition, for single queues",
+                "Records read by catch-up reads for individual queues",
             )?,
-            deliveries: counter("deliveries", "Messages handed to hosts")?,
-            redeliveries: counter("redeliveries", "Messages handed to hosts again")?,
+            deliveries: counter("deliveries", "Messages sent to the subscriber's broker")?,
+            redeliveries: counter("redeliveries", "Messages resent to the subscriber's broker")?,
             records_lost: counter("records_lost", "Acknowledged messages that were missing at delivery")?,
-            sequence_faults: counter("sequence_faults", "Records missing in the sequence of their origin")?,
+            sequence_faults: counter("sequence_faults", "Records missing from a broker's sequence")?,
             records_repeated: counter(
                 "records_repeated",
-                "Records that were in the log before, not delivered again",
+                "Duplicate records in the message log that were not delivered again",
             )?,
             records_unreadable: counter(
                 "records_unreadable",
-                "Records passed over because they are damaged or written by another program",
+                "Records skipped because they are corrupt or were written by another program",
             )?,
-            expired_messages: counter(
-                "expired_messages",
-                "Messages that expired before they were handed out",
-            )?,
+            expired_messages: counter("expired_messages", "Messages that expired before delivery")?,
             expired_sessions: counter("expired_sessions", "Sessions that expired")?,
-            commits: counter("commits", "Commits of the state")?,
-            commits_unknown: counter("commits_unknown", "Commits with an unknown outcome, repeated")?,
-            fenced: counter("fenced", "Groups that another owner has opened")?,
+            commits: counter("commits", "State commits")?,
+            commits_unknown: counter("commits_unknown", "Commits retried because their outcome was unknown")?,
+            fenced: counter("fenced", "Partition groups for which this broker was fenced by another owner")?,
             taken_over: counter("taken_over", "Connections replaced by newer ones")?,
             gates_closed: counter("gates_closed", "Durable subscriptions whose routes were not confirmed")?,
         })
@@ -189,7 +186,7 @@ impl OwnerMetrics {
 }
 
 fn register_drops(registry: &Registry) -> Result<IntCounterVec, prometheus::Error> {
-    let options = Opts::new("tidemill_queue_dropped_messages_total", "Messages that queues gave up");
+    let options = Opts::new("tidemill_queue_dropped_messages_total", "Messages dropped from queues");
     let drops = IntCounterVec::new(options, &["reason"])?;
     registry.register(Box::new(drops.clone()))?;
     for reason in DropReason::ALL {
@@ -200,7 +197,7 @@ fn register_drops(registry: &Registry) -> Result<IntCounterVec, prometheus::Erro
 }
 
 fn register_top(registry: &Registry) -> Result<IntGaugeVec, prometheus::Error> {
-    let options = Opts::new("tidemill_queue_lag_messages_top", "Messages that wait in the longest queues");
+    let options = Opts::new("tidemill_queue_lag_messages_top", "Backlog of the longest queues, in messages");
     let top = IntGaugeVec::new(options, &["rank"])?;
     registry.register(Box::new(top.clone()))?;
     Ok(top)

@@ -179,12 +179,12 @@ impl StreamOwner {
                 (Some(Served::new(self, &address, epoch, partition, log, &defined)), None)
             }
             (Ok(partition), Stage::Served(_)) => {
-                let reason = "it was made with another key, number of partitions or archive; put these back and restart";
+                let reason = "the stream was created with a different key, partition count or archive; restore these settings and restart";
                 self.refuse(&address, reason.into());
                 (None, Some(partition))
             }
             (Err(error), Stage::Served(_)) => {
-                self.refuse(&address, format!("its state is damaged: {error}"));
+                self.refuse(&address, format!("the stream state is corrupt: {error}"));
                 (None, None)
             }
             (loaded, Stage::Deleted) => (None, loaded.ok()),
@@ -223,7 +223,7 @@ impl StreamOwner {
                 self.board.tell(
                     &address,
                     Work::Delete,
-                    Some(format!("its files are not deleted yet: {error}")),
+                    Some(format!("cannot delete the archive files yet: {error}")),
                 );
                 tokio::time::sleep(archiver::RETRY).await;
             }

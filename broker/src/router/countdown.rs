@@ -161,7 +161,7 @@ impl Countdown {
             AppendError::ProducerFailed { .. } => ReasonCode::UNSPECIFIED_ERROR,
             AppendError::Closed => ReasonCode::SERVER_SHUTTING_DOWN,
         };
-        tracing::warn!(client_id = %mailbox.client_id(), %error, "append failed; closing publisher");
+        tracing::warn!(client_id = %mailbox.client_id(), %error, "append failed; disconnecting the publisher");
         mailbox.close(CloseReason::Broker(reason));
         // The closed connection sends nothing. But the outcome must be recorded, so that a persistent session does not take the
         // publish for complete.

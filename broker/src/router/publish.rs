@@ -321,7 +321,7 @@ impl Router {
                 (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
                 (Some(countdown), Err(error)) => countdown.fail(&error),
                 (None, Ok(_)) => {}
-                (None, Err(error)) => tracing::warn!(%error, "append failed that nobody waited for"),
+                (None, Err(error)) => tracing::warn!(%error, "background append failed"),
             }
         });
         self.metrics.count_append();

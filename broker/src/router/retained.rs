@@ -287,7 +287,7 @@ impl Router {
     pub(super) fn retain(&self, retained: &Retained, change: Change<'_>, now_ms: u64) -> bool {
         let (topic, can_be_refused) = (&change.message.topic, change.can_be_refused);
         let Err(error) = retained.set(change, &self.metrics, now_ms) else { return true };
-        tracing::debug!(%topic, %error, "no room to retain a message");
+        tracing::debug!(%topic, %error, "cannot retain a message: limits.retainedBytes is reached");
         self.metrics.count_drop(DropReason::RetainedFull);
         !can_be_refused
     }

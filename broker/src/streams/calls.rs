@@ -21,7 +21,7 @@ pub const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Each text names the stream and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
-    #[error("there is no stream {stream:?}")]
+    #[error("stream {stream:?} does not exist")]
     Unknown { stream: String },
     /// The request is wrong.
     #[error("stream {stream}: {reason}")]

@@ -57,7 +57,11 @@ impl CatalogFile {
         if !path.exists()
             && path.with_file_name("streams").read_dir().is_ok_and(|mut logs| logs.next().is_some())
         {
-            tracing::error!(path = %path.display(), "there are logs of streams, but their definitions are missing; only those of the config are served");
+            tracing::error!(
+                path = %path.display(),
+                "found stream logs, but the stream definitions are missing; serving only the streams in the \
+                 config"
+            );
         }
         let mut streams = definitions(&saved.catalog);
         for stream in config
@@ -97,7 +101,7 @@ impl CatalogFile {
         let Some(mut own) = self.own.as_ref().map(Mutex::lock) else {
             return Err(StreamError::Conflict {
                 stream: name,
-                reason: "the streams of this broker are changed in spec.streams, or in its streamsFile"
+                reason: "streams are read-only in the API of this broker; change them in spec.streams or in the streamsFile"
                     .into(),
             });
         };
@@ -146,7 +150,7 @@ pub(super) fn offer(
         });
     } else if catalog.revision == known.revision && catalog != *known {
         return Err(format!(
-            "revision {} is known with other streams; a change needs a higher one",
+            "revision {} already exists with different streams; a change requires a higher revision",
             known.revision
         ));
     }
@@ -181,7 +185,8 @@ impl Own {
             std::fs::rename(unfinished, &self.path)?;
             File::open(self.path.with_file_name("."))?.sync_all()
         };
-        write().map_err(|error| FileError::new(&self.path, format_args!("it cannot be written: {error}")))?;
+        write()
+            .map_err(|error| FileError::new(&self.path, format_args!("cannot write the file: {error}")))?;
         self.saved = saved;
         Ok(())
     }

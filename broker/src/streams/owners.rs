@@ -55,11 +55,11 @@ impl Owners {
         }
         let link = self.node.links().to(&owner).ok_or(Refusal::NotOwner)?;
         let call = PeerCall::Owner { address: address.clone(), request: request.clone() }.to_bytes();
-        let failed = |how: &str| Refusal::Unavailable(format!("its owner {} {how}", owner.id));
+        let failed = |how: &str| Refusal::Unavailable(format!("the owner {} {how}", owner.id));
         let answer = timeout(ANSWER_WAIT, self.node.stream_calls().call(&link, call))
             .await
-            .map_err(|_| failed("does not answer"))?;
+            .map_err(|_| failed("did not respond"))?;
         Result::from_bytes(answer.ok_or(Refusal::NotOwner)?)
-            .map_err(|error| failed(&format!("is not understood: {error}")))?
+            .map_err(|error| failed(&format!("sent an invalid response: {error}")))?
     }
 }

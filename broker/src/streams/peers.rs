@@ -116,7 +116,11 @@ impl Peers {
                     Err(error) => Err(error.to_string()),
                 };
                 if let Err(reason) = &at_once {
-                    tracing::error!(peer = %call.link.peer().id, reason, "a peer disagrees about streams");
+                    tracing::error!(
+                        peer = %call.link.peer().id,
+                        reason,
+                        "cannot process a stream request from a peer"
+                    );
                 }
                 answers.spawn(
                     call.answer(at_once.map(|()| Reply::Done).map_err(Refusal::Unavailable).to_bytes()),

@@ -60,7 +60,7 @@ pub(super) async fn receive(
         }
         let _place = asking.stream.waiting.try_acquire().map_err(|_| StreamError::TooMany {
             stream: asking.name(),
-            reason: format!("{WAITING_MAX} receives wait for each partition"),
+            reason: format!("the limit of {WAITING_MAX} waiting receive requests per partition is reached"),
         })?;
         let changes = versions.into_iter().map(|(partition, version)| asking.change(partition, version));
         let waiting = timeout_at(deadline.min(due.unwrap_or(deadline)), select_all(changes));
@@ -90,7 +90,7 @@ fn build_query(asking: &Asking<'_>, request: &Receive) -> Result<Query, StreamEr
         .as_ref()
         .is_some_and(|consumer| !(1..=CONSUMER_BYTES_MAX).contains(&consumer.name.len()))
     {
-        return Err(asking.invalid(format!("the name of a consumer has 1 to {CONSUMER_BYTES_MAX} bytes")));
+        return Err(asking.invalid(format!("a consumer name must be 1 to {CONSUMER_BYTES_MAX} bytes long")));
     }
     let taker = request.consumer.as_ref().map(|consumer| {
         let visibility = consumer

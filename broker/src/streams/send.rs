@@ -55,18 +55,20 @@ pub(super) async fn send(
     while let Some(relief) = relief(asking, messages, &mut cache)? {
         timeout_at(deadline, relief)
             .await
-            .map_err(|_| unavailable("the log is congested; nothing was stored"))?;
+            .map_err(|_| unavailable("the message log is congested; nothing was stored"))?;
     }
     let batch = Arc::new(Batch::default());
     let places = publish(asking, messages, &mut cache, &batch);
     let is_done = timeout(COMMIT_WAIT, batch.done.notified()).await.is_ok();
     let State { offsets, failure, .. } = std::mem::take(&mut *batch.state.lock());
     let unknown = |cause: &str| {
-        unavailable(&format!("{cause}; messages may be stored, so repeat with the same Idempotency-Key"))
+        unavailable(&format!(
+            "{cause}; the messages may have been stored, so retry with the same Idempotency-Key"
+        ))
     };
     match failure {
         Some(error) => Err(unknown(&error.to_string())),
-        None if !is_done => Err(unknown("the log does not answer")),
+        None if !is_done => Err(unknown("the message log timed out")),
         None if !asking.parts.validity.is_valid() || asking.stream.capture.intake() == Intake::Deleted => {
             Err(unknown("this broker has lost its lease"))
         }
@@ -94,13 +96,14 @@ fn relief(
         }
         if !asking.stream.filters.iter().any(|filter| filter.matches(topic)) {
             return Err(asking.invalid(format!(
-                "it captures {}, and not the topic {topic:?}",
+                "the stream filters ({}) do not match the topic {topic:?}",
                 asking.stream.made.definition.filters.join(", ")
             )));
         }
         let streams = router.streams_of(topic, cache);
         if let Some(full) = streams.iter().find(|stream| stream.intake() == Intake::Full) {
-            let reason = "it is full, or its log cannot be used; its status has the cause".into();
+            let reason =
+                "the stream is full or its log is unusable; see the stream status for the cause".into();
             return Err(StreamError::Unavailable { stream: full.name().into(), reason });
         }
         let relief = streams

@@ -86,7 +86,7 @@ impl Shelf {
             stream.capture.set_intake(Intake::Deleted);
             self.parts.router.set_captured(&stream.capture, &stream.filters, &[]);
             self.parts.board.hide(&name);
-            tracing::info!(stream = name, "stream is not served any more");
+            tracing::info!(stream = name, "stopped serving stream");
         }
         let are_open = join_all(catalog.streams.iter().map(|made| self.serve(made, full))).await;
         if *self.applied.borrow() != *catalog {
@@ -129,7 +129,7 @@ impl Shelf {
             tracing::info!(
                 stream = made.definition.name,
                 filters = made.definition.filters.join(" "),
-                "stream is served"
+                "serving stream"
             );
         }
         log.is_some()
@@ -164,7 +164,7 @@ impl Shelf {
                 let causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
                 Some(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
             }
-            Err(_) => Some("its log does not answer".to_owned()),
+            Err(_) => Some("the stream log timed out".to_owned()),
         };
         self.parts.board.tell(
             &Address { stream: made.id().into(), partition: Partition(0) },

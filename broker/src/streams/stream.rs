@@ -196,17 +196,18 @@ impl Asking<'_> {
         let stream = self.name();
         match refusal {
             _ if self.stream.capture.intake() == Intake::Deleted => StreamError::Unknown { stream },
-            Refusal::NotOwner => StreamError::Unavailable {
-                stream,
-                reason: "a partition has no owner that serves it now".into(),
-            },
+            Refusal::NotOwner => {
+                StreamError::Unavailable { stream, reason: "a partition has no active owner".into() }
+            }
             Refusal::Unavailable(reason) | Refusal::Damaged { reason, .. } => {
                 StreamError::Unavailable { stream, reason }
             }
             Refusal::Foreign => self.invalid(TokenError::Foreign),
             Refusal::TooManyConsumers => StreamError::TooMany {
                 stream,
-                reason: format!("it has {CONSUMERS_MAX} consumers; read without a name"),
+                reason: format!(
+                    "the limit of {CONSUMERS_MAX} consumers is reached; read without a consumer name"
+                ),
             },
         }
     }

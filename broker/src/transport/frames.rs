@@ -23,7 +23,7 @@ pub(super) enum Opcode {
 pub enum FrameError {
     #[error("the client closed its WebSocket")]
     Closed,
-    #[error("MQTT needs binary WebSocket frames, the client sent text")]
+    #[error("MQTT requires binary WebSocket frames, but the client sent a text frame")]
     Text,
     #[error("malformed WebSocket frame: {0}")]
     Malformed(&'static str),
@@ -107,7 +107,7 @@ impl FrameReader {
     fn take_head(&mut self) -> Result<Option<Frame>, FrameError> {
         let [first, second, ref rest @ ..] = self.head[..self.head_bytes] else { return Ok(None) };
         if second & MASKED == 0 {
-            return Err(FrameError::Malformed("it is not masked"));
+            return Err(FrameError::Malformed("the frame is not masked"));
         }
         let Some((length, mask)) = rest.split_last_chunk() else { return Ok(None) };
         let left = match (second & !MASKED, length.len()) {
@@ -121,12 +121,12 @@ impl FrameReader {
             (8, _) => Opcode::Close,
             (9, _) => Opcode::Ping,
             (10, _) => Opcode::Pong,
-            _ => return Err(FrameError::Malformed("its kind is unknown or out of turn")),
+            _ => return Err(FrameError::Malformed("unknown or unexpected opcode")),
         };
         if opcode == Opcode::Binary {
             self.is_continued = first & FINAL == 0;
         } else if first & FINAL == 0 || left > u64::from(CONTROL_BYTES_MAX) {
-            return Err(FrameError::Malformed("a control frame is split or too long"));
+            return Err(FrameError::Malformed("a control frame is fragmented or too long"));
         }
         self.head_bytes = 0;
         Ok(Some(Frame { opcode, mask: *mask, left }))

@@ -12,7 +12,7 @@ pub(crate) fn explained(error: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// Unwraps the I/O errors around a TLS error. `io::Error::source` skips the wrapped error, so this uses `get_ref`.
+/// Unwraps the I/O errors around a TLS error. `io::Error::source` would skip the wrapped error.
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     match error.downcast_ref::<io::Error>() {
         Some(wrapper) => wrapper.get_ref().and_then(|inner| tls_error(inner)),
@@ -24,24 +24,26 @@ fn hint_for(error: &rustls::Error) -> Option<&'static str> {
     if let rustls::Error::InvalidCertificate(CertificateError::Other(cause)) = error {
         // rustls does not export the error type of webpki, so the variant is identified by its name.
         let is_ca = format!("{cause:?}").contains("CaUsedAsEndEntity");
-        return is_ca.then_some("the certificate is that of an authority (CA:TRUE); issue one with it");
+        return is_ca.then_some(
+            "the certificate is a CA certificate (CA:TRUE); use it to issue an end-entity certificate",
+        );
     }
     let hints = [
         (
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType),
-            "the other side does not speak TLS",
+            "the remote side is not using TLS",
         ),
         (
             rustls::Error::AlertReceived(AlertDescription::UnknownCA),
-            "the other side does not trust the authority of this broker's certificate",
+            "the remote side does not trust the CA that issued this broker's certificate",
         ),
         (
             rustls::Error::AlertReceived(AlertDescription::CertificateUnknown),
-            "the other side does not trust this broker's certificate",
+            "the remote side does not trust this broker's certificate",
         ),
         (
             rustls::Error::AlertReceived(AlertDescription::InternalError),
-            "mosquitto's clients say so if the host that they call is not named in the certificate",
+            "Mosquitto clients send this alert if the hostname does not match the certificate",
         ),
     ];
     hints.into_iter().find_map(|(known, hint)| (known == *error).then_some(hint))

@@ -10,11 +10,11 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 pub(crate) fn revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, FileError> {
-    sections(path, "a revocation list")
+    sections(path, "a certificate revocation list")
 }
 
 pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
-    sections(path, "a private key without a password").map(|mut keys| keys.swap_remove(0))
+    sections(path, "an unencrypted private key").map(|mut keys| keys.swap_remove(0))
 }
 
 /// At least one.
@@ -27,5 +27,10 @@ fn sections<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, FileError> 
         text.replace("-----BEGIN", "\n-----BEGIN").lines().flat_map(|line| [line.trim(), "\n"]).collect();
     let all =
         T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok().filter(|all| !all.is_empty());
-    all.ok_or_else(|| FileError::new(path, format_args!("expected {what} in PEM format, and whole")))
+    all.ok_or_else(|| {
+        FileError::new(
+            path,
+            format_args!("expected {what} in PEM format; the PEM data is missing, incomplete or invalid"),
+        )
+    })
 }

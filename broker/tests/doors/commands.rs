@@ -54,16 +54,16 @@ async fn check_acl_says_which_rule_decides() {
 async fn check_config_names_the_key_the_file_and_the_line() {
     let listener = |keys: &str| format!("listeners: [{{name: a, address: '127.0.0.1:1', {keys}}}]");
     for (config, file, told) in [
-        ("auth: {passwordFiles: ~/f}", "", "only a shell knows ~"),
+        ("auth: {passwordFiles: ~/f}", "", "~ is not expanded"),
         ("data: {directory: ~/x}", "", "~ is not expanded"),
         (
             "auth: {passwordFiles: f}",
             "\nanna:secret",
             "auth.passwordFiles: f: line 2: the password is not hashed",
         ),
-        ("auth: {passwordFile: f}", "", "there is no key auth.passwordFile,"),
+        ("auth: {passwordFile: f}", "", "unknown field 'auth.passwordFile';"),
         ("auth: {mosquitto: {aclFile: f}}", "topic reed a", "f: line 1: unknown access type"),
-        ("acl: {files: f}", "rules:\n- {allow: all, user: a}", "there is no key rules[0].user,"),
+        ("acl: {files: f}", "rules:\n- {allow: all, user: a}", "unknown field 'rules[0].user';"),
         ("acl: {files: f}", "rules:\n- {allow: all, users: []}", "the list is empty"),
         ("acl: {files: f}", "rules:\n- allow: all\n  topics: #\n", "rules[0].topics"),
         (
@@ -74,9 +74,9 @@ async fn check_config_names_the_key_the_file_and_the_line() {
         ("auth: {jwt: {keysFile: f}}", "{}", "expected JWKS or PEM"),
         ("auth: {http: {login: {url: 'http://${username}/'}}}", "", "auth.http.login.url"),
         ("acl: {files: f}", "rules: [{deny: all, topics: a/%u}]", "invalid placeholder"),
-        ("acl: {files: f}", "topic a", "belongs in auth.mosquitto.aclFile"),
+        ("acl: {files: f}", "topic a", "use auth.mosquitto.aclFile"),
         ("auth: {jwt: {secretFile: f}}", "-----BEGIN PUBLIC KEY", "put public keys in auth.jwt.keysFile"),
-        ("admin: {tokenFile: f}", "short", "fewer than 16 bytes"),
+        ("admin: {tokenFile: f}", "short", "shorter than 16 bytes"),
         ("auth: {jwt: {secretFile: f}}", " \n", "the secret is empty"),
         (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss require"),
         (&listener("protocol: mqtt, proxyProtocol: true"), "", "accepts remote clients"),

@@ -81,7 +81,7 @@ async fn incomplete_packets_share_one_limit_and_a_stalled_client_is_closed_first
     }
 
     assert_eq!(clients[0].farewell().await, 0x89);
-    site.line_with("memory for incomplete packets").await;
+    site.line_with("memory limit for incomplete packets").await;
     for client in &mut clients[1..] {
         client.send_raw(last_byte).await;
         assert_eq!(client.receive().await.first_byte, 0x40);

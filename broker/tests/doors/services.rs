@@ -73,7 +73,7 @@ async fn an_issuer_is_followed_through_outages_and_new_keys() {
     let site = Folder::with(&[]).serve(&format!("auth: {{jwt: {{jwksUrl: '{}'}}}}", issuer.url)).await;
     let signed_by = |seed| site.answer(login("anna", &token(seed, &json!({}))));
     assert_eq!(signed_by(1).await, 0x88);
-    site.until_shown("/v1/status", "auth.jwt.jwksUrl: it answers with the status 500").await;
+    site.until_shown("/v1/status", "auth.jwt.jwksUrl: the server returned HTTP status 500").await;
 
     issuer.publishes_key(1);
     assert_eq!(signed_by(1).await, 0);

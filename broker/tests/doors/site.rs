@@ -97,9 +97,9 @@ impl Site {
 
     /// Sends SIGHUP, and returns the log up to its answer.
     pub(crate) async fn hang_up(&self) -> String {
-        let before = self.log.borrow().matches("looked at all").count();
+        let before = self.log.borrow().matches("checked all certificate").count();
         self.signal(Signal::HUP);
-        nth_line(&mut self.log.clone(), "looked at all", before).await;
+        nth_line(&mut self.log.clone(), "checked all certificate", before).await;
         self.log.borrow().clone()
     }
 

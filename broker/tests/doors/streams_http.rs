@@ -103,7 +103,7 @@ async fn a_wrong_request_names_stream_and_cause_and_stores_nothing() {
     let site = start(Folder::with(&[]), "protocol: http", "limits: {maximumPacketBytes: 2000}").await;
     let large = json!({"topic": "chat/a", "payload": "x".repeat(2_000)}).to_string();
     for (verb, body, status, cause) in [
-        ("messages", "{", 400, "not JSON"),
+        ("messages", "{", 400, "not valid JSON"),
         ("messages", "[]", 400, "at least one"),
         ("messages", r#"{"topic": "chat/a"}"#, 400, "payloadBase64"),
         ("messages", r#"{"topic": "chat/a", "payload": {}}"#, 400, "payload: "),

@@ -284,7 +284,7 @@ async fn topics_are_ordinary_until_there_is_a_stream_and_refusals_name_it() {
 
     request_with(site.admin, "PUT", "/v1/streams/chat", r#"{"filters": ["chat/#"]}"#).await;
 
-    assert!(says(&client.receive().await, "connect again"));
+    assert!(says(&client.receive().await, "; reconnect"));
     let mut client = site.enter(Connect { clean_start: true, ..curious() }).await;
     for (filter, offset, words) in [
         ("$stream/chta", "latest", "chta"),
@@ -328,7 +328,7 @@ async fn an_archive_that_is_away_is_waited_for_and_a_damaged_one_names_the_way_o
     std::fs::rename(&archive, &away).unwrap();
     let site = folder.serve_logging(&config("1h"), "info,tidemill_broker::connection=debug").await;
     let mut client = site.reader(lasting(user("c")), "$stream/chat/@earliest").await;
-    site.line_with("waits for its stream").await;
+    site.line_with("cannot read the stream for a subscription").await;
     std::fs::rename(&away, &archive).unwrap();
     client.hear("a1").await;
     client.vanish().await;
@@ -357,7 +357,7 @@ async fn a_session_that_subscribes_before_its_stream_is_made_gets_all_of_it() {
     site.say("a1").await;
 
     for (name, mut client) in clients {
-        assert!(says(&client.receive().await, "connect again"));
+        assert!(says(&client.receive().await, "; reconnect"));
         site.enter(lasting(user(name))).await.hear("a1").await;
     }
 }

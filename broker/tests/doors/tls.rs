@@ -157,8 +157,8 @@ async fn a_certificate_in_a_mounted_secret_is_renewed_under_load_and_a_broken_on
 
     let cut = old.issue("localhost")[..300].to_owned();
     for (broken, told) in [
-        (cut, "and whole"),
-        (old.pem() + &old.issue("localhost"), "not the key"),
+        (cut, "PEM data is missing, incomplete"),
+        (old.pem() + &old.issue("localhost"), "private key does not match"),
         (old.issue_until("localhost", 2_001), "has expired"),
         (old.issue_between("localhost", 2_199, 2_200), "is not valid before"),
     ] {
@@ -166,7 +166,7 @@ async fn a_certificate_in_a_mounted_secret_is_renewed_under_load_and_a_broken_on
         site.line_with(told).await;
         assert!(enter(&site, &new.client(&TLS13, None), "").is_some(), "{told}");
     }
-    site.until_shown("/v1/status", "the former files stay in force").await;
+    site.until_shown("/v1/status", "the previous files remain in use").await;
     assert_eq!(standing.after(b"\xc0\0").receive().unwrap().first_byte, 0xD0);
 }
 

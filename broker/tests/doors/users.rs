@@ -100,7 +100,7 @@ async fn an_emptied_password_file_is_rejected_but_the_last_user_can_be_deleted()
     site.replace("users", "").await;
     assert_eq!(site.answer(Connect { client_id: "second".into(), ..user("anna") }).await, 0);
     assert_eq!(anna.put("t").await, 0);
-    site.until_shown("/v1/status", "it is empty").await;
+    site.until_shown("/v1/status", "the file is empty").await;
 
     site.replace("users", &users(&["anna"])).await;
     assert_eq!(site.folder.run("passwd users anna --delete", "").await.0, 0);

@@ -35,7 +35,7 @@ async fn packets_are_split_and_joined_anywhere_pings_are_answered_and_text_is_re
             matches!(socket.read().unwrap(), Message::Close(Some(frame)) if frame.code == CloseCode::Unsupported)
         );
     }
-    site.line_with("the client sent text").await;
+    site.line_with("the client sent a text frame").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -119,8 +119,8 @@ async fn health_checks_leave_no_line_and_a_client_at_the_wrong_port_does() {
     let mqtt = encoded(&Packet::Connect(Box::new(connect(Version::V5, "c"))));
     for (listener, bytes, told) in [
         (0, &b"\x16\x03\x01"[..], "TLS handshake on a listener without"),
-        (1, &mqtt, "not speak TLS"),
-        (2, &mqtt, "not speak HTTP"),
+        (1, &mqtt, "not using TLS"),
+        (2, &mqtt, "not valid HTTP"),
         (4, &mqtt, "not begin with a PROXY"),
     ] {
         to(listener).after(bytes).rest();

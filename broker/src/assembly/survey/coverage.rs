@@ -60,7 +60,7 @@ mod tests {
 
         let handed_over = format!("partition groups 4: a {}", Failure::NotServing);
         let expected =
-            ["partition groups 2: no owner", &handed_over, "partition groups 1, 3: b cannot be reached"];
+            ["partition groups 2: no owner", &handed_over, "partition groups 1, 3: b is unreachable"];
         assert_eq!(gaps, expected.join("; "));
     }
 

@@ -33,15 +33,15 @@ pub(super) struct Report<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Failure {
-    #[error("cannot be reached")]
+    #[error("is unreachable")]
     Unreachable,
-    #[error("does not answer in time")]
+    #[error("did not respond in time")]
     Late,
-    #[error("is opening or handing over a partition group, or its log or state is away")]
+    #[error("is opening or handing over a partition group, or its message log or state store is unavailable")]
     NotServing,
-    #[error("has too much to report: ask with a lower limit")]
+    #[error("has too many results; retry with a lower limit")]
     TooLarge,
-    #[error("and this broker do not understand each other")]
+    #[error("and this broker use incompatible request or response formats")]
     Malformed,
 }
 

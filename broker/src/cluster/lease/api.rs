@@ -87,7 +87,7 @@ impl LeaseApi {
                 None
             }
             Err(_) => {
-                tracing::warn!("cannot list leases: no answer in time");
+                tracing::warn!("cannot list leases: request timed out");
                 None
             }
         }
@@ -116,7 +116,7 @@ impl LeaseApi {
                 (result, None)
             }
             Err(_) => {
-                tracing::warn!(lease = name, "cannot write a lease: no answer in time");
+                tracing::warn!(lease = name, "cannot write a lease: request timed out");
                 (WriteResult::NoAnswer, None)
             }
         }

@@ -169,7 +169,7 @@ impl LeaseDriver {
             }
             MembershipEvent::MembersChanged => {}
             MembershipEvent::Invalid { reason } => {
-                return self.end(format!("membership has ended: {reason:?}"));
+                return self.end(format!("cluster membership ended: {reason:?}"));
             }
             MembershipEvent::Left => {
                 tracing::info!("released the member lease");
@@ -183,14 +183,14 @@ impl LeaseDriver {
     fn command(&self, command: GroupCommand) -> ControlFlow<()> {
         match self.commands.try_send(command) {
             Ok(()) => ControlFlow::Continue(()),
-            Err(_) => self.end("the owner of partition groups does not take commands".into()),
+            Err(_) => self.end("the partition group owner task is not accepting commands".into()),
         }
     }
 
     /// The membership has ended, so the process must exit.
     fn end(&self, reason: String) -> ControlFlow<()> {
         self.state.validity.set(0);
-        tracing::error!(reason, "membership has ended");
+        tracing::error!(reason, "cluster membership ended");
         self.state.ended.send_replace(Some(reason));
         ControlFlow::Break(())
     }
@@ -266,7 +266,7 @@ impl LeaseDriver {
                     .collect();
                 gone.into_iter().for_each(|(key, version)| self.forget(key, version));
             }
-            Err(error) => tracing::warn!(%error, "the watch of leases failed; watching again"),
+            Err(error) => tracing::warn!(%error, "lease watch failed; restarting it"),
         }
     }
 
@@ -300,7 +300,7 @@ impl LeaseDriver {
             }
             // A deleted pod does not prove that its process has ended.
             Ok(Event::Delete(_) | Event::Init | Event::InitDone) => {}
-            Err(error) => tracing::warn!(%error, "the watch of pods failed; watching again"),
+            Err(error) => tracing::warn!(%error, "pod watch failed; restarting it"),
         }
     }
 

@@ -6,20 +6,20 @@ use crate::cluster::wire::WireError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkEnd {
     /// The connection ended without a farewell: the peer is gone, or the network cut it.
-    #[error("connection ended: {0}")]
+    #[error("connection closed: {0}")]
     Connection(String),
     /// The peer gave up the link.
-    #[error("the peer broke the link: {reason}")]
+    #[error("the peer closed the link: {reason}")]
     ByPeer {
         reason: String,
         /// Whether the peer counts forwards that this broker did not take as delivered.
         gives_up_forwards: bool,
     },
     /// The peer did not answer pings or take forwards for 2 s.
-    #[error("the peer does not answer")]
+    #[error("the peer is not responding")]
     NoAnswer,
     /// The peer does not read what it is sent.
-    #[error("the queue to the peer is full")]
+    #[error("the send queue for the peer is full")]
     Overflow,
     #[error("protocol error: {0}")]
     Protocol(#[from] WireError),
@@ -27,7 +27,7 @@ pub enum LinkEnd {
     #[error("replaced by a newer link")]
     Replaced,
     /// The peer is no longer a member, or another incarnation is.
-    #[error("the peer is no longer a member")]
+    #[error("the peer is no longer a cluster member")]
     NotMember,
     #[error("this broker is stopping")]
     Stopping,

@@ -35,7 +35,7 @@ impl LinkTerms {
 pub enum HandshakeError {
     #[error("connection failed: {0}")]
     Io(#[from] std::io::Error),
-    #[error("greeting is malformed: {0}")]
+    #[error("malformed handshake message: {0}")]
     Wire(#[from] WireError),
     #[error("peer belongs to cluster {0:?}")]
     Cluster(String),
@@ -44,8 +44,8 @@ pub enum HandshakeError {
     Partitioning { partitions: u32, groups: u32 },
     /// The peer speaks none of this broker's protocol versions. A human must act.
     #[error(
-        "{peer} runs another release: it speaks version {theirs} of the protocol between brokers, this one version \
-         {PROTOCOL_MAX}. Restart all brokers of the cluster together, with the same release"
+        "{peer} runs an incompatible release: it uses peer protocol version {theirs}, and this broker uses \
+         version {PROTOCOL_MAX}; restart all brokers of the cluster together with the same release"
     )]
     Release {
         peer: MemberId,
@@ -53,18 +53,18 @@ pub enum HandshakeError {
         theirs: u32,
     },
     /// The certificate does not name the member that the greeting names.
-    #[error("certificate does not name member {0}")]
+    #[error("the certificate is not valid for member {0}")]
     Certificate(MemberId),
     /// In this broker's view there is no such member, or it has another incarnation or epoch. Resolves itself if the
     /// view is only late.
     #[error("{member:?} with epoch {epoch:?} is not the current incarnation of that member")]
     NotMember { member: Member, epoch: MemberEpoch },
     /// The peer expects another incarnation of this broker.
-    #[error("peer expects another incarnation of this broker")]
+    #[error("peer expects a different incarnation of this broker")]
     WrongPeer,
-    #[error("this broker has not joined yet")]
+    #[error("this broker has not joined the cluster yet")]
     NotJoined,
-    #[error("no greeting in time")]
+    #[error("handshake timed out")]
     Timeout,
 }
 
@@ -195,8 +195,8 @@ mod tests {
 
         assert_eq!(
             error.to_string(),
-            "b-0 runs another release: it speaks version 1 of the protocol between brokers, this one version 3. \
-             Restart all brokers of the cluster together, with the same release"
+            "b-0 runs an incompatible release: it uses peer protocol version 1, and this broker uses version 3; \
+             restart all brokers of the cluster together with the same release"
         );
     }
 }

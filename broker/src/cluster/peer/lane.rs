@@ -34,13 +34,13 @@ pub enum Crowding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PushError {
     /// The frame was [`Crowding::Shed`].
-    #[error("lane is crowded")]
+    #[error("the send queue is congested")]
     Shed,
     /// More than [`QUEUE_BYTES_MAX`] wait: the peer does not read what it is sent.
-    #[error("lane is full")]
+    #[error("the send queue is full")]
     Full,
     /// The peer does not accept frames of this size; nothing was sent and the link continues.
-    #[error("frame has {bytes} bytes, the peer accepts at most {bytes_max}")]
+    #[error("the frame of {bytes} bytes exceeds the peer's limit of {bytes_max} bytes")]
     TooLarge { bytes: usize, bytes_max: usize },
 }
 

@@ -174,7 +174,7 @@ impl Link {
         if bytes <= bytes_max {
             return Ok(());
         }
-        tracing::warn!(peer = %self.peer.id, bytes, bytes_max, "frame is larger than the peer accepts");
+        tracing::warn!(peer = %self.peer.id, bytes, bytes_max, "frame exceeds the peer's size limit");
         Err(PushError::TooLarge { bytes, bytes_max })
     }
 
@@ -245,7 +245,7 @@ impl Link {
             Some(_) = readers.join_next() => {}
             Some(_) = writers.join_next() => {}
         }
-        self.break_off(LinkEnd::Connection("a task of the link ended".into()));
+        self.break_off(LinkEnd::Connection("a link task exited".into()));
         // No frame is handled after the handler was told that the link is down.
         readers.shutdown().await;
         // The writer of the control lane says farewell before it ends.

@@ -90,10 +90,10 @@ impl Mesh {
                 accepted = listener.accept() => match accepted {
                     Ok((socket, from)) => match self.handshakes.admit(from.ip()) {
                         Some(admitted) => { tasks.spawn(Arc::clone(&self).accept(socket, admitted)); }
-                        None => tracing::debug!(%from, "too many peer connections in handshake"),
+                        None => tracing::debug!(%from, "too many concurrent peer handshakes"),
                     },
                     // For example, out of file descriptors: the existing sockets must continue.
-                    Err(error) => { tracing::warn!(%error, "cannot accept peers"); sleep(BACKOFF_MIN).await; }
+                    Err(error) => { tracing::warn!(%error, "cannot accept a peer connection"); sleep(BACKOFF_MIN).await; }
                 },
                 changed = view.changed() => {
                     if changed.is_err() { break; }
@@ -161,8 +161,8 @@ impl Mesh {
                 Ok(Err(DialError::Handshake(error @ HandshakeError::Release { .. }))) => {
                     self.config.other_releases.report(info.member.clone(), &error);
                 }
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot link to peer"),
-                Err(_) => tracing::debug!(%peer, error = %HandshakeError::Timeout, "cannot link to peer"),
+                Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot connect to peer"),
+                Err(_) => tracing::debug!(%peer, error = %HandshakeError::Timeout, "cannot connect to peer"),
             }
             if !self.is_member(&info.member) {
                 return;
@@ -210,8 +210,8 @@ impl Mesh {
         drop(admitted);
         let accepted = match accepted {
             Ok(Ok(accepted)) => accepted,
-            Ok(Err(error)) => return tracing::debug!(%error, "refused a peer connection"),
-            Err(_) => return tracing::debug!(error = %HandshakeError::Timeout, "refused a peer connection"),
+            Ok(Err(error)) => return tracing::debug!(%error, "rejected a peer connection"),
+            Err(_) => return tracing::debug!(error = %HandshakeError::Timeout, "rejected a peer connection"),
         };
         if let Some(Accepted { link, control, data }) = accepted {
             let Ok(Ok(data)) = timeout(HANDSHAKE, data).await else { return };

@@ -16,7 +16,7 @@ impl OtherReleases {
     pub fn report(&self, peer: Member, error: &HandshakeError) {
         let Member { id, incarnation } = peer;
         if self.0.lock().insert(id.clone(), incarnation) != Some(incarnation) {
-            tracing::error!(peer = %id, %error, "cannot link to peer");
+            tracing::error!(peer = %id, %error, "cannot connect to peer");
         }
     }
 

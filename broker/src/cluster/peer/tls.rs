@@ -21,7 +21,7 @@ pub enum TlsError {
         error: std::io::Error,
     },
     /// A file does not have the expected content.
-    #[error("{path} is not usable: {reason}")]
+    #[error("cannot use {path}: {reason}")]
     File { path: PathBuf, reason: String },
     /// Certificate, key and authority do not match.
     #[error("certificates and key do not match: {0}")]
@@ -85,7 +85,7 @@ impl PeerTls {
                 Ok(configs)
             }
             (Err(error), Some((_, configs))) => {
-                tracing::warn!(%error, "new certificates are unusable; keeping the previous ones");
+                tracing::warn!(%error, "cannot load the new certificates; keeping the previous ones");
                 Ok(configs.clone())
             }
             (Err(error), None) => Err(error),
@@ -147,7 +147,10 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>,
         .collect::<Result<_, _>>()
         .map_err(|error| file_error(path, &error))?;
     if all.is_empty() {
-        return Err(TlsError::File { path: path.to_owned(), reason: "it holds no certificate".into() });
+        return Err(TlsError::File {
+            path: path.to_owned(),
+            reason: "the file contains no certificate".into(),
+        });
     }
     Ok(all)
 }

@@ -207,7 +207,7 @@ impl Feed {
     fn handle_taken(&mut self, taken: Result<Received, StreamError>) -> Result<(), StreamError> {
         let received = match taken {
             Err(error) if can_pass(&error) => {
-                tracing::debug!(%error, "a subscription waits for its stream");
+                tracing::debug!(%error, "cannot read the stream for a subscription; retrying");
                 self.must_reclaim = true;
                 return Ok(());
             }
@@ -353,7 +353,7 @@ impl Feed {
             true
         };
         if timeout(SETTLE_WAIT, ending).await != Ok(true) {
-            tracing::debug!("a stream was not told that a subscription has ended");
+            tracing::debug!("cannot notify a stream that a subscription ended");
         }
     }
 }

@@ -73,17 +73,13 @@ impl Source {
                     Some((Decision::Deny, _)) => {
                         return Err(Refusal::new(
                             ReasonCode::NOT_AUTHORIZED,
-                            format!("no right to subscribe to {topic}"),
+                            format!("not authorized to subscribe to {topic}"),
                         ));
                     }
                     Some((Decision::Ask, client)) => client,
                 };
-            let away = |_| {
-                Refusal::new(
-                    ReasonCode::UNSPECIFIED_ERROR,
-                    "the service that knows the rights does not answer",
-                )
-            };
+            let away =
+                |_| Refusal::new(ReasonCode::UNSPECIFIED_ERROR, "the authorization service is unavailable");
             let is_allowed = self.services.gate.ask(&client, request).await.map_err(away)?;
             self.mailbox.with_guard(|guard| guard.note_answer(request, is_allowed));
         }
@@ -107,7 +103,11 @@ impl Source {
             tracing::warn!(client_id = %client_id(), stream, "subscriber missed messages that were deleted or lost");
         }
         if received.is_repositioned && !std::mem::replace(&mut flags.is_repositioned, true) {
-            tracing::warn!(client_id = %client_id(), stream, "subscriber was repositioned and may get messages again");
+            tracing::warn!(
+                client_id = %client_id(),
+                stream,
+                "subscriber was repositioned and may receive duplicates"
+            );
         }
     }
 
@@ -190,7 +190,7 @@ impl From<StreamError> for Refusal {
             StreamError::Unavailable { .. } => Self::new(ReasonCode::UNSPECIFIED_ERROR, error),
             StreamError::Damaged { last, .. } => Self::new(
                 ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
-                format!("{error}; go on behind it with the stream-offset {last}"),
+                format!("{error}; to skip the corrupt data, subscribe with stream-offset {last}"),
             ),
         }
     }

@@ -68,7 +68,7 @@ impl Verifier {
             let mut is_theirs = false;
             for list in pem::revocation_lists(path)? {
                 let (_, list) = x509_parser::parse_x509_crl(&list)
-                    .map_err(|_| FileError::new(path, "a list is damaged"))?;
+                    .map_err(|_| FileError::new(path, "cannot parse a certificate revocation list"))?;
                 revoked.extend(
                     list.iter_revoked_certificates().map(|entry| Serial::new(list.issuer(), entry.serial())),
                 );
@@ -77,7 +77,10 @@ impl Verifier {
                     known.iter().any(|authority| list.verify_signature(authority.public_key()).is_ok());
             }
             if !is_theirs {
-                return Err(FileError::new(path, "no authority in caFile has signed any of its lists"));
+                return Err(FileError::new(
+                    path,
+                    "no revocation list in the file is signed by a CA in caFile",
+                ));
             }
             revoke_authorities(&known, &mut revoked);
         }

@@ -68,8 +68,9 @@ impl Login {
         origin: &Origin,
         authorization: &[u8],
     ) -> Result<Option<Box<Guard>>, LoginError> {
-        let (user, password) = user_and_password(gate, authorization)
-            .ok_or_else(|| LoginError::Wrong("its Authorization is neither Basic nor Bearer".to_owned()))?;
+        let (user, password) = user_and_password(gate, authorization).ok_or_else(|| {
+            LoginError::Wrong("the Authorization header is not a valid Basic or Bearer header".to_owned())
+        })?;
         let certificate = self.certificate.clone().map(|shown| Certificate {
             common_name: shown.common_name.clone(),
             subject: shown.subject.clone(),

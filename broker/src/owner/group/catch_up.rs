@@ -274,7 +274,7 @@ impl CatchUpPass<'_> {
             }
             // If a log that others write seems to end below the reader, the reader at the head finds out whether it does.
             Err(error @ (ReadError::Unavailable { .. } | ReadError::OutOfRange { .. })) => {
-                warn!(partition = served.run.partition.0, %error, "log cannot be read behind the head");
+                warn!(partition = served.run.partition.0, %error, "catch-up read from the message log failed");
                 let abort = self.jobs.read_behind(served.run.partition, reading.ticket, reader, READ_RETRY);
                 reading.abort = Some(abort);
             }
@@ -307,7 +307,7 @@ impl CatchUpPass<'_> {
                     served.run.name_unreadable(offset, &error, Some(beginning), self.parts);
                 }
                 Err(error) => {
-                    return stop(served, slot, &format!("the record at offset {offset} is damaged: {error}"));
+                    return stop(served, slot, &format!("the record at offset {offset} is corrupt: {error}"));
                 }
             }
         }
@@ -381,5 +381,5 @@ fn stop(served: &mut Served<'_>, slot: QueueSlot, reason: &str) {
     served.run.catch_ups.forget(slot);
     served.run.catch_ups.stopped.insert(slot);
     let client_id = served.owned.queues.id(slot).map(|queue| queue.name.clone()).unwrap_or_default();
-    error!(partition = served.run.partition.0, %client_id, reason, "queue stopped: a record that it needs is damaged");
+    error!(partition = served.run.partition.0, %client_id, reason, "queue stopped at a corrupt record");
 }

@@ -197,8 +197,12 @@ impl Group {
                 // its own.
                 let pause = UNKNOWN_PAUSES[self.ledger.repeats.min(UNKNOWN_PAUSES.len() - 1)];
                 self.ledger.repeats += 1;
-                warn!(group = self.group.0, repeats = self.ledger.repeats, "outcome of a commit is unknown");
-                self.report("the state cannot be stored: no commit is confirmed".to_owned());
+                warn!(
+                    group = self.group.0,
+                    repeats = self.ledger.repeats,
+                    "commit outcome is unknown; retrying"
+                );
+                self.report("cannot store the state: commits are not being confirmed".to_owned());
                 self.push_commit(writer, commit, pause);
             }
             CommitOutcome::Fenced => self.end = Some(End::Fenced),

@@ -56,7 +56,8 @@ pub(super) async fn find_cut(
     let memory = Memory { read, is_shorter: end < head };
     // The records that have just shown where the log ends are among them if it is shorter.
     let search = find_unread(parts, partition, start..end.min(head), memory);
-    let found = timeout(SEARCH_WAIT, search).await.map_err(|_| "it is read too slowly".to_owned())?;
+    let found =
+        timeout(SEARCH_WAIT, search).await.map_err(|_| "timed out reading the message log".to_owned())?;
     Ok(found.map_err(|error| error.to_string())?.unwrap_or(head))
 }
 
@@ -71,7 +72,7 @@ async fn find_end(parts: &OwnerParts, partition: Partition) -> Result<Offset, St
     match timeout(APPEND_WAIT, appended).await {
         Ok(Ok(last)) => Ok(last + 1),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("nothing can be appended to it".to_owned()),
+        Err(_) => Err("timed out appending to the message log".to_owned()),
     }
 }
 

@@ -45,7 +45,11 @@ impl Group {
                                 Burial::Done
                             }
                             Err(error @ DeadLetterError::Refused { .. }) => {
-                                warn!(client_id = %queue.name, %error, "message is dropped");
+                                warn!(
+                                    client_id = %queue.name,
+                                    %error,
+                                    "cannot publish a dead letter; message dropped"
+                                );
                                 Burial::Done
                             }
                             Err(DeadLetterError::Unavailable) => {
@@ -54,7 +58,10 @@ impl Group {
                             }
                         },
                         None => {
-                            warn!(client_id = %queue.name, "no topic for dead letters: message is dropped");
+                            warn!(
+                                client_id = %queue.name,
+                                "no dead-letter topic is available; message dropped"
+                            );
                             Burial::Done
                         }
                     };

@@ -81,7 +81,9 @@ impl Group {
             }
             Effect::SetGroupPath(target, path) => self.parts.surroundings.set_group_path(target, path),
             Effect::PublishWill(will) => self.publish_will(*will),
-            Effect::WillDropped(client_id) => warn!(%client_id, "will dropped: too many wait for the log"),
+            Effect::WillDropped(client_id) => {
+                warn!(%client_id, "will message dropped: too many will messages are waiting to be stored")
+            }
             Effect::Search { client_id, attempts } => {
                 let found = self.fence_search.ask(attempts);
                 self.jobs.push(async {
@@ -124,7 +126,7 @@ impl Group {
         connection: ConnectionEpoch,
         attach: Option<Ticket>,
     ) {
-        debug!(%client_id, host = %host.id, "connection is taken over");
+        debug!(%client_id, host = %host.id, "connection taken over");
         self.parts.metrics.taken_over.inc();
         let closed = self.parts.hosts.take_over(&host, &client_id, connection);
         self.jobs.push(async move {
@@ -163,7 +165,7 @@ impl Group {
             let end = match timeout(LOG_END_WAIT, bounds).await {
                 Ok(Ok(bounds)) => Some(bounds.end),
                 Ok(Err(error)) => {
-                    warn!(partition = partition.0, %error, "end of the log cannot be read");
+                    warn!(partition = partition.0, %error, "cannot read the end offset of the message log");
                     None
                 }
                 Err(_) => None,

@@ -66,7 +66,7 @@ impl Group {
                 return served.refuse(&error.to_string(), &self.parts);
             }
             Err(error @ ReadError::OutOfRange { .. }) => {
-                warn!(partition = partition.0, %error, "the log seems to end too early; looking into it");
+                warn!(partition = partition.0, %error, "the message log may have been truncated; checking");
                 let head = served.owned.queues.head();
                 return self.find_cut(partition, head, Suspicion::TooShort);
             }
@@ -80,11 +80,11 @@ impl Group {
                 return self.jobs.read(partition, reader, Duration::ZERO);
             }
             Err(error @ ReadError::Unavailable { .. }) => {
-                warn!(partition = partition.0, %error, "log cannot be read; deliveries wait");
+                warn!(partition = partition.0, %error, "cannot read the message log; deliveries are paused");
                 pause = READ_RETRY;
             }
             Err(ReadError::Closed) => {
-                info!(partition = partition.0, "log is closed; nothing more is delivered");
+                info!(partition = partition.0, "message log is closed; deliveries have stopped");
                 return;
             }
         }
@@ -143,7 +143,7 @@ impl Served<'_> {
         let head = self.owned.queues.head();
         if offset < head {
             if !parts.log.is_shared() {
-                return Err(format!("offset {offset} came after {head}: the log is not in order"));
+                return Err(format!("the message log is out of order: offset {offset} came after {head}"));
             }
             self.run.looked_back += bytes.len();
             // What cannot be read here was counted when it was at the head.
@@ -160,7 +160,7 @@ impl Served<'_> {
                 self.owned.queues.handle_end(offset + 1);
                 return Ok(0);
             }
-            Err(error) => return Err(format!("the record at offset {offset} cannot be read: {error}")),
+            Err(error) => return Err(format!("cannot read the record at offset {offset}: {error}")),
         };
         parts.metrics.records_read.inc();
         let place = self.check_origin(offset, &record.origin, parts);
@@ -173,7 +173,7 @@ impl Served<'_> {
             if !self.owned.queues.handle_repeat(offset, &record.message) {
                 warn!(
                     partition = self.run.partition.0,
-                    offset, "some queues will deliver a repeated record twice"
+                    offset, "some queues will deliver a duplicate record"
                 );
             }
             return Ok(0);
@@ -195,7 +195,7 @@ impl Served<'_> {
                 member = %origin.member.id,
                 expected,
                 sequence = origin.sequence,
-                "records of an origin are missing"
+                "gap in the sequence of records from a broker"
             );
         }
         place

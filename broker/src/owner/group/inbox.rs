@@ -41,7 +41,7 @@ impl Notices {
     fn push(&self, notice: OwnerNotice) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= NOTICES_MAX {
-            error!("report of a host dropped: too many reports are waiting");
+            error!("dropped a connection report from a broker: the report queue is full");
             return;
         }
         waiting.push(notice);

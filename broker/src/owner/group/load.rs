@@ -79,13 +79,16 @@ impl Group {
             LoadOutcome::Loaded(loaded) => self.serve(*loaded),
             LoadOutcome::Fenced => self.end = Some(End::Fenced),
             LoadOutcome::Damaged(reason) => {
-                error!(group = self.group.0, reason, "state is damaged; the group's queues are not served");
-                self.report(format!("the state is damaged: {reason}"));
+                error!(
+                    group = self.group.0,
+                    reason, "state is corrupt; the queues of the partition group are unavailable"
+                );
+                self.report(format!("the state is corrupt: {reason}"));
                 self.is_damaged = true;
                 let refused = i64::try_from(self.partition_count()).unwrap_or(i64::MAX);
                 self.parts.metrics.partitions_refused.add(refused);
                 for partition in self.parts.partitioning.partitions_of(self.group) {
-                    self.parts.log.refuse(partition, "the state of its group is damaged");
+                    self.parts.log.refuse(partition, "the state of the partition group is corrupt");
                 }
                 let now = self.now();
                 self.owner.handle_damaged(now);
@@ -93,8 +96,11 @@ impl Group {
             }
             LoadOutcome::Unavailable(reason) => {
                 // What lasts is told once, for all groups together.
-                debug!(group = self.group.0, reason, "group cannot be opened yet; clean sessions are served");
-                self.report(format!("the group cannot be opened yet: {reason}"));
+                debug!(
+                    group = self.group.0,
+                    reason, "cannot open the partition group yet; clean sessions are served"
+                );
+                self.report(format!("cannot open the partition group yet: {reason}"));
                 self.start_loading(RETRY);
             }
         }
@@ -132,7 +138,7 @@ impl Group {
         }
         self.carry_out();
         let sessions = self.counted.sessions;
-        debug!(group = self.group.0, epoch = self.owner.epoch().0, sessions, "queues served");
+        debug!(group = self.group.0, epoch = self.owner.epoch().0, sessions, "serving queues");
     }
 }
 
@@ -157,7 +163,7 @@ async fn open(
         logs.insert(partition, bounds.start..bounds.end);
     }
     let streams = take_entries(&mut entries)
-        .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a key of a stream")))?;
+        .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a stream key")))?;
     let mut stored = parse(parts, entries).await?;
     of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
     give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
@@ -220,7 +226,7 @@ async fn give_up_what_is_lost(
             Err(ReadError::OutOfRange { .. }) if parts.log.is_shared() => {
                 let unknown = |reason| {
                     let reason =
-                        format!("the log of partition {} seems to end too early: {reason}", partition.0);
+                        format!("the log of partition {} may have been truncated: {reason}", partition.0);
                     LoadOutcome::Unavailable(reason)
                 };
                 let mut read = Origins::default();
@@ -263,7 +269,11 @@ async fn find_unsettled(
             *found.entry(unique_id).or_default() |= 1_u64 << (partition.0 % 64);
         }
     }
-    debug!(publishes = wanted.len(), found = found.len(), "searched the log for unfinished QoS 2 publishes");
+    debug!(
+        publishes = wanted.len(),
+        found = found.len(),
+        "searched the message log for incomplete QoS 2 publishes"
+    );
     let writes = loaded.handle_found(&found).into_iter();
     Ok(writes.map(|(partition, key, value)| StateWrite { partition, key: key.encode(), value }).collect())
 }

@@ -22,7 +22,7 @@ use tracing::warn;
 /// Pause before something is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 /// Why a whole group is refused.
-const STATE_DAMAGED: &str = "the state of its group is damaged: restore it from a copy";
+const STATE_DAMAGED: &str = "the state of the partition group is corrupt; restore it from a backup";
 
 impl Group {
     /// The log may have lost its end: finds out whether it has other records than those that were read `below` this offset.
@@ -62,7 +62,10 @@ impl Group {
             // A former leader had answered, or a producer has left records out.
             Ok(_) => self.read_head(partition),
             Err(reason) => {
-                warn!(partition = partition.0, reason, "the end of the log is not known; deliveries wait");
+                warn!(
+                    partition = partition.0,
+                    reason, "the end offset of the message log is unknown; deliveries are paused"
+                );
                 self.find_cut(partition, below, suspicion);
             }
         }
@@ -155,7 +158,7 @@ impl Group {
                 match bounds {
                     Ok(bounds) => return Job::LossAccepted { partition, bounds },
                     Err(error) => {
-                        warn!(partition = partition.0, %error, "the partition cannot be served again yet");
+                        warn!(partition = partition.0, %error, "cannot resume the partition yet");
                     }
                 }
                 sleep(RETRY).await;
@@ -183,7 +186,7 @@ impl Group {
         let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let (trim_floor, head) = (served.owned.stored().trim_floor, served.owned.queues.head());
         served.run.start_again(trim_floor, head, damaged_below);
-        warn!(partition = partition.0, "somebody has accepted what is lost: the partition is served again");
+        warn!(partition = partition.0, "data loss accepted; the partition is available again");
         self.read_head(partition);
     }
 }

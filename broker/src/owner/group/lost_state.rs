@@ -8,7 +8,8 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
 
 /// Why such a partition is refused.
-pub(super) const STATE_LOST: &str = "its log was in use, but its state is empty: its sessions are gone";
+pub(super) const STATE_LOST: &str =
+    "the message log was in use, but the state is empty: the sessions of the partition are lost";
 /// How long before its first owner the brokers of a new cluster may have appended to a partition.
 const FIRST_OWNER_MS: u64 = 5 * 60 * 1_000;
 

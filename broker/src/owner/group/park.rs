@@ -88,7 +88,7 @@ impl Group {
             // A damaged record is found, and the partition refused, when it is read to be delivered.
             let Ok(record) = Record::decode(bytes.clone()) else { continue };
             let Some(queue) = owned.queues.park(slot, offset, &record.message) else { continue };
-            debug!(client_id = %queue.name, partition = partition.0, offset, "message is parked");
+            debug!(client_id = %queue.name, partition = partition.0, offset, "message parked");
             parked_messages.inc();
             let parked = Parked { since_ms, record: bytes };
             self.ledger.write(partition, &StateKey::Parked { queue, offset }, Some(parked.encode()));

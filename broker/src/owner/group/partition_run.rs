@@ -90,13 +90,15 @@ impl PartitionRun {
     pub(super) fn note_refused(&mut self, reason: &str, parts: &OwnerParts) {
         self.refusal = Some(Refusal { reason: reason.to_owned(), is_accepted: false });
         parts.metrics.partitions_refused.inc();
-        let trouble = format!("the partition is refused until somebody accepts the loss: {reason}");
+        let trouble =
+            format!("the partition is rejected until an administrator accepts the data loss: {reason}");
         parts.troubles.report(Trouble::new(Affected::Partition(self.partition), trouble));
         parts.log.refuse(self.partition, reason);
         error!(
             partition = self.partition.0,
             reason,
-            "partition refused: its queues are not served until somebody accepts the loss (docs/damaged-log.md)"
+            "partition rejected: its queues are unavailable until an administrator accepts the data loss \
+             (docs/damaged-log.md#rejected-partitions)"
         );
     }
 
@@ -149,7 +151,7 @@ impl Served<'_> {
         warn!(
             partition = self.run.partition.0,
             start,
-            "the log was cut off below this offset by somebody else; its topic must keep its records for ever"
+            "records below this offset were deleted externally; the Kafka topic must have unlimited retention"
         );
         self.owned.queues.handle_log_start(start);
     }

@@ -140,7 +140,11 @@ impl QueueReader {
                 Ok(blocks) if blocks.is_empty() => break,
                 Ok(blocks) => blocks,
                 Err(error) => {
-                    warn!(partition = partition.0, %error, "index cannot be read; reading the log instead");
+                    warn!(
+                        partition = partition.0,
+                        %error,
+                        "cannot read the queue index; reading the message log instead"
+                    );
                     break;
                 }
             };
@@ -150,7 +154,7 @@ impl QueueReader {
                     break 'look;
                 }
                 if let Err(error) = block.offsets_of(&self.queue, until, &mut offsets) {
-                    warn!(partition = partition.0, first = block.first, %error, "block of the index is damaged");
+                    warn!(partition = partition.0, first = block.first, %error, "queue index block is corrupt");
                     silent_until = block.end;
                     break 'look;
                 }

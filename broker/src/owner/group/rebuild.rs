@@ -43,7 +43,7 @@ fn parse_partition(parts: &OwnerParts, mut entries: Vec<StateEntry>) -> Result<S
     for StateEntry { partition, key, value } in entries {
         let added = stored.add(partition, key.clone(), value);
         added.map_err(|error| {
-            format!("{error}, in partition {} at the key {}", partition.0, key.escape_ascii())
+            format!("{error}, in partition {} at key {}", partition.0, key.escape_ascii())
         })?;
     }
     Ok(stored)

@@ -15,10 +15,10 @@ impl Served<'_> {
         metrics.records_lost.inc_by(self.owned.queues.take_lost());
         let losses = self.owned.queues.take_losses();
         for (queue, messages) in losses.iter().take(LOSSES_NAMED_MAX) {
-            error!(client_id = %queue.name, messages, "messages are lost: the log does not have them any more");
+            error!(client_id = %queue.name, messages, "messages lost: they are no longer in the message log");
         }
         if let Some(queues) = losses.len().checked_sub(LOSSES_NAMED_MAX).filter(|queues| *queues > 0) {
-            error!(partition = self.run.partition.0, queues, "further sessions have lost messages");
+            error!(partition = self.run.partition.0, queues, "additional sessions lost messages");
         }
         let drops = self.owned.queues.take_drops();
         if !drops.is_empty() {
@@ -39,7 +39,7 @@ impl Served<'_> {
                 client_id = %queue.name,
                 messages = waiting.messages,
                 bytes = waiting.bytes,
-                "queue has passed 4/5 of its limit"
+                "queue is above 80% of its limit"
             );
         }
         for (queue, reason) in self.owned.queues.take_at_limit() {

@@ -75,7 +75,7 @@ impl Served<'_> {
             let claims = self.claims();
             self.run.is_trim_due = claims.floor() > self.owned.stored().trim_floor;
             let held_by = claims.lowest().map(|claim| display(&claim.holder));
-            debug!(partition = self.run.partition.0, floor = claims.floor(), held_by, "trim floor computed");
+            debug!(partition = self.run.partition.0, floor = claims.floor(), held_by, "trim point computed");
         }
         self.run.is_trim_due
     }
@@ -111,12 +111,12 @@ impl Group {
     /// The log was trimmed; after an error, it keeps more than it must until the next time.
     pub(super) fn handle_trimmed(&mut self, partition: Partition, result: Result<(), ReadError>) {
         match result {
-            Ok(()) => debug!(partition = partition.0, "log trimmed"),
+            Ok(()) => debug!(partition = partition.0, "message log trimmed"),
             // The text of this error is about reading.
             Err(ReadError::Unavailable { reason, .. }) => {
-                warn!(partition = partition.0, error = reason, "log was not trimmed");
+                warn!(partition = partition.0, error = reason, "cannot trim the message log");
             }
-            Err(error) => warn!(partition = partition.0, %error, "log was not trimmed"),
+            Err(error) => warn!(partition = partition.0, %error, "cannot trim the message log"),
         }
     }
 }

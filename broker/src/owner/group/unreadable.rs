@@ -53,7 +53,7 @@ pub(super) fn pass_foreign(entries: &mut Vec<StateEntry>, parts: &OwnerParts) {
         partition,
         %begins_with,
         count,
-        "records in the state that no broker wrote are passed over: another program writes to its topic"
+        "skipping state records that no broker wrote: another program writes to the state topic"
     );
 }
 
@@ -91,7 +91,7 @@ impl PartitionRun {
             %reason,
             begins_with = beginning.map(tracing::field::display),
             unnamed = std::mem::take(&mut self.unreadable.unnamed),
-            "a record that cannot be read is passed over: it is damaged, or another program writes to the log"
+            "skipping an unreadable record: it is corrupt, or another program writes to the message log"
         );
     }
 }

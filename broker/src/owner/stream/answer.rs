@@ -52,7 +52,7 @@ impl Served {
     ) -> Result<T, Refusal> {
         let answered = self.ended.run_until_cancelled(timeout(ANSWER_WAIT, Box::pin(work))).await;
         let answered = answered.filter(|_| self.owner.parts.validity.is_valid()).ok_or(Refusal::NotOwner)?;
-        answered.unwrap_or_else(|_| Err(self.unavailable("its log or its state does not answer")))
+        answered.unwrap_or_else(|_| Err(self.unavailable("the stream log or the state store timed out")))
     }
 
     async fn handle(&self, request: &Request) -> Result<Reply, Refusal> {
@@ -104,7 +104,7 @@ impl Served {
     async fn read(&self, query: &Query) -> Result<Page, Refusal> {
         let taken = timeout(TAKE_WAIT, self.take(query)).await;
         let (page, duties) =
-            taken.map_err(|_| self.unavailable("its log or its archive does not answer"))??;
+            taken.map_err(|_| self.unavailable("the stream log or the archive timed out"))??;
         if page.has_more && !page.offers.is_empty() {
             self.fetcher.reading_at.send_replace(page.position.offset);
         }
@@ -132,7 +132,7 @@ impl Served {
         let patient_until = Instant::now() + PATIENCE;
         loop {
             if query.taker.is_some() && self.commit_age() > COMMIT_AGE_MAX {
-                return Err(Refusal::Unavailable("its state cannot be stored now".into()));
+                return Err(Refusal::Unavailable("cannot store the stream state; retry later".into()));
             }
             let version = *self.version.borrow();
             let next =
@@ -229,7 +229,7 @@ impl Served {
                 Err(Lack::Refused(refusal)) => return Err(refusal),
             }
         }
-        Err(Refusal::Unavailable("the retention has deleted the messages already".into()))
+        Err(Refusal::Unavailable("retention has already deleted the messages".into()))
     }
 
     fn unavailable(&self, otherwise: &str) -> Refusal {

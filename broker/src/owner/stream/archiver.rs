@@ -115,9 +115,9 @@ async fn sweep(served: &Served, archive: &Archive) -> Result<Option<String>, Fet
     // For a former owner these are the files of its successor.
     served.commit().await;
     Ok(Some(format!(
-        "its archive has {} files that another copy of this broker's data wrote, such as {example}, so no file is \
-         deleted; if this broker replaces that copy for good, call POST /v1/streams/{}/confirm-restore to delete those files \
-         permanently; never call it on a test copy",
+        "the archive contains {} files written by another copy of this broker's data, such as {example}, \
+         so no file is deleted; if this broker permanently replaces that copy, call POST \
+         /v1/streams/{}/confirm-restore to delete those files permanently; never call it on a test copy",
         sweep.unknown.len(),
         served.name
     )))
@@ -169,7 +169,7 @@ pub(super) fn own_files(partition: &StreamPartition, address: &Address, listed: 
         tracing::error!(
             stream = %address.stream,
             partition = address.partition.0,
-            "archive of a deleted stream is kept, because another copy of this broker's data wrote to it"
+            "keeping the archive of a deleted stream because another copy of this broker's data wrote to it"
         );
         return Vec::new();
     }

@@ -65,7 +65,7 @@ impl BlockReader {
                 read.holes.retain(|hole| hole.start < from);
                 read.add_hole(
                     from..block.end,
-                    format!("it has other records than before from offset {from} on"),
+                    format!("the records from offset {from} onward were replaced"),
                 );
                 read.is_replaced = true;
                 run = replay(&records);
@@ -101,7 +101,7 @@ impl BlockReader {
         while next < end {
             let event = timeout(BLOCK_WAIT, reader.next()).await;
             let (until, reason) =
-                match event.map_err(|_| FetchError::Unavailable("its log does not answer".into()))? {
+                match event.map_err(|_| FetchError::Unavailable("the stream log timed out".into()))? {
                     Ok(ReadEvent::Records(more)) => {
                         records.extend(more.into_iter().map(|record| logged(record, shift)));
                         next = records.last().map_or(next, |record| record.offset + 1);
@@ -113,7 +113,7 @@ impl BlockReader {
                         break;
                     }
                     Ok(ReadEvent::End(at)) if served.with(|partition| partition.is_end_lost()) => {
-                        (end, format!("it ends at offset {at}"))
+                        (end, format!("the log ends at offset {at}"))
                     }
                     Ok(ReadEvent::End(_)) => continue,
                     Err(error @ ReadError::OutOfRange { offset, start, .. }) => {
@@ -162,7 +162,7 @@ impl BlockReader {
 impl BlockRead {
     fn add_hole(&mut self, hole: Range<Offset>, reason: impl ToString) {
         if self.holes.is_empty() {
-            self.reason = format!("its log is damaged: {}", reason.to_string());
+            self.reason = format!("the stream log is corrupt: {}", reason.to_string());
         }
         match self.holes.last_mut() {
             Some(last) if last.end >= hole.start => last.end = hole.end,

@@ -42,20 +42,20 @@ pub enum Count {
 }
 
 const COUNTS: [(Count, &str, &str); 10] = [
-    (Count::Appended, "appended", "Messages that this broker has stored in the stream."),
+    (Count::Appended, "appended", "Messages that this broker stored in the stream."),
+    (Count::NotCaptured, "not_captured", "Messages that the stream rejected; none of them was acknowledged."),
+    (Count::Delivered, "delivered", "Messages that this broker returned to readers."),
+    (Count::Missed, "missed", "Responses to readers whose next messages were deleted by retention."),
+    (Count::DeadLetters, "dead_letters", "Messages published as dead letters."),
     (
-        Count::NotCaptured,
-        "not_captured",
-        "Messages that the stream did not take; none of them was acknowledged.",
+        Count::Dropped,
+        "dropped",
+        "Dead letters that failed again, and records that were not written by a broker.",
     ),
-    (Count::Delivered, "delivered", "Messages in the answers of this broker."),
-    (Count::Missed, "missed", "Answers to readers whose next messages the retention had deleted."),
-    (Count::DeadLetters, "dead_letters", "Messages that were published as dead letters."),
-    (Count::Dropped, "dropped", "Dead letters that failed again, and records that no broker wrote."),
-    (Count::ArchiveReads, "archive_reads", "Row groups that were fetched from the archive."),
-    (Count::ReadsFailed, "reads_failed", "Reads of log or archive that met damage or got no answer."),
-    (Count::SegmentsWritten, "segments_written", "Segments that were written and read back."),
-    (Count::Swept, "swept", "Files that were deleted from the archive."),
+    (Count::ArchiveReads, "archive_reads", "Row groups fetched from the archive."),
+    (Count::ReadsFailed, "reads_failed", "Log or archive reads that found corrupt data or got no response."),
+    (Count::SegmentsWritten, "segments_written", "Archive segments written and verified."),
+    (Count::Swept, "swept", "Files deleted from the archive."),
 ];
 
 #[derive(Debug)]

@@ -74,7 +74,10 @@ impl Fetcher {
             }
             // Its folder may be missing, too.
             Source::Archive(segment) if served.with(|partition| partition.is_lost(segment)) => {
-                Err(FetchError::Damaged { reason: "a segment is lost".into(), behind: segment.name.end })
+                Err(FetchError::Damaged {
+                    reason: "an archive segment is lost".into(),
+                    behind: segment.name.end,
+                })
             }
             Source::Archive(segment) => read_segment(served, segment, place).await,
         };
@@ -130,7 +133,7 @@ pub(super) async fn read_segment(
 ) -> Result<Arc<Run>, FetchError> {
     let archive = served
         .archive()
-        .ok_or_else(|| FetchError::Unavailable("its definition has lost its archive".into()))?;
+        .ok_or_else(|| FetchError::Unavailable("the stream definition no longer has an archive".into()))?;
     archive.expect_segments();
     served.count(Count::ArchiveReads);
     let read = archive.read(served.address.partition, segment, place).await;

@@ -102,7 +102,10 @@ async fn follow(served: &Served) -> bool {
                         break;
                     }
                     if let Err(error) = fold(served, records) {
-                        served.tell(Work::Fold, Some(format!("a newer release has written to it: {error}")));
+                        served.tell(
+                            Work::Fold,
+                            Some(format!("a newer release has written to the stream: {error}")),
+                        );
                         return false;
                     }
                 }
@@ -185,7 +188,7 @@ async fn go_on(served: &Served, offset: Offset, start: Offset) {
     if offset < start {
         // A former owner stops here. Going on would give messages a second timestamp.
         served.commit().await;
-        tracing::error!(stream = served.name, offset, start, "somebody else has deleted records of a stream");
+        tracing::error!(stream = served.name, offset, start, "stream records were deleted externally");
         return served.with(|partition| partition.handle_trimmed(start));
     }
     for _ in 0..SHORT_LOOKS {

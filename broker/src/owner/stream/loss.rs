@@ -15,7 +15,8 @@ use tidemill_core::stream::entry::Place;
 use tidemill_core::stream::manifest::Block;
 use tokio::time::timeout;
 
-pub(super) const END_LOST: &str = "its log was truncated or recreated, and acknowledged messages are lost";
+pub(super) const END_LOST: &str =
+    "the stream log was truncated or recreated, and acknowledged messages are lost";
 /// For this long, blocks that no reader has found corrupt are searched too, newest first.
 const SEARCH_WAIT: Duration = Duration::from_secs(3);
 
@@ -45,7 +46,7 @@ impl Served {
 
     pub(super) async fn accept_log_loss(&self) -> Result<bool, Refusal> {
         if !self.with(|partition| partition.is_v2()) {
-            return Err(Refusal::Unavailable("a loss can be accepted only with storage format V2".into()));
+            return Err(Refusal::Unavailable("accepting data loss requires storage format V2".into()));
         }
         let _turn = self.accepting.lock().await;
         let is_truncated = self.with(|partition| partition.is_end_lost());

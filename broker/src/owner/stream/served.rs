@@ -168,12 +168,16 @@ impl Served {
                 .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
             // The log of a single broker rejects the appends itself.
             self.owner.board.set_full(&self.address, is_full || (is_end_lost && self.log.is_shared()));
-            self.tell(Work::Append, is_full.then_some("it is full: senders wait for its archive"));
+            self.tell(
+                Work::Append,
+                is_full.then_some("the stream is full: publishers are blocked until archiving catches up"),
+            );
             let ahead_ms = standing.last.unwrap_or_default().ms().saturating_sub(self.owner.now().unix_ms);
             self.tell(
                 Work::Clock,
-                (ahead_ms > AHEAD_MS_MAX)
-                    .then(|| format!("its timestamps are {} min ahead of the clock", ahead_ms / 60_000)),
+                (ahead_ms > AHEAD_MS_MAX).then(|| {
+                    format!("the stream timestamps are {} min ahead of the clock", ahead_ms / 60_000)
+                }),
             );
         }
     }

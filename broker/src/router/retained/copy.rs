@@ -76,7 +76,7 @@ impl SharedLog {
         loop {
             match self.log.bounds(RETAINED_PARTITION).await {
                 Ok(bounds) => return bounds,
-                Err(error) => debug!(%error, "end of the retained messages is unknown"),
+                Err(error) => debug!(%error, "cannot read the end offset of the retained message log"),
             }
             sleep(RETRY).await;
         }
@@ -156,7 +156,7 @@ impl Router {
             () = self.fence_former_members(shared, view, &validity) => {}
         }
         if validity.is_valid() {
-            warn!("the other brokers take this one for gone; what it retains does not count any more");
+            warn!("broker was fenced by its peers; its retained publishes are ignored");
         }
     }
 
@@ -170,7 +170,7 @@ impl Router {
             if shared.versions.lock().is_fenced(self.own.incarnation) {
                 return;
             }
-            warn!("the copy of the retained messages cannot be continued; all of them are read again");
+            warn!("cannot update the local copy of the retained messages; reloading all of them");
             sleep(RETRY).await;
             self.drop_copy(retained, shared);
         }
@@ -202,7 +202,7 @@ impl Router {
             if unreadable <= NAMED_MAX {
                 error!(
                     offset,
-                    "a record among the retained messages is passed over: it is damaged, or of another program"
+                    "skipping a retained message record: it is corrupt, or another program wrote it"
                 );
             }
         };

@@ -175,7 +175,7 @@ impl Router {
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
                 (Ok(Some(version)), _) if shared.is_overtaken(version) => {
                     let error = AppendError::ProducerFailed {
-                        reason: "its publisher has set the topic since".into(),
+                        reason: "the publisher has since retained a newer message on the topic".into(),
                     };
                     countdown.inspect(|countdown| countdown.fail(&error));
                     continue;
@@ -186,7 +186,7 @@ impl Router {
                     continue;
                 }
                 (Err(error), None) => {
-                    tracing::warn!(topic = %message.topic, %error, "message is delivered, but not retained");
+                    tracing::warn!(topic = %message.topic, %error, "message delivered but not retained");
                     None
                 }
             };

@@ -88,14 +88,14 @@ impl Found {
         let error = match topic.map(|topic| stored::decode(topic, entry.message)) {
             Some(Ok(message)) => return Some(message),
             Some(Err(error)) => error.to_string(),
-            None => "its key is not a topic".to_owned(),
+            None => "the key is not a valid topic".to_owned(),
         };
         self.damaged += 1;
         if self.damaged <= NAMED_MAX {
             tracing::error!(
                 topic = named,
                 error,
-                "retained message is damaged and not served; the next one of its topic replaces it"
+                "skipping a corrupt retained message; the next retained publish to the topic replaces it"
             );
         }
         None
@@ -106,11 +106,12 @@ impl Found {
         if *no_room > 0 {
             tracing::error!(
                 messages = no_room,
-                "limits.retainedBytes is too low for all retained messages; these are stored and not served"
+                "limits.retainedBytes is too low to load all retained messages; the excess messages remain \
+                 stored but are not delivered"
             );
         }
         if *damaged > 0 {
-            tracing::error!(messages = damaged, "damaged retained messages are not served");
+            tracing::error!(messages = damaged, "skipped corrupt retained messages");
         }
         tracing::info!(messages = store.len(), bytes = store.bytes(), expired, "retained messages loaded");
     }
