@@ -1,7 +1,5 @@
 //! The commands `passwd` and `check-acl`.
 
-use crate::access::rule_files;
-use crate::reload::{FileError, read_text};
 use ring::rand::SystemRandom;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -16,6 +14,8 @@ use tidemill_contract::config::{AclMode, Config};
 use tidemill_core::packet::QoS;
 use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
+use tidemill_server::access::rule_files;
+use tidemill_server::reload::{FileError, read_text};
 
 /// A command cannot be carried out; no file is changed.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,5 @@
 //! The effective config: file, then environment, then flags.
 
-use crate::yaml::parse;
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,6 +7,7 @@ use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protoc
 use tidemill_contract::names;
 use tidemill_contract::network::socket_address;
 use tidemill_kafka::ClientSettings;
+use tidemill_server::yaml::parse;
 
 /// Most levels of a `--set` key.
 const KEY_LEVELS_MAX: usize = 16;

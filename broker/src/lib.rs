@@ -1,31 +1,12 @@
-//! The broker, as a library for its binary and tests.
+//! Puts the broker together from the other crates, and provides its admin API and its subcommands.
 
-pub mod access;
 pub mod access_command;
 pub mod admin;
-pub mod admission;
-pub mod app;
 pub mod assembly;
-mod background;
-pub mod clock;
-pub mod cluster;
 pub mod config_file;
-pub mod connection;
-pub mod format;
-pub mod http;
-pub mod listener;
-pub mod log;
 pub mod log_command;
-pub mod mailbox;
+pub mod log_filter;
 pub mod memory;
-pub mod metrics;
-pub mod owner;
-pub mod registry;
-pub mod reload;
-pub mod router;
-mod sockets;
-pub mod streams;
-pub mod sys;
-mod tick;
-pub mod transport;
-mod yaml;
+mod moved;
+
+pub use moved::*;

@@ -1,16 +1,16 @@
 //! The commands `tidemill-broker log check` and `log dump`, which print what is in a data directory.
 
-use crate::log::embedded::inspect::{
-    Condition, Dumped, DumpedRecord, InspectError, Inspection, PartitionReport, Report, Selection,
-    StreamReport,
-};
-use crate::log::logs::LogId;
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 use std::path::Path;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
+use tidemill_store::logs::LogId;
+use tidemill_store_embedded::inspect::{
+    Condition, Dumped, DumpedRecord, InspectError, Inspection, PartitionReport, Report, Selection,
+    StreamReport,
+};
 
 /// What was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

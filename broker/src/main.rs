@@ -6,12 +6,13 @@ use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
-use tidemill_broker::clock::ExpiryClock;
+use tidemill_broker::assembly;
+use tidemill_broker::assembly::running;
 use tidemill_broker::config_file::{self, Environment, Overrides};
-use tidemill_broker::log::logs::{LogId, StreamName};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
-use tidemill_broker::{app, assembly};
 use tidemill_contract::config::{Config, Coordination};
+use tidemill_runtime::clock::ExpiryClock;
+use tidemill_store::logs::{LogId, StreamName};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -334,7 +335,7 @@ mod tests {
             let refused = format!("{:#}", log_filter(directives).unwrap_err());
             assert!(refused.starts_with("TIDEMILL_LOG") && refused.contains(word), "{refused}");
         }
-        let taken = ["off", "Info", "trace", "info,", "warn,tidemill_broker::owner=debug", "no_module=trace"];
+        let taken = ["off", "Info", "trace", "info,", "warn,tidemill_owner=debug", "no_module=trace"];
         for directives in taken.into_iter().chain(["info,[serve{member=a}]=debug", "[{member}]=trace"]) {
             assert!(log_filter(directives).is_ok(), "{directives}");
         }

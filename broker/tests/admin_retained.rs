@@ -13,11 +13,11 @@ use bytes::Bytes;
 use client::{Client, publish};
 use http::{Answer, request};
 use std::sync::Arc;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::log::retained::RetainedLog;
 use tidemill_contract::admin::{Problem, RetainedMessage, RetainedPage};
 use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, QoS, Version};
 use tidemill_core::partition::Partitioning;
+use tidemill_store::memory::{MemoryLog, Offsets};
+use tidemill_store::retained::RetainedLog;
 
 async fn get(broker: &Broker, path: &str) -> Answer {
     request(broker.running.admin_address(), "GET", path).await

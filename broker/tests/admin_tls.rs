@@ -9,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use tidemill_broker::app::Running;
+use tidemill_broker::assembly::Running;
 use tidemill_broker::assembly::{self, AssemblyError};
 use tidemill_broker::config_file::Environment;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

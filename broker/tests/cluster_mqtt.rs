@@ -20,9 +20,9 @@ mod streams;
 mod worlds;
 
 use client::{Client, Received, connect};
-use tidemill_broker::log::Log;
 use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
 use tidemill_core::partition::{Partition, QueueKind};
+use tidemill_store::Log;
 use worlds::cluster::{Cluster, name_in};
 
 /// A persistent session in this partition group.

@@ -1,16 +1,17 @@
-//! The contract of [`tidemill_broker::log`], tested with the implementations that need nothing but this machine.
+//! The contract of [`tidemill_store`], tested with the implementations that need nothing but this machine.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::log::conformance::retained::RetainingStore;
-use tidemill_broker::log::conformance::{Handles, Store};
-use tidemill_broker::log::embedded::{DataDirectory, Durability, EmbeddedStorage};
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::log::retained::RetainedLog;
 use tidemill_core::partition::Partitioning;
+use tidemill_runtime::data_directory::DataDirectory;
+use tidemill_store::conformance::retained::RetainingStore;
+use tidemill_store::conformance::{Handles, Store};
+use tidemill_store::memory::{MemoryLog, Offsets};
+use tidemill_store::retained::RetainedLog;
+use tidemill_store_embedded::{Durability, EmbeddedStorage};
 
 fn partitioning() -> Partitioning {
     Partitioning::new(6, 3).expect("three groups of two partitions")
@@ -56,14 +57,14 @@ impl RetainingStore for Memory {
 
 mod memory {
     use super::*;
-    tidemill_broker::log_conformance!(Memory::new(Offsets::Contiguous));
-    tidemill_broker::retained_conformance!(Memory::new(Offsets::Contiguous));
-    tidemill_broker::index_conformance!(Memory::new(Offsets::Contiguous));
+    tidemill_store::log_conformance!(Memory::new(Offsets::Contiguous));
+    tidemill_store::retained_conformance!(Memory::new(Offsets::Contiguous));
+    tidemill_store::index_conformance!(Memory::new(Offsets::Contiguous));
 }
 
 mod memory_with_gaps {
     use super::*;
-    tidemill_broker::log_conformance!(Memory::new(Offsets::WithGaps));
+    tidemill_store::log_conformance!(Memory::new(Offsets::WithGaps));
 }
 
 /// The data directory belongs to one process, so all brokers of a test share one store.
@@ -118,18 +119,18 @@ impl RetainingStore for Embedded {
 
 mod embedded {
     use super::*;
-    tidemill_broker::retained_conformance!(Embedded::new(Durability::Fsync));
-    tidemill_broker::index_conformance!(Embedded::new(Durability::Fsync));
-    tidemill_broker::log_conformance!(Embedded::new(Durability::Fsync));
+    tidemill_store::retained_conformance!(Embedded::new(Durability::Fsync));
+    tidemill_store::index_conformance!(Embedded::new(Durability::Fsync));
+    tidemill_store::log_conformance!(Embedded::new(Durability::Fsync));
 }
 
 mod embedded_synced_at_intervals {
     use super::*;
-    tidemill_broker::retained_conformance!(Embedded::new(Durability::Interval(Duration::from_millis(5))));
-    tidemill_broker::log_conformance!(Embedded::new(Durability::Interval(Duration::from_millis(5))));
+    tidemill_store::retained_conformance!(Embedded::new(Durability::Interval(Duration::from_millis(5))));
+    tidemill_store::log_conformance!(Embedded::new(Durability::Interval(Duration::from_millis(5))));
 }
 
 mod embedded_synced_by_the_system {
     use super::*;
-    tidemill_broker::log_conformance!(Embedded::new(Durability::None));
+    tidemill_store::log_conformance!(Embedded::new(Durability::None));
 }

@@ -6,11 +6,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use tidemill_broker::log::conformance::Handles;
-use tidemill_broker::log::embedded::{DataDirectory, Durability, EmbeddedStorage};
-use tidemill_broker::log::state::{CommitOutcome, StateWrite};
-use tidemill_broker::log::{Log, ReadEvent};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning};
+use tidemill_runtime::data_directory::DataDirectory;
+use tidemill_store::conformance::Handles;
+use tidemill_store::state::{CommitOutcome, StateWrite};
+use tidemill_store::{Log, ReadEvent};
+use tidemill_store_embedded::{Durability, EmbeddedStorage};
 use tokio::sync::oneshot;
 
 /// Tells a test that runs as the child of another one its data directory.

@@ -12,9 +12,9 @@ use broker::Broker;
 use client::{Client, Received, connect, publish};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use tidemill_broker::mailbox::WriteBatch;
-use tidemill_broker::router::{Publisher, RouteCache};
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::router::{Publisher, RouteCache};
 use worlds::{World, in_both_worlds};
 
 fn contains(received: &Received, bytes: &[u8]) -> bool {

@@ -13,17 +13,17 @@ use client::Client;
 use rumqttc::{AsyncClient, Event, Incoming, MqttOptions};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_broker::log::Log;
-use tidemill_broker::log::logs::Logs;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::mailbox::WriteBatch;
-use tidemill_broker::metrics::Metrics;
-use tidemill_broker::router::{PublishDone, Publisher, RouteCache, Router};
 use tidemill_core::member::{Incarnation, Member, MemberId};
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_core::routes::{LiveClass, LiveRoute};
 use tidemill_core::topic::TopicFilter;
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::metrics::Metrics;
+use tidemill_server::router::{PublishDone, Publisher, RouteCache, Router};
+use tidemill_store::Log;
+use tidemill_store::logs::Logs;
+use tidemill_store::memory::{MemoryLog, Offsets};
 use worlds::{World, in_both_worlds};
 
 async fn a_message_reaches_every_subscriber_at_the_lower_of_both_qos() {

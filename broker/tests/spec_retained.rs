@@ -24,13 +24,13 @@ use broker::Broker;
 use client::{Client, connect, options, publish, record, will};
 use message::Seen;
 use std::time::{SystemTime, UNIX_EPOCH};
-use tidemill_broker::mailbox::WriteBatch;
-use tidemill_broker::router::{Publisher, RouteCache};
 use tidemill_core::packet::{
     Packet, PacketId, PublishPacket, PublishProperties, QoS, Subscribe, SubscribeEntry, SubscriptionOptions,
     Version,
 };
 use tidemill_core::topic::TopicName;
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::router::{Publisher, RouteCache};
 use worlds::{World, in_both_worlds};
 
 fn retained(topic: &str, payload: &str, id: Option<u16>) -> PublishPacket {
@@ -185,7 +185,7 @@ async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone(
         message.publish_time_ms = published_ago(age_secs);
         let mut batch = WriteBatch::begin(router.metrics());
         let message = std::sync::Arc::new(message.clone());
-        let done = tidemill_broker::router::PublishDone::Nobody;
+        let done = tidemill_server::router::PublishDone::Nobody;
         router.publish(&message, &mut RouteCache::new(Publisher::Other), done, &mut batch);
         batch.finish();
     };

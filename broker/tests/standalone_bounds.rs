@@ -9,10 +9,10 @@ mod client;
 use broker::Broker;
 use client::{Client, connect};
 use std::sync::atomic::Ordering;
-use tidemill_broker::log::AppendError;
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::topic::TopicFilter;
+use tidemill_store::AppendError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const KIB: usize = 1_024;

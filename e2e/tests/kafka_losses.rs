@@ -15,8 +15,6 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tempfile::TempDir;
-use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
-use tidemill_broker::log::state::{CommitOutcome, State, StateWrite};
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_contract::names::Topics;
 use tidemill_core::packet::{QoS, Version};
@@ -27,6 +25,8 @@ use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, watermark_probe, watermarks};
+use tidemill_store::state::{CommitOutcome, State, StateWrite};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 const SESSION: &str = "away";
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,15 +5,15 @@ use bytes::Bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::format::FormatGate;
-use tidemill_broker::log::conformance::Handles;
-use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
-use tidemill_broker::log::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Offset, Partition, Partitioning};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, TopicCreation};
+use tidemill_runtime::format::FormatGate;
+use tidemill_store::conformance::Handles;
+use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 use tokio::task::JoinSet;
 
 /// How long Kafka may need until it serves again, with everything that clients wait for.

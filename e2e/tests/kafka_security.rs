@@ -9,7 +9,6 @@ mod kafka_security {
 use kafka_security::tokens::TokenServer;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::config::{Config, Kafka, KafkaSasl, KafkaTls, SaslMechanism};
 use tidemill_contract::names::Topics;
@@ -18,6 +17,7 @@ use tidemill_e2e::kafka::{Access, KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{TopicCreation, TopicsError};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 use tokio::sync::OnceCell;
 
 const TLS: Listener = Listener { name: "TLS", protocol: Protocol::Ssl };

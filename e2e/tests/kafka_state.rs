@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
-use tidemill_broker::log::state::{CommitOutcome, OpenedGroup, State, StateWrite, StateWriter};
 use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_kafka::TopicCreation;
+use tidemill_store::state::{CommitOutcome, OpenedGroup, State, StateWrite, StateWriter};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 use tokio::time::timeout;
 
 const GROUP: PartitionGroup = PartitionGroup(1);

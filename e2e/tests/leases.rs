@@ -8,7 +8,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::runtime::wait::await_condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tidemill_broker::cluster::Coordination;
+use tidemill_cluster_api::Coordination;
 use tidemill_contract::names;
 use tidemill_core::member::{MemberEpoch, OwnerEpoch};
 use tidemill_core::membership::lease::{GroupLease, LeaseContent, MemberLease};

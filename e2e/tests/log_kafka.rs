@@ -12,18 +12,18 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tidemill_broker::format::FormatGate;
-use tidemill_broker::log::conformance::{Handles, Store};
-use tidemill_broker::log::kafka::{KafkaSettings, KafkaStorage};
-use tidemill_broker::log::logs::{Logs, StreamName};
-use tidemill_broker::log::queue_index::IndexWrite;
-use tidemill_broker::log::state::{Commit, CommitOutcome, StateWrite};
-use tidemill_broker::log::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::Alteration;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::queue::queue_index::Block;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
+use tidemill_runtime::format::FormatGate;
+use tidemill_store::conformance::{Handles, Store};
+use tidemill_store::logs::{Logs, StreamName};
+use tidemill_store::queue_index::IndexWrite;
+use tidemill_store::state::{Commit, CommitOutcome, StateWrite};
+use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 fn bootstrap_servers() -> String {
     std::env::var("TIDEMILL_E2E_KAFKA")
@@ -85,8 +85,8 @@ impl Store for Kafka {
     }
 }
 
-tidemill_broker::log_conformance!(Kafka::new());
-tidemill_broker::index_conformance!(Kafka::new());
+tidemill_store::log_conformance!(Kafka::new());
+tidemill_store::index_conformance!(Kafka::new());
 
 #[tokio::test]
 async fn two_brokers_that_create_the_topics_at_once_both_succeed() {

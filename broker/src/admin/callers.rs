@@ -1,7 +1,6 @@
 //! Who may use `/v1`.
 
 use super::problem;
-use crate::reload::{Current, FileError, Reloads, read_secret};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -9,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
 use tidemill_contract::config;
 use tidemill_contract::network::names_this_machine;
+use tidemill_server::reload::{Current, FileError, Reloads, read_secret};
 
 const TOKEN_BYTES_MIN: usize = 16;
 

@@ -1,7 +1,5 @@
 //! Connections to the admin port. Anybody can open one, so their number and their idle time are limited.
 
-use crate::admission::{Admission, AdmissionLimits, Admitted};
-use crate::streams::calls::WAIT_MAX;
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
 use parking_lot::Mutex;
@@ -11,6 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tidemill_runtime::admission::{Admission, AdmissionLimits, Admitted};
+use tidemill_server::stream_service::WAIT_MAX;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,8 +1,8 @@
 //! Whether the data path is alive: on every thread of connections a message is published and must arrive.
 
-use crate::router::RouterProbe;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_server::router::RouterProbe;
 use tokio::runtime::Handle;
 
 /// Bound on publishing and delivering on one thread.

@@ -2,7 +2,6 @@
 
 use super::streams::streams;
 use super::{AdminState, problem};
-use crate::cluster::ClusterView;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -11,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use futures::future::{BoxFuture, join_all};
 use std::sync::Arc;
+use tidemill_cluster_api::ClusterView;
 use tidemill_contract::admin::partitions::{RefusedPartition, RefusedPartitions};
 use tidemill_core::partition::{Partition, Partitioning};
 

@@ -2,7 +2,6 @@
 
 use super::moment::rfc_3339;
 use super::{AdminState, problem};
-use crate::router::Router;
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
@@ -22,6 +21,7 @@ use tidemill_core::message::Message;
 use tidemill_core::packet::PublishProperties;
 use tidemill_core::retained::Position;
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_server::router::Router;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;

@@ -2,9 +2,6 @@
 
 use super::AdminState;
 use super::connections::{STREAM_CONNECTIONS, Seat};
-use crate::http::{Call, Caller, Failure};
-use crate::streams::Streams;
-use crate::streams::calls::StreamStatus;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{ConnectInfo, Path, Request, State};
@@ -14,6 +11,9 @@ use axum::routing::{delete, get, post};
 use serde::Serialize;
 use std::sync::Arc;
 use tidemill_contract::streams::Stream;
+use tidemill_server::stream_service::StreamStatus;
+use tidemill_streams::http::{Call, Caller, Failure};
+use tidemill_streams::service::Streams;
 
 type Admin = State<Arc<AdminState>>;
 type Names<T> = Result<Path<T>, PathRejection>;

@@ -2,13 +2,13 @@
 
 use super::AdminError;
 use super::connections::{AdminListener, AdminStream, Seat};
-use crate::cluster::peer::tls::PeerTls;
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_cluster::peer::tls::PeerTls;
 use tidemill_contract::config;
 
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ impl TlsListener {
         let failed = |source| AdminError { address: address.clone(), source };
         let identity = Arc::new(PeerTls::new(config::PeerTls { ca_file, certificate_file, key_file }));
         identity.configs().await.map_err(|error| failed(io::Error::other(error)))?;
-        let socket = crate::sockets::bind(&address).await.map_err(failed)?;
+        let socket = tidemill_runtime::sockets::bind(&address).await.map_err(failed)?;
         Ok(Self { connections: AdminListener::new(socket), identity, handshakes: JoinSet::new() })
     }
 }

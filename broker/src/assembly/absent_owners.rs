@@ -1,11 +1,11 @@
 //! Partition groups whose sessions wait at this broker, because nobody owns them or their owner cannot be reached.
 
-use crate::cluster::ClusterView;
-use crate::log::health::{Affected, Trouble};
 use std::collections::BTreeMap;
 use std::time::Instant;
+use tidemill_cluster_api::ClusterView;
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
+use tidemill_runtime::health::{Affected, Trouble};
 
 /// Remembers since when.
 #[derive(Default)]
@@ -41,8 +41,8 @@ impl AbsentOwners {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::GroupOwner;
     use std::time::Duration;
+    use tidemill_cluster_api::GroupOwner;
     use tidemill_core::member::{Incarnation, MemberEpoch, MemberId, OwnerEpoch};
 
     fn member(id: &str) -> Member {

@@ -1,12 +1,12 @@
 //! Exports the counts of the cluster as metrics.
 
-use crate::cluster::node::ClusterNode;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Counter, Metric, MetricFamily, MetricType};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tidemill_cluster::node::ClusterNode;
 
 /// Reads one of the node's counts.
 type Read = fn(&ClusterNode) -> &AtomicU64;

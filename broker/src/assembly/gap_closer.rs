@@ -1,12 +1,12 @@
 //! Closes the clean sessions that may have missed messages of a peer. The rate is limited, so that the clients do not all
 //! reconnect at once.
 
-use crate::mailbox::{CloseReason, Mailbox};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
+use tidemill_server::mailbox::{CloseReason, Mailbox};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -56,11 +56,11 @@ impl GapCloser {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mailbox::{Flush, LiveDelivery, MailboxContext, MailboxLimits, WriteBatch};
-    use crate::metrics::Metrics;
     use tidemill_core::message::Message;
     use tidemill_core::packet::QoS;
     use tidemill_core::topic::TopicName;
+    use tidemill_server::mailbox::{Flush, LiveDelivery, MailboxContext, MailboxLimits, WriteBatch};
+    use tidemill_server::metrics::Metrics;
 
     #[tokio::test(start_paused = true)]
     async fn deliveries_stop_at_once_and_500_connections_are_closed_in_a_second() {

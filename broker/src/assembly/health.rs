@@ -2,18 +2,19 @@
 
 use super::absent_owners::AbsentOwners;
 use crate::admin::moment::rfc_3339;
-use crate::clock::calendar_ms;
-use crate::cluster::node::ClusterNode;
-use crate::cluster::{Coordination, boot_time_nanos};
-use crate::log::health::{Affected, Trouble, Troubles};
-use crate::log::logs::Logs;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_cluster::node::ClusterNode;
+use tidemill_cluster_api::Coordination;
 use tidemill_contract::admin::trouble::{Affected as Named, Trouble as Told};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::time::BootTime;
+use tidemill_runtime::clock::boot_time_nanos;
+use tidemill_runtime::clock::calendar_ms;
+use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_store::logs::Logs;
 use tokio::sync::watch;
 
 use tokio_util::sync::CancellationToken;
@@ -59,7 +60,7 @@ impl HealthWatch {
     }
 
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut every = crate::tick::every(EVERY);
+        let mut every = tidemill_runtime::tick::every(EVERY);
         let mut memory = Memory::default();
         let mut reach = LogReach::default();
         let mut absent_owners = AbsentOwners::default();

@@ -1,19 +1,19 @@
 //! Joins the cluster: as its only member, or through leases.
 
 use super::storage::Storage;
-use crate::cluster::lease::api::LeaseApi;
-use crate::cluster::lease::identity::Place;
-use crate::cluster::lease::{LeaseConfig, LeaseCoordination, LeaseError, durable_gate, timings_of};
-use crate::cluster::local::LocalCoordination;
-use crate::cluster::node::PeerAccess;
-use crate::cluster::peer::tls::{PeerTls, TlsError};
-use crate::cluster::{Coordination, DurableGate};
 use crate::config_file::Environment;
 use std::io;
 use std::sync::Arc;
+use tidemill_cluster::local::LocalCoordination;
+use tidemill_cluster::node::PeerAccess;
+use tidemill_cluster::peer::tls::{PeerTls, TlsError};
+use tidemill_cluster_api::{Coordination, DurableGate};
 use tidemill_contract::config::{Config, Coordination as CoordinationKind, Peers};
 use tidemill_core::member::{MemberEpoch, MemberId};
 use tidemill_core::partition::Partitioning;
+use tidemill_leases::api::LeaseApi;
+use tidemill_leases::identity::Place;
+use tidemill_leases::{LeaseConfig, LeaseCoordination, LeaseError, durable_gate, timings_of};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -121,7 +121,7 @@ async fn wait_until_joined(leases: &LeaseCoordination) -> Result<(), MembershipE
 
 async fn bind(peers: &Peers) -> Result<TcpListener, MembershipError> {
     let failed = |source| MembershipError::Bind { address: peers.address.clone(), source };
-    crate::sockets::bind(&peers.address).await.map_err(failed)
+    tidemill_runtime::sockets::bind(&peers.address).await.map_err(failed)
 }
 
 /// The address that peers dial: the configured one, else that of `listener`.

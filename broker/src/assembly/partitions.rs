@@ -1,14 +1,14 @@
 //! The partitions that this broker owns, for the admin API.
 
 use crate::admin::partitions::{AcceptLossError, LossAccepted, PartitionDirectory};
-use crate::owner::refused::Acceptance;
-use crate::owner::service::OwnerService;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::partitions::{RefusedPartition, RefusedPartitions};
 use tidemill_core::attach::OwnerError;
 use tidemill_core::partition::Partition;
+use tidemill_owner::refused::Acceptance;
+use tidemill_owner::service::OwnerService;
 
 pub(super) struct OwnedPartitions(pub(super) Arc<OwnerService>);
 

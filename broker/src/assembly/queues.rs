@@ -1,21 +1,21 @@
 //! The queue rules of the config, and how owners publish dead letters and wills.
 
-use crate::app::DataPath;
-use crate::log::AppendError;
-use crate::mailbox::WriteBatch;
-use crate::owner::parts::QueueRules;
-use crate::owner::{DeadLetterError, DeadLetters};
-use crate::router::{PublishDone, PublishEnd, Publisher, RouteCache, Router};
+use crate::assembly::DataPath;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_cluster_api::{DeadLetterError, DeadLetters};
 use tidemill_contract::config::{self, Sessions};
 use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy};
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_owner::parts::QueueRules;
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::router::{PublishDone, PublishEnd, Publisher, RouteCache, Router};
+use tidemill_store::AppendError;
 use tokio::sync::oneshot;
 
 /// Builds the queue rules from the config. The broker's replay budget is full at `now_ms`.

@@ -1,13 +1,6 @@
 //! Opens the logs and the state: embedded, or in Kafka.
 
 use crate::config_file::Environment;
-use crate::format::FormatGate;
-use crate::log::Log;
-use crate::log::embedded::{DataDirectory, Durability, EmbeddedMetrics, EmbeddedStorage, OpenStorageError};
-use crate::log::kafka::{KafkaMetrics, KafkaSettings, KafkaStorage};
-use crate::log::logs::{LogId, Logs, OpenLogError};
-use crate::log::retained::RetainedStorage;
-use crate::log::state::State;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::{self, Config, Coordination, Embedded, Kafka};
@@ -15,6 +8,14 @@ use tidemill_contract::names::{Topics, default_topic_prefix};
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_kafka::{TopicCreation, TopicsError};
+use tidemill_runtime::data_directory::DataDirectory;
+use tidemill_runtime::format::FormatGate;
+use tidemill_store::Log;
+use tidemill_store::logs::{LogId, Logs, OpenLogError};
+use tidemill_store::retained::RetainedStorage;
+use tidemill_store::state::State;
+use tidemill_store_embedded::{Durability, EmbeddedMetrics, EmbeddedStorage, OpenStorageError};
+use tidemill_store_kafka::{KafkaMetrics, KafkaSettings, KafkaStorage};
 
 /// The logs or the state cannot be used.
 #[derive(Debug, thiserror::Error)]

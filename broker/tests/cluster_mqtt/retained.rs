@@ -6,10 +6,10 @@ use crate::worlds::network::Wire;
 use crate::{
     at, clean, message, payload, publish, session, subscriber, until_counted, until_end, until_length,
 };
-use tidemill_broker::log::{Log, ReadEvent};
 use tidemill_core::packet::{Connect, QoS, Will};
 use tidemill_core::partition::Partition;
 use tidemill_core::record::Record;
+use tidemill_store::{Log, ReadEvent};
 
 /// What a new subscriber at this broker gets.
 async fn value_at(cluster: &Cluster, node: usize) -> String {

@@ -5,17 +5,18 @@ use crate::worlds::cluster::Cluster;
 use crate::worlds::{World, in_both_worlds, until};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::app::Running;
-use tidemill_broker::log::logs::StreamName;
-use tidemill_broker::router::{Intake, Publisher, RouteCache};
-use tidemill_broker::streams::Streams;
-use tidemill_broker::streams::calls::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
+use tidemill_broker::assembly::Running;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::receipt::Verdict;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_server::router::{Publisher, RouteCache};
+use tidemill_server::stream_service::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
+use tidemill_store::logs::StreamName;
+use tidemill_streams::capture::Intake;
+use tidemill_streams::service::Streams;
 
 in_both_worlds!(
     a_publish_at_any_qos_is_captured_once_by_each_stream,

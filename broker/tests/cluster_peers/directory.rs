@@ -4,7 +4,7 @@ use super::network::Wire;
 use super::node::{TestNode, give_group, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::owner::{HostSide, OwnerSide, OwnerSideExt};
+use tidemill_cluster_api::{HostSide, OwnerSide, OwnerSideExt};
 use tidemill_core::attach::{
     Acked, AttachRequest, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Delivery, Detach,
     ExactlyOnceRequest, OwnerError, OwnerNotice, QueueId, ReceiverId, Release, SessionLifetime,

@@ -4,7 +4,7 @@ use super::network::Wire;
 use super::node::{TestNode, filter, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::cluster::{ForwardDone, Forwarder, RouteExchange};
+use tidemill_cluster_api::{ForwardDone, Forwarder, RouteExchange};
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::Partition;

@@ -5,7 +5,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsa
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
-use tidemill_broker::cluster::peer::tls::PeerTls;
+use tidemill_cluster::peer::tls::PeerTls;
 use tidemill_contract::config::PeerTls as PeerTlsFiles;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

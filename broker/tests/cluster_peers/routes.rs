@@ -5,7 +5,7 @@ use super::node::{TestNode, acquaint, added, filter, info, live, member, three};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::cluster::{DurableGate, GroupOwner, RouteExchange};
+use tidemill_cluster_api::{DurableGate, GroupOwner, RouteExchange};
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;

@@ -4,11 +4,11 @@ use super::network::{Authority, Identity};
 use super::node::{TestNode, acquaint, info, member, terms};
 use rustls::pki_types::ServerName;
 use std::time::Duration;
-use tidemill_broker::cluster::peer::handshake::{Which, greeting, read_hello, write_hello};
-use tidemill_broker::cluster::peer::tls::names_member;
-use tidemill_broker::cluster::wire::Lane;
-use tidemill_broker::cluster::wire::link::Hello;
-use tidemill_broker::cluster::{ClusterView, MemberInfo};
+use tidemill_cluster::peer::handshake::{Which, greeting, read_hello, write_hello};
+use tidemill_cluster::peer::tls::names_member;
+use tidemill_cluster::wire::Lane;
+use tidemill_cluster::wire::link::Hello;
+use tidemill_cluster_api::{ClusterView, MemberInfo};
 use tidemill_core::member::{MemberEpoch, MemberId};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -72,7 +72,7 @@ async fn a_certificate_of_another_authority_is_refused() {
     let mut files = stranger.issue(directory.path(), "a");
     let trusted = tempfile::TempDir::new().unwrap();
     files.ca_file = authority.issue(trusted.path(), "a").ca_file;
-    let tls = std::sync::Arc::new(tidemill_broker::cluster::peer::tls::PeerTls::new(files));
+    let tls = std::sync::Arc::new(tidemill_cluster::peer::tls::PeerTls::new(files));
     let configs = tls.configs().await.unwrap();
     let socket = TcpStream::connect(&b.address).await.unwrap();
     let connected =

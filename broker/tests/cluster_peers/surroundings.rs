@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidemill_broker::cluster::Forwarded;
-use tidemill_broker::cluster::{ClusterView, Coordination, ForwardDone, GroupCommand, LocalBroker, Validity};
-use tidemill_broker::owner::OwnerSide;
+use tidemill_cluster_api::Forwarded;
+use tidemill_cluster_api::OwnerSide;
+use tidemill_cluster_api::{ClusterView, Coordination, ForwardDone, GroupCommand, LocalBroker, Validity};
 use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, Detach, ExactlyOnceRequest,

@@ -12,9 +12,9 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::TestRunner;
 use std::io::{Read, Write};
-use tidemill_broker::listener::proxy;
-use tidemill_broker::listener::upgrade::{Pages, Upgrade};
-use tidemill_broker::transport::frames::FrameReader;
+use tidemill_server::listener::proxy;
+use tidemill_server::listener::upgrade::{Pages, Upgrade};
+use tidemill_server::transport::frames::FrameReader;
 use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 

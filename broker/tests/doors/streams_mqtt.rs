@@ -326,7 +326,7 @@ async fn an_archive_that_is_away_is_waited_for_and_a_damaged_one_names_the_way_o
     let folder = site.stop().await;
 
     std::fs::rename(&archive, &away).unwrap();
-    let site = folder.serve_logging(&config("1h"), "info,tidemill_broker::connection=debug").await;
+    let site = folder.serve_logging(&config("1h"), "info,tidemill_server::connection=debug").await;
     let mut client = site.reader(lasting(user("c")), "$stream/chat/@earliest").await;
     site.line_with("cannot read the stream for a subscription").await;
     std::fs::rename(&away, &archive).unwrap();

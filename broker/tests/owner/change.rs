@@ -4,9 +4,6 @@ use super::parts::host;
 use super::values::{message, options, payloads, request, subscription, within};
 use super::world::World;
 use std::sync::Arc;
-use tidemill_broker::log::memory::UnknownCommit;
-use tidemill_broker::log::state::{CommitOutcome, State, StateEntry, StateWrite};
-use tidemill_broker::log::{AppendError, Log};
 use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     AttachRequest, Attachment, ConnectionEpoch, HostAttachments, OwnerError, SessionLifetime, SessionNumber,
@@ -17,6 +14,9 @@ use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::meta::SessionMeta;
 use tidemill_core::state::value::PartitionOwner;
+use tidemill_store::memory::UnknownCommit;
+use tidemill_store::state::{CommitOutcome, State, StateEntry, StateWrite};
+use tidemill_store::{AppendError, Log};
 
 fn owner_value(state: &[StateEntry], partition: u16) -> PartitionOwner {
     let key = StateKey::Owner { partition: Partition(partition) }.encode();

@@ -2,11 +2,11 @@
 
 use super::values::{message, options, payloads, request, subscription};
 use super::world::World;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
 use tidemill_core::attach::{AttachRequest, Delivery};
 use tidemill_core::packet::{PublishProperties, QoS, SubscriptionOptions};
 use tidemill_core::partition::{Offset, Partitioning};
 use tidemill_core::queue::IN_FLIGHT_BYTES;
+use tidemill_store::memory::{MemoryLog, Offsets};
 
 fn offsets(deliveries: &[Delivery]) -> Vec<Offset> {
     deliveries.iter().map(|delivery| delivery.offset).collect()

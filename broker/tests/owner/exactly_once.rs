@@ -3,8 +3,6 @@
 use super::values::{message, options, request, subscription, within};
 use super::world::{Client, World};
 use std::sync::Arc;
-use tidemill_broker::log::Log;
-use tidemill_broker::log::state::{CommitOutcome, State, StateWrite};
 use tidemill_core::attach::{ConnectionEpoch, OwnerError};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};
@@ -13,6 +11,8 @@ use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::in_flight::{InFlight, SentFromQueue};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::SessionOut;
+use tidemill_store::Log;
+use tidemill_store::state::{CommitOutcome, State, StateWrite};
 use tokio::sync::oneshot;
 
 fn id(number: u16) -> PacketId {

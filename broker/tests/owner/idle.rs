@@ -6,10 +6,10 @@ use super::world::World;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidemill_broker::log::Log;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
 use tidemill_core::attach::{AttachRequest, OwnerError, SessionLifetime};
 use tidemill_core::partition::Partitioning;
+use tidemill_store::Log;
+use tidemill_store::memory::{MemoryLog, Offsets};
 use tokio::time::{Instant, pause, resume, sleep};
 
 /// How often the owner scans queues and checks the trim floor.

@@ -4,14 +4,14 @@ use super::values::{message, options, payloads, request, subscription};
 use super::world::{Client, World};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidemill_broker::log::Log;
-use tidemill_broker::owner::parts::QueueRules;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::{Offset, QueueKind};
 use tidemill_core::queue::limits::{DropReason, QueueLimits, QueuePolicy};
 use tidemill_core::state::key::StateKey;
+use tidemill_owner::parts::QueueRules;
+use tidemill_store::Log;
 
 fn rules(limits: QueueLimits) -> QueueRules {
     QueueRules { limits, ..QueueRules::default() }

@@ -5,14 +5,14 @@ use super::world::{Client, World};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_broker::log::memory::Offsets;
-use tidemill_broker::log::{Log, Sequence};
-use tidemill_broker::owner::refused::Acceptance;
 use tidemill_core::attach::{AttachRequest, OwnerError};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::queue::limits::DropReason;
+use tidemill_owner::refused::Acceptance;
+use tidemill_store::memory::Offsets;
+use tidemill_store::{Log, Sequence};
 use tokio::sync::oneshot;
 
 /// On a log like that of Kafka.

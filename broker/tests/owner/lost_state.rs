@@ -4,9 +4,9 @@ use super::values::{message, request};
 use super::world::World;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::log::{Log, Sequence};
 use tidemill_core::partition::{Partition, Partitioning, QueueKind};
+use tidemill_store::memory::{MemoryLog, Offsets};
+use tidemill_store::{Log, Sequence};
 
 /// No owner yet, and one record in the partition of the session `c`.
 async fn with_a_record() -> (World, Partition) {

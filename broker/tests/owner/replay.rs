@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_broker::log::state::State;
-use tidemill_broker::owner::parts::QueueRules;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
+use tidemill_owner::parts::QueueRules;
+use tidemill_store::state::State;
 
 async fn away(world: &World, client_id: &str, filter: &str) {
     let client = world.subscriber(client_id, filter).await;

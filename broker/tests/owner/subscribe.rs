@@ -4,7 +4,7 @@ use super::values::{options, payloads, request, subscription};
 use super::world::{GROUP, World};
 use futures::FutureExt;
 use std::sync::atomic::Ordering;
-use tidemill_broker::owner::OwnerSideExt;
+use tidemill_cluster_api::OwnerSideExt;
 use tidemill_core::attach::{AttachRequest, SubscribeRequest};
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::state::key::StateKey;
@@ -169,7 +169,7 @@ async fn what_makes_a_key_that_no_store_takes_is_refused_and_stops_nobody() {
     assert!(matches!(refused, Err(tidemill_core::attach::OwnerError::QuotaExceeded)));
     assert_eq!(reasons, [ReasonCode::QUOTA_EXCEEDED, ReasonCode::GRANTED_QOS_1]);
     let longest = world.state().await.into_iter().map(|entry| entry.key.len()).max();
-    assert!(longest.is_some_and(|bytes| bytes <= tidemill_broker::log::state::KEY_BYTES_MAX));
+    assert!(longest.is_some_and(|bytes| bytes <= tidemill_store::state::KEY_BYTES_MAX));
 }
 
 /// MQTT-3.8.4-4: replacing a subscription loses no message that was published before.

@@ -6,15 +6,8 @@ use bytestring::ByteString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tidemill_broker::cluster::{GroupCommand, Validity};
-use tidemill_broker::format::FormatGate;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::log::state::{State, StateEntry};
-use tidemill_broker::log::{AppendError, Log, Sequence};
-use tidemill_broker::owner::metrics::OwnerMetrics;
-use tidemill_broker::owner::parts::{OwnerParts, QueueRules};
-use tidemill_broker::owner::service::OwnerService;
-use tidemill_broker::owner::{OwnerSide, OwnerSideExt};
+use tidemill_cluster_api::{GroupCommand, Validity};
+use tidemill_cluster_api::{OwnerSide, OwnerSideExt};
 use tidemill_core::attach::{
     Acked, AttachGrant, AttachRequest, ConnectionEpoch, DeliveriesDone, Delivery, Detach, ExactlyOnceRequest,
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId, ReceiverId,
@@ -29,6 +22,13 @@ use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::topic::SubscriptionTarget;
+use tidemill_owner::metrics::OwnerMetrics;
+use tidemill_owner::parts::{OwnerParts, QueueRules};
+use tidemill_owner::service::OwnerService;
+use tidemill_runtime::format::FormatGate;
+use tidemill_store::memory::{MemoryLog, Offsets};
+use tidemill_store::state::{State, StateEntry};
+use tidemill_store::{AppendError, Log, Sequence};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 

@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_broker::log::AppendError;
-use tidemill_broker::mailbox::{LiveDelivery, WriteBatch};
 use tidemill_core::packet::{AckKind, Connect, Disconnect, Packet, PublishPacket, QoS, ReasonCode, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 use tidemill_core::topic::TopicFilter;
+use tidemill_server::mailbox::{LiveDelivery, WriteBatch};
+use tidemill_store::AppendError;
 
 fn persistent(version: Version, client_id: &str) -> Connect {
     let session_expiry_secs = version.is_v5().then_some(60);

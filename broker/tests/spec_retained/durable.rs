@@ -3,12 +3,12 @@
 use super::*;
 use bytestring::ByteString;
 use std::sync::Arc;
-use tidemill_broker::log::logs::Logs;
-use tidemill_broker::log::memory::{MemoryLog, MemoryRetained, Offsets};
-use tidemill_broker::log::retained::RetainedLog;
 use tidemill_core::message::Message;
 use tidemill_core::partition::Partitioning;
 use tidemill_core::retained::stored;
+use tidemill_store::logs::Logs;
+use tidemill_store::memory::{MemoryLog, MemoryRetained, Offsets};
+use tidemill_store::retained::RetainedLog;
 
 fn storage() -> (MemoryLog, Arc<MemoryRetained>) {
     let log = MemoryLog::new(Partitioning::new(4, 2).unwrap(), Offsets::Contiguous);

@@ -5,13 +5,13 @@ use super::*;
 use std::num::NonZeroU16;
 use std::sync::{Arc, Barrier};
 use std::task::Poll;
-use tidemill_broker::mailbox::{Flush, Kept, Mailbox, MailboxContext, MailboxLimits, OpenedClient};
-use tidemill_broker::router::{LiveSubscription, PublishDone, RetainedProgress, RetainedRequest, Router};
 use tidemill_codec::Encoder;
 use tidemill_core::message::Message;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::timers::KeepAlive;
 use tidemill_core::topic::TopicFilter;
+use tidemill_server::mailbox::{Flush, Kept, Mailbox, MailboxContext, MailboxLimits, OpenedClient};
+use tidemill_server::router::{LiveSubscription, PublishDone, RetainedProgress, RetainedRequest, Router};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 

@@ -5,12 +5,12 @@ use anyhow::{Context, Result, ensure};
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Instant;
-use tidemill_broker::log::memory::{MemoryLog, Offsets};
-use tidemill_broker::metrics::Metrics;
-use tidemill_broker::router::{Publisher, RouteCache, Router};
 use tidemill_core::member::{Incarnation, Member, MemberId};
 use tidemill_core::partition::Partitioning;
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_server::metrics::Metrics;
+use tidemill_server::router::{Publisher, RouteCache, Router};
+use tidemill_store::memory::{MemoryLog, Offsets};
 
 /// Wall time in ns of looking up a topic that was looked up before.
 #[derive(Debug, Clone, Copy)]

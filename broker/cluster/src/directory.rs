@@ -1,0 +1,218 @@
+//! Finds the owner of a client id and the host of a session, wherever they are.
+//!
+//! [`Directory`] implements [`OwnerSide`] and [`HostSide`] for the whole cluster: what concerns this broker goes to the
+//! local implementations, everything else over peer links. An answer carries the number of its request. A request whose
+//! link ended or whose target was not the owner is repeated while its time lasts. Owners treat a repeated request like
+//! a new one.
+
+mod ends;
+mod incoming;
+mod owners;
+mod reattach;
+mod requests;
+
+use super::peer::lane::Crowding;
+use super::peer::link::Link;
+use super::peer::table::LinkTable;
+use super::wire::Body;
+use super::wire::call::{Refusal, Tell};
+use ends::Ends;
+use futures::future::BoxFuture;
+use owners::Target;
+use parking_lot::Mutex;
+use requests::Requests;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts};
+use tidemill_cluster_api::{HostSide, OwnerSide};
+use tidemill_core::attach::{
+    ConnectionEpoch, Deliver, LinkNumber, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
+};
+use tidemill_core::member::Member;
+use tidemill_core::partition::{PartitionGroup, Partitioning};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+
+/// Longest wait for a group to have an owner that can be reached.
+pub const OWNER_WAIT: Duration = Duration::from_secs(10);
+/// Longest wait for a connection to be closed by its host; the owner's own bound of 5 s is below it.
+pub const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
+/// Requests of peers that are answered at the same time; further ones are refused as unavailable.
+const INCOMING_MAX: usize = 65_536;
+
+/// Owners and hosts of the whole cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Directory {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    partitioning: Partitioning,
+    view: watch::Receiver<Arc<ClusterView>>,
+    links: Arc<LinkTable>,
+    local: OnceLock<LocalParts>,
+    requests: Requests<Result<OwnerReply, Refusal>>,
+    takeovers: Requests<()>,
+    /// The highest connection epoch that this broker has been granted in each group.
+    granted: Mutex<BTreeMap<PartitionGroup, ConnectionEpoch>>,
+    /// Empty for a broker without peers, where no report is lost.
+    ends: BTreeMap<PartitionGroup, Ends>,
+    /// Limits the requests of peers that are being answered.
+    permits: Arc<Semaphore>,
+    durable_gate: DurableGate,
+}
+
+impl Directory {
+    /// Until [`Self::start`], every request fails as unavailable.
+    #[must_use]
+    pub fn new(
+        partitioning: Partitioning,
+        view: watch::Receiver<Arc<ClusterView>>,
+        links: Arc<LinkTable>,
+        durable_gate: DurableGate,
+    ) -> Self {
+        // A broker that peers can reach has an endpoint.
+        let is_alone = {
+            let view = view.borrow();
+            view.members.get(&view.own.id).is_some_and(|own| own.endpoint.is_empty())
+        };
+        let inner = Inner {
+            ends: partitioning.groups().filter(|_| !is_alone).map(|group| (group, Ends::default())).collect(),
+            partitioning,
+            view,
+            links,
+            local: OnceLock::new(),
+            requests: Requests::default(),
+            takeovers: Requests::default(),
+            granted: Mutex::default(),
+            permits: Arc::new(Semaphore::new(INCOMING_MAX)),
+            durable_gate,
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Sets this broker's own parts, once; later calls change nothing.
+    pub fn start(&self, local: LocalParts) {
+        let _ = self.inner.local.set(local);
+    }
+
+    /// A link is down: its requests are repeated over other links.
+    pub fn link_down(&self, link: &Arc<Link>) {
+        self.inner.requests.fail(link);
+        self.inner.takeovers.fail(link);
+    }
+}
+
+impl Inner {
+    fn view(&self) -> Arc<ClusterView> {
+        self.view.borrow().clone()
+    }
+
+    fn owner_of(&self, group: PartitionGroup) -> Option<GroupOwner> {
+        self.view().owners.get(usize::from(group.0)).cloned().flatten()
+    }
+
+    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
+        match self.target(group) {
+            None => {}
+            Some(Target::Local(owner)) => owner.tell(group, notice),
+            Some(Target::Remote(link)) => {
+                // The next re-attach makes up for what is lost with the link.
+                let _ = link.send(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
+            }
+        }
+    }
+
+    /// If the frame is lost with the link, the host re-attaches over the next one, and the owner repeats it.
+    fn send_over(&self, host: &Member, number: LinkNumber, body: Body) {
+        if let Some(link) = self.links.to(host).filter(|link| link.number() == number.0) {
+            let _ = link.send(body, Crowding::Waits);
+        }
+    }
+
+    /// Notes that this broker was granted `connection`.
+    fn note_granted(&self, group: PartitionGroup, connection: ConnectionEpoch) {
+        let mut granted = self.granted.lock();
+        let highest = granted.entry(group).or_insert(connection);
+        *highest = connection.max(*highest);
+    }
+
+    /// Whether the view says that this broker owns `group`.
+    fn owns(&self, group: PartitionGroup) -> bool {
+        self.owner_of(group).is_some_and(|owner| owner.member == self.view().own)
+    }
+}
+
+impl OwnerSide for Directory {
+    fn ask(
+        &self,
+        group: PartitionGroup,
+        request: OwnerRequest,
+    ) -> BoxFuture<'static, Result<OwnerReply, OwnerError>> {
+        let inner = Arc::clone(&self.inner);
+        Box::pin(async move {
+            let reply = inner.ask(group, &request).await?;
+            if let OwnerReply::Attached(grant) = &reply {
+                inner.note_granted(group, grant.connection);
+            }
+            Ok(reply)
+        })
+    }
+
+    fn tell(&self, group: PartitionGroup, mut notice: OwnerNotice) {
+        if let Some(ends) = self.inner.ends.get(&group)
+            && let OwnerNotice::Detach(detach) = notice
+        {
+            notice = OwnerNotice::Detach(ends.keep(detach));
+        }
+        self.inner.tell(group, notice);
+    }
+}
+
+impl HostSide for Directory {
+    fn link(&self, host: &Member) -> Option<LinkNumber> {
+        if *host == self.inner.view().own {
+            return Some(LinkNumber::LOCAL);
+        }
+        self.inner.links.to(host).map(|link| LinkNumber(link.number()))
+    }
+
+    fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver) {
+        if link != LinkNumber::LOCAL {
+            self.inner.send_over(host, link, Body::Deliver((&deliver).into()));
+        } else if let Some(local) = self.inner.local.get() {
+            local.broker.deliver(deliver);
+        }
+    }
+
+    fn release(&self, host: &Member, link: LinkNumber, release: Release) {
+        if link != LinkNumber::LOCAL {
+            self.inner.send_over(host, link, Body::Release((&release).into()));
+        } else if let Some(local) = self.inner.local.get() {
+            local.broker.release(release);
+        }
+    }
+
+    fn take_over(
+        &self,
+        host: &Member,
+        client_id: &str,
+        connection: ConnectionEpoch,
+    ) -> BoxFuture<'static, ()> {
+        if *host == self.inner.view().own {
+            self.inner.repeat_end_of(client_id);
+            return match self.inner.local.get() {
+                Some(local) => local.broker.take_over(client_id, connection),
+                None => Box::pin(std::future::ready(())),
+            };
+        }
+        let inner = Arc::clone(&self.inner);
+        let (host, client_id) = (host.clone(), client_id.to_owned());
+        Box::pin(async move {
+            // The owner continues before that: whatever the host still does for the old connection carries an older
+            // epoch.
+            let _ = timeout(TAKE_OVER_WAIT, inner.take_over(&host, client_id, connection)).await;
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! Reports to every new owner of a group which connections this broker has in it.
+
+use super::ends::Ends;
+use super::{Directory, Inner};
+use bytestring::ByteString;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::GroupOwner;
+use tidemill_core::attach::{HostAttachments, OwnerReply, OwnerRequest};
+use tidemill_core::partition::PartitionGroup;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// Pause before the attachments are reported again to an owner that could not take them; doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Longest pause.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Who was sent the attachments of a group last: an owner, over one link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Told {
+    owner: GroupOwner,
+    /// The number of the link, or 0 for this broker itself.
+    link: u64,
+}
+
+impl Directory {
+    /// Follows the owners of all groups until `stop`. A new link to the same owner counts as a new owner: frames on the
+    /// old link are lost, and the attachments make up for them.
+    pub async fn keep_attached(self, stop: CancellationToken) {
+        let mut tasks = JoinSet::new();
+        for group in self.inner.partitioning.groups() {
+            tasks.spawn(Arc::clone(&self.inner).keep_group_attached(group));
+            tasks.spawn(Arc::clone(&self.inner).repeat_ends(group));
+        }
+        tokio::select! {
+            () = stop.cancelled() => {}
+            ended = tasks.join_next() => if let Some(Err(error)) = ended {
+                std::panic::resume_unwind(error.into_panic());
+            },
+        }
+        tasks.shutdown().await;
+    }
+}
+
+impl Inner {
+    fn told_now(&self, group: PartitionGroup) -> Option<Told> {
+        let owner = self.owner_of(group)?;
+        if owner.member == self.view().own {
+            return self.local.get().map(|_| Told { owner, link: 0 });
+        }
+        let link = self.links.to(&owner.member)?.number();
+        Some(Told { owner, link })
+    }
+
+    /// Sends one report at a time, each with the attachments at that moment. Ends with the view's sender.
+    async fn keep_group_attached(self: Arc<Self>, group: PartitionGroup) {
+        let mut view = self.view.clone();
+        let mut links = self.links.changes();
+        let mut told = None;
+        let mut pause = PAUSE_MIN;
+        let mut attaching = Vec::new();
+        loop {
+            view.borrow_and_update();
+            links.borrow_and_update();
+            let target = self.told_now(group);
+            if target.is_some() && target != told {
+                if let Some(unlisted) = self.reattach(group).await {
+                    (told, attaching) = (target, unlisted);
+                    pause = PAUSE_MIN;
+                } else {
+                    sleep(pause).await;
+                    pause = (pause * 2).min(PAUSE_MAX);
+                }
+                continue;
+            }
+            tokio::select! {
+                changed = view.changed() => if changed.is_err() { std::future::pending::<()>().await },
+                _ = links.changed() => {}
+                () = sleep(PAUSE_MAX), if !attaching.is_empty() => {
+                    told.take_if(|told| self.has_strays(group, told, &mut attaching));
+                }
+            }
+        }
+    }
+
+    /// Whether a former owner has granted one of the attaches that were under way at the last report. Those that are over
+    /// are taken out.
+    fn has_strays(&self, group: PartitionGroup, told: &Told, attaching: &mut Vec<ByteString>) -> bool {
+        let Some(local) = self.local.get() else { return false };
+        let still: BTreeSet<_> = local.broker.attaching(group).into_iter().collect();
+        attaching.retain(|client_id| still.contains(client_id));
+        local.broker.attachments(group).iter().any(|attached| attached.connection.owner < told.owner.epoch)
+    }
+
+    /// Reports the attachments once. If the owner took them, returns the clients that were attaching.
+    async fn reattach(&self, group: PartitionGroup) -> Option<Vec<ByteString>> {
+        let (local, target) = (self.local.get()?, self.target(group)?);
+        // The order matters: a client that was granted a connection before is attaching, attached, or gone.
+        let granted = self.granted.lock().get(&group).copied();
+        let attaching = local.broker.attaching(group);
+        let attached = local.broker.attachments(group);
+        let told = attached.clone();
+        let ended = self.ends.get(&group).map(Ends::client_ids).unwrap_or_default();
+        let members = local.broker.members(group);
+        let attachments = HostAttachments {
+            attached,
+            attaching: [attaching.clone(), ended].concat(),
+            granted,
+            members: members.clone(),
+        };
+        let request = OwnerRequest::Reattach { host: self.view().own.clone(), attachments };
+        let results = match self.ask_once(target, group, &request).await {
+            Ok(OwnerReply::Reattached(results)) if results.len() == told.len() => results,
+            answer => {
+                tracing::debug!(group = group.0, ?answer, "owner did not accept the re-attach; retrying");
+                return None;
+            }
+        };
+        results.iter().flatten().for_each(|connection| self.note_granted(group, *connection));
+        for (attachment, result) in told.iter().zip(results) {
+            local.broker.reattached(group, attachment, result);
+        }
+        local.broker.rejoined(group, &members);
+        Some(attaching)
+    }
+}

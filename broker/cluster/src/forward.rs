@@ -1,0 +1,242 @@
+//! Forwards messages to peers and from peers: numbered at QoS > 0, acknowledged when they are in the mailboxes, never
+//! lost unnoticed.
+//!
+//! Each incarnation numbers what it forwards at QoS > 0 to each incarnation of a peer. A number is used up even if the
+//! message cannot be sent, so that the receiver notices the gap: from the numbers, from the `Resume` of the next link,
+//! or, if the sender never comes back, from how its last link ended.
+
+mod incoming;
+mod outgoing;
+
+use super::peer::end::LinkEnd;
+use super::peer::lane::{Crowding, PushError};
+use super::peer::link::Link;
+use super::wire::deliver::{Forward, ForwardAck, Resume};
+use super::wire::{Body, WireError};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use incoming::Incoming;
+use outgoing::Outgoing;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use tidemill_cluster_api::{ForwardDone, Forwarded, Forwarder, LocalBroker};
+use tidemill_core::member::{Member, MemberId};
+use tidemill_core::record::Record;
+
+/// Messages that were not forwarded, and gaps; for metrics.
+#[derive(Debug, Default)]
+pub struct ForwardCounts {
+    /// QoS 0 messages that were dropped because a lane was crowded or a link down.
+    pub shed: AtomicU64,
+    /// QoS > 0 messages acknowledged to the publisher although a peer did not take them.
+    pub given_up: AtomicU64,
+    /// Gaps found in what peers sent.
+    pub gaps: AtomicU64,
+}
+
+/// Both directions of forwarding.
+#[derive(Default)]
+pub struct Forwards {
+    outgoing: RwLock<BTreeMap<MemberId, Arc<Mutex<Outgoing>>>>,
+    incoming: Mutex<BTreeMap<MemberId, Arc<Mutex<Incoming>>>>,
+    crowded_peers: Arc<AtomicUsize>,
+    counts: ForwardCounts,
+}
+
+impl Forwards {
+    #[must_use]
+    pub fn counts(&self) -> &ForwardCounts {
+        &self.counts
+    }
+
+    /// A link is up: tells the peer where the numbering stands, and forwards over this link from now on.
+    pub fn link_up(&self, link: &Arc<Link>, broker: &dyn LocalBroker) {
+        let entry = Arc::clone(self.incoming.lock().entry(link.peer().id.clone()).or_default());
+        let lost = entry.lock().begin(link);
+        if let Some(former) = lost {
+            self.report_gap(&former, broker);
+        }
+        let new = || Arc::new(Mutex::new(Outgoing::new(Arc::clone(&self.crowded_peers))));
+        let entry = Arc::clone(self.outgoing.write().entry(link.peer().id.clone()).or_insert_with(new));
+        let mut outgoing = entry.lock();
+        let stale = outgoing.start(link);
+        let resume = Resume { last_forward_sent: outgoing.last_sent() };
+        let _ = link.send(Body::Resume(resume), Crowding::Waits);
+        drop(outgoing);
+        self.give_up(stale);
+    }
+
+    /// A link is down: gives up what the peer did not take.
+    pub fn link_down(&self, link: &Arc<Link>, end: &LinkEnd) {
+        let entry = self.outgoing.read().get(&link.peer().id).cloned();
+        let given_up = entry.map(|entry| entry.lock().stop(link)).unwrap_or_default();
+        self.give_up(given_up);
+        let entry = self.incoming.lock().get(&link.peer().id).cloned();
+        if let Some(entry) = entry {
+            entry.lock().stop(link, end);
+        }
+    }
+
+    /// Called every 250 ms: breaks a link whose peer has not taken a forward for 2 s.
+    pub fn tick(&self, link: &Arc<Link>) {
+        let entry = self.outgoing.read().get(&link.peer().id).cloned();
+        if entry.is_some_and(|entry| entry.lock().tick(link)) {
+            link.break_off(LinkEnd::NoAnswer);
+        }
+    }
+
+    /// Handles the peer's acknowledgement of forwards.
+    ///
+    /// # Errors
+    ///
+    /// [`WireError::Value`] when it acknowledges what was not sent.
+    pub fn handle_ack(&self, link: &Arc<Link>, ack: ForwardAck) -> Result<(), WireError> {
+        let entry = self.outgoing.read().get(&link.peer().id).cloned();
+        let taken = match entry {
+            Some(entry) => entry.lock().take_up_to(link, ack.up_to)?,
+            None => Vec::new(),
+        };
+        taken.into_iter().for_each(|done| done());
+        Ok(())
+    }
+
+    /// Handles the state of the peer's numbering at the start of its link.
+    pub fn handle_resume(&self, link: &Arc<Link>, resume: Resume, broker: &dyn LocalBroker) {
+        let entry = self.incoming.lock().get(&link.peer().id).cloned();
+        if entry.is_some_and(|entry| entry.lock().resume(link, resume.last_forward_sent)) {
+            self.report_gap(link.peer(), broker);
+        }
+    }
+
+    /// Takes forwards that arrived together, and acknowledges them in one frame.
+    ///
+    /// # Errors
+    ///
+    /// [`WireError::Record`] when a record is malformed, [`WireError::Missing`] before `Resume`.
+    pub fn handle_forwards(
+        &self,
+        link: &Arc<Link>,
+        forwards: &mut Vec<Forward>,
+        broker: &dyn LocalBroker,
+    ) -> Result<(), WireError> {
+        if forwards.is_empty() {
+            return Ok(());
+        }
+        let mut messages = Vec::with_capacity(forwards.len());
+        for Forward { sequence, record, groups } in forwards.drain(..) {
+            messages.push(Forwarded { sequence, record: Record::decode(record)?, groups });
+        }
+        let entry = self.incoming.lock().get(&link.peer().id).cloned();
+        let entry = entry.ok_or(WireError::Missing { field: "resume" })?;
+        let received = entry.lock().receive(link, &mut messages)?;
+        if received.is_gap {
+            self.report_gap(link.peer(), broker);
+        }
+        let taken = received.first.map(|first| {
+            let link = Arc::clone(link);
+            Box::new(move || {
+                let ack = entry.lock().taken(&link, first);
+                send_ack(&link, ack);
+            }) as ForwardDone
+        });
+        broker.deliver_forwarded(&link.peer().id, &messages, taken);
+        Ok(())
+    }
+
+    /// This incarnation is no longer a member. If it may have given up forwards to this broker, that is a gap.
+    pub fn drop_member(&self, member: &Member, broker: &dyn LocalBroker) {
+        let mut outgoing = self.outgoing.write();
+        if outgoing.get(&member.id).is_some_and(|entry| entry.lock().is_to(member)) {
+            let entry = outgoing.remove(&member.id);
+            drop(outgoing);
+            self.give_up(entry.map(|entry| entry.lock().give_up_all()).unwrap_or_default());
+        } else {
+            drop(outgoing);
+        }
+        let mut incoming = self.incoming.lock();
+        let suspect = match incoming.get(&member.id) {
+            Some(entry) if entry.lock().is_from(member) => {
+                incoming.remove(&member.id).is_some_and(|entry| entry.lock().is_suspect())
+            }
+            Some(_) | None => false,
+        };
+        drop(incoming);
+        if suspect {
+            self.report_gap(member, broker);
+        }
+    }
+
+    fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {
+        self.counts.gaps.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(
+            member = %sender.id,
+            "messages from a peer were lost; disconnecting clean sessions that may have missed them"
+        );
+        broker.handle_lost_forwards(&sender.id);
+    }
+
+    fn give_up(&self, done: Vec<ForwardDone>) {
+        self.counts.given_up.fetch_add(done.len() as u64, Ordering::Relaxed);
+        done.into_iter().for_each(|done| done());
+    }
+}
+
+impl Forwarder for Forwards {
+    fn forward(&self, to: &MemberId, record: &[u8], done: Option<ForwardDone>) {
+        let Some(done) = done else { return self.forward_to_groups(to, record, Vec::new()) };
+        let given_up = match self.outgoing.read().get(to) {
+            Some(entry) => entry.lock().send(record, done),
+            // Never linked, so it cannot have announced a route. It counts as gone.
+            None => Some(done),
+        };
+        if let Some(done) = given_up {
+            self.give_up(vec![done]);
+        }
+    }
+
+    fn forward_to_groups(&self, to: &MemberId, record: &[u8], groups: Vec<String>) {
+        let send = |link: &Arc<Link>| {
+            if groups.is_empty() {
+                link.queue_forward(0, record)
+            } else {
+                link.send(
+                    Body::Forward(Forward { sequence: 0, record: Bytes::copy_from_slice(record), groups }),
+                    Crowding::Shed,
+                )
+            }
+        };
+        if self.outgoing.read().get(to).and_then(|entry| entry.lock().link_to_flush().map(send))
+            != Some(Ok(()))
+        {
+            self.counts.shed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn flush(&self) {
+        for entry in self.outgoing.read().values() {
+            let link = entry.lock().take_unflushed();
+            link.inspect(|link| link.flush());
+        }
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.crowded_peers.load(Ordering::Relaxed) > 0
+    }
+
+    fn relief(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>> {
+        self.outgoing.read().get(peer)?.lock().relief()
+    }
+
+    fn is_linked(&self, peer: &MemberId) -> bool {
+        self.outgoing.read().get(peer).is_some_and(|entry| entry.lock().link().is_some())
+    }
+}
+
+fn send_ack(link: &Arc<Link>, up_to: Option<u64>) {
+    if let Some(up_to) = up_to {
+        // A full control lane has broken the link; the sender then gives up what was not acknowledged.
+        let _: Result<(), PushError> = link.send(Body::ForwardAck(ForwardAck { up_to }), Crowding::Waits);
+    }
+}

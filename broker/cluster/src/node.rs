@@ -1,0 +1,273 @@
+//! One broker among its peers: puts links, routes, forwards and the directory together.
+
+use super::clocks::Clocks;
+use super::directory::Directory;
+use super::exchange::Exchange;
+use super::forward::Forwards;
+use super::inquiries::Inquiries;
+use super::peer::LinkHandler;
+use super::peer::end::LinkEnd;
+use super::peer::handshake::LinkTerms;
+use super::peer::link::Link;
+use super::peer::mesh::{Mesh, MeshConfig};
+use super::peer::releases::OtherReleases;
+use super::peer::table::LinkTable;
+use super::peer::tls::PeerTls;
+use super::stream_calls::StreamCalls;
+use super::wire::deliver::Forward;
+use super::wire::{Body, WireError};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidemill_cluster_api::{Coordination, DurableGate, LocalParts};
+use tidemill_core::member::MemberId;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+/// How often the digest of this broker's routes is passed on for its lease; the lease is renewed less often.
+const DIGEST: Duration = Duration::from_secs(1);
+
+/// The links to the peers, for a broker that has any.
+pub struct PeerAccess {
+    pub tls: Arc<PeerTls>,
+    /// Accepts connections of peers.
+    pub listener: TcpListener,
+}
+
+/// This broker's part in the cluster. A standalone broker has one too, without links: its gates pass at once.
+pub struct ClusterNode {
+    terms: LinkTerms,
+    coordination: Arc<dyn Coordination>,
+    links: Arc<LinkTable>,
+    other_releases: Arc<OtherReleases>,
+    exchange: Exchange,
+    directory: Directory,
+    forwards: Arc<Forwards>,
+    inquiries: Inquiries,
+    stream_calls: StreamCalls,
+    clocks: Clocks,
+    reaches_log: AtomicBool,
+    local: OnceLock<LocalParts>,
+}
+
+impl ClusterNode {
+    /// Builds the parts that the router, the registry and the owner need before they can be built themselves.
+    #[must_use]
+    pub fn new(
+        terms: LinkTerms,
+        coordination: Arc<dyn Coordination>,
+        durable_gate: DurableGate,
+    ) -> Arc<Self> {
+        let links = Arc::new(LinkTable::default());
+        let view = coordination.view();
+        let exchange = Exchange::new(terms.partitioning, view.clone(), Arc::clone(&durable_gate));
+        let directory = Directory::new(terms.partitioning, view, Arc::clone(&links), durable_gate);
+        Arc::new(Self {
+            terms,
+            coordination,
+            links,
+            other_releases: Arc::default(),
+            exchange,
+            directory,
+            forwards: Arc::new(Forwards::default()),
+            inquiries: Inquiries::default(),
+            stream_calls: StreamCalls::default(),
+            clocks: Clocks::default(),
+            reaches_log: AtomicBool::new(false),
+            local: OnceLock::new(),
+        })
+    }
+
+    /// Routes between brokers: [`tidemill_cluster_api::RouteExchange`].
+    #[must_use]
+    pub fn exchange(&self) -> &Exchange {
+        &self.exchange
+    }
+
+    /// Owners and hosts of all brokers.
+    #[must_use]
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// Messages to peers: [`tidemill_cluster_api::Forwarder`].
+    #[must_use]
+    pub fn forwards(&self) -> &Arc<Forwards> {
+        &self.forwards
+    }
+
+    /// Questions to peers for the admin API and for `$SYS`.
+    #[must_use]
+    pub fn inquiries(&self) -> &Inquiries {
+        &self.inquiries
+    }
+
+    /// Calls about streams.
+    #[must_use]
+    pub fn stream_calls(&self) -> &StreamCalls {
+        &self.stream_calls
+    }
+
+    /// The clocks of the peers.
+    #[must_use]
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+
+    /// The links that are up.
+    #[must_use]
+    pub fn links(&self) -> &Arc<LinkTable> {
+        &self.links
+    }
+
+    /// Members that run a release which this broker cannot talk to.
+    #[must_use]
+    pub fn other_releases(&self) -> &Arc<OtherReleases> {
+        &self.other_releases
+    }
+
+    /// Sets what peers are told of the log's storage: whether it answers this broker.
+    pub fn set_reaches_log(&self, reaches_log: bool) {
+        self.reaches_log.store(reaches_log, Ordering::Relaxed);
+    }
+
+    /// The peers that the log's storage answers, by their last pings.
+    #[must_use]
+    pub fn peers_that_reach_log(&self) -> BTreeSet<MemberId> {
+        let links = self.links.all().into_iter().filter(|link| link.peer_reaches_log());
+        links.map(|link| link.peer().id.clone()).collect()
+    }
+
+    /// Sets this broker's own parts. Must come before [`Self::run`] and before the owner announces routes.
+    pub fn start(&self, parts: LocalParts) {
+        self.exchange.start(Arc::clone(&parts.broker));
+        self.directory.start(parts.clone());
+        let _ = self.local.set(parts);
+    }
+
+    /// Serves until `stop`: keeps the links, follows the view, re-attaches at new owners. Completes when all links are
+    /// down.
+    pub async fn run(self: Arc<Self>, peers: Option<PeerAccess>, stop: CancellationToken) {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(&self).follow_view(stop.clone()));
+        tasks.spawn(self.directory.clone().keep_attached(stop.clone()));
+        if let Some(peers) = peers {
+            let config = MeshConfig {
+                terms: self.terms.clone(),
+                tls: peers.tls,
+                coordination: Arc::clone(&self.coordination),
+                links: Arc::clone(&self.links),
+                other_releases: Arc::clone(&self.other_releases),
+            };
+            let handler: Arc<dyn LinkHandler> = self;
+            tasks.spawn(Mesh::new(config, handler).run(peers.listener, stop));
+        }
+        while let Some(ended) = tasks.join_next().await {
+            // A panic of a task of the cluster must not leave half a broker behind.
+            if let Err(error) = ended {
+                std::panic::resume_unwind(error.into_panic());
+            }
+        }
+    }
+
+    async fn follow_view(self: Arc<Self>, stop: CancellationToken) {
+        let mut view = self.coordination.view();
+        let mut digests = interval(DIGEST);
+        digests.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let current = view.borrow_and_update().clone();
+            for gone in self.exchange.follow(&current) {
+                if let Some(local) = self.local.get() {
+                    self.forwards.drop_member(&gone, &*local.broker);
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = view.changed() => if changed.is_err() { return },
+                _ = digests.tick() => self.coordination.set_route_digest(self.exchange.digest()),
+            }
+        }
+    }
+}
+
+impl LinkHandler for ClusterNode {
+    fn link_up(&self, link: &Arc<Link>) {
+        if let Some(local) = self.local.get() {
+            self.forwards.link_up(link, &*local.broker);
+        }
+        self.exchange.link_up(link);
+    }
+
+    fn handle_control(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
+        match body {
+            Body::RouteSnapshot(part) => self.exchange.handle_snapshot(link, part)?,
+            Body::RouteDelta(part) => self.exchange.handle_delta(link, part)?,
+            Body::RouteAck(ack) => self.exchange.handle_ack(link, ack),
+            Body::ForwardAck(ack) => self.forwards.handle_ack(link, ack)?,
+            Body::Ask(ask) => self.directory.handle_ask(link, &ask)?,
+            Body::Answer(answer) => self.directory.handle_answer(link, &answer)?,
+            Body::Tell(tell) => self.directory.handle_tell(&tell)?,
+            Body::TakeOver(order) => self.directory.handle_take_over(link, order)?,
+            Body::TakenOver(closed) => self.directory.handle_taken_over(link, closed),
+            Body::Inquiry(inquiry) => self.inquiries.handle_inquiry(link, inquiry),
+            Body::Report(report) => self.inquiries.handle_report(link, report),
+            Body::StreamCall(call) => self.stream_calls.handle_call(link, call),
+            Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
+            Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
+            Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),
+            // The link itself handles these and never passes them on.
+            Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
+            // They belong to the data lane, which the link has checked.
+            Body::Deliver(_)
+            | Body::Forward(_)
+            | Body::Release(_)
+            | Body::Resume(_)
+            | Body::StreamAnswer(_) => {}
+        }
+        Ok(())
+    }
+
+    fn handle_forwards(&self, link: &Arc<Link>, forwards: &mut Vec<Forward>) -> Result<(), WireError> {
+        let Some(local) = self.local.get() else {
+            forwards.clear();
+            return Ok(());
+        };
+        self.forwards.handle_forwards(link, forwards, &*local.broker)
+    }
+
+    fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
+        let Some(local) = self.local.get() else { return Ok(()) };
+        // The link has checked the lane: there is no other body on it.
+        if let Body::Deliver(deliver) = body {
+            self.directory.handle_deliver(deliver)?;
+        } else if let Body::Release(release) = body {
+            self.directory.handle_release(release)?;
+        } else if let Body::StreamAnswer(piece) = body {
+            self.stream_calls.handle_answer(link, &piece);
+        } else if let Body::Resume(resume) = body {
+            self.forwards.handle_resume(link, resume, &*local.broker);
+        }
+        Ok(())
+    }
+
+    fn data_processed(&self, link: &Arc<Link>, sequence: u64) {
+        self.exchange.data_processed(link, sequence);
+    }
+
+    fn reaches_log(&self) -> bool {
+        self.reaches_log.load(Ordering::Relaxed)
+    }
+
+    fn tick(&self, link: &Arc<Link>) {
+        self.forwards.tick(link);
+    }
+
+    fn link_down(&self, link: &Arc<Link>, end: &LinkEnd) {
+        self.forwards.link_down(link, end);
+        self.exchange.link_down(link);
+        self.directory.link_down(link);
+    }
+}

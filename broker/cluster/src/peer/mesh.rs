@@ -1,0 +1,355 @@
+//! All links of this broker: dials, accepts, and keeps one link to every other member of the view.
+
+use super::LinkHandler;
+use super::end::LinkEnd;
+use super::handshake::{
+    HandshakeError, LinkTerms, Which, check, first_greeting, greeting, read_hello, write_hello,
+};
+use super::link::{FrameBounds, Link, Streams};
+use super::releases::OtherReleases;
+use super::table::LinkTable;
+use super::tls::{PeerTls, TlsError, names_member};
+use crate::wire::Lane;
+use crate::wire::link::Hello;
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::{ClusterView, Coordination, MemberInfo};
+use tidemill_core::member::{Member, MemberId};
+use tidemill_runtime::admission::{Admission, AdmissionLimits, Admitted};
+use tidemill_runtime::random::random_u64;
+use tokio::io::BufReader;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{oneshot, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_util::sync::CancellationToken;
+
+/// Connecting, TLS and greeting of both lanes take at most this.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+/// Within this time, an accepted connection must prove that it is a peer's.
+const CERTIFICATE: Duration = Duration::from_secs(2);
+/// Pause before dialing again; doubles up to [`BACKOFF_MAX`], with jitter.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// Longest pause between dials.
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// Accepted connections in handshake at the same time; further ones are closed at once, and their peers dial again.
+/// Anybody can open them, so those from one address must leave room for others.
+const HANDSHAKES: AdmissionLimits = AdmissionLimits { total: 64, per_source: 8 };
+
+/// TLS alone reads 4 KiB with each system call.
+const SOCKET_READ_BYTES: usize = 64 * 1024;
+
+type Stream = TlsStream<BufReader<TcpStream>>;
+
+/// What the mesh needs.
+pub struct MeshConfig {
+    /// What must be the same for all brokers.
+    pub terms: LinkTerms,
+    pub tls: Arc<PeerTls>,
+    /// Provides the members, and is told which of them can be reached.
+    pub coordination: Arc<dyn Coordination>,
+    pub links: Arc<LinkTable>,
+    /// Records members that run a release which this broker cannot talk to.
+    pub other_releases: Arc<OtherReleases>,
+}
+
+/// The links of this broker.
+pub struct Mesh {
+    config: MeshConfig,
+    handler: Arc<dyn LinkHandler>,
+    /// Accepted control lanes that wait for their data lane.
+    halves: Mutex<HashMap<u64, oneshot::Sender<Stream>>>,
+    handshakes: Arc<Admission>,
+    reporting: Mutex<()>,
+}
+
+impl Mesh {
+    #[must_use]
+    pub fn new(config: MeshConfig, handler: Arc<dyn LinkHandler>) -> Arc<Self> {
+        Arc::new(Self {
+            config,
+            handler,
+            halves: Mutex::default(),
+            handshakes: Admission::new(HANDSHAKES),
+            reporting: Mutex::new(()),
+        })
+    }
+
+    /// Keeps the links until `stop`, then ends them all. Completes when all are down.
+    pub async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+        let mut view = self.config.coordination.view();
+        let mut tasks = JoinSet::new();
+        let mut dialers: BTreeMap<Member, AbortHandle> = BTreeMap::new();
+        self.follow(&view.borrow_and_update().clone(), &mut dialers, &mut tasks);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => break,
+                accepted = listener.accept() => match accepted {
+                    Ok((socket, from)) => match self.handshakes.admit(from.ip()) {
+                        Some(admitted) => { tasks.spawn(Arc::clone(&self).accept(socket, admitted)); }
+                        None => tracing::debug!(%from, "too many concurrent peer handshakes"),
+                    },
+                    // For example, out of file descriptors: the existing sockets must continue.
+                    Err(error) => { tracing::warn!(%error, "cannot accept a peer connection"); sleep(BACKOFF_MIN).await; }
+                },
+                changed = view.changed() => {
+                    if changed.is_err() { break; }
+                    let current = view.borrow_and_update().clone();
+                    self.follow(&current, &mut dialers, &mut tasks);
+                }
+                Some(_) = tasks.join_next() => {}
+            }
+        }
+        let links = self.config.links.all();
+        links.iter().for_each(|link| link.break_off(LinkEnd::Stopping));
+        for link in links {
+            link.ended().await;
+        }
+        tasks.shutdown().await;
+    }
+
+    /// Dials the members that this broker must dial, and drops links to those that are no longer members.
+    fn follow(
+        self: &Arc<Self>,
+        view: &ClusterView,
+        dialers: &mut BTreeMap<Member, AbortHandle>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let links = self.config.links.all();
+        for link in links {
+            let is_member = view.members.get(&link.peer().id).is_some_and(|info| info.member == *link.peer());
+            if !is_member {
+                link.break_off(LinkEnd::NotMember);
+            }
+        }
+        let joined = view.own_epoch.0 > 0;
+        let wanted: BTreeMap<&Member, &MemberInfo> = view
+            .members
+            .values()
+            .filter(|info| joined && view.own.id < info.member.id)
+            .map(|info| (&info.member, info))
+            .collect();
+        dialers.retain(|member, dialer| {
+            // A link that is up runs in its dialer's task and ends by itself.
+            let keep = wanted.contains_key(member) && !dialer.is_finished();
+            if !keep && self.config.links.get(&member.id).is_none_or(|link| link.peer() != member) {
+                dialer.abort();
+            }
+            keep
+        });
+        for (member, info) in wanted {
+            if !dialers.contains_key(member) {
+                let dialer = tasks.spawn(Arc::clone(self).keep_dialing(info.clone()));
+                dialers.insert(member.clone(), dialer);
+            }
+        }
+    }
+
+    async fn keep_dialing(self: Arc<Self>, info: MemberInfo) {
+        let peer = &info.member.id;
+        let mut backoff = BACKOFF_MIN;
+        // Ends when the view no longer has this incarnation: aborted, or noticed here.
+        loop {
+            match timeout(HANDSHAKE, self.dial(&info)).await {
+                Ok(Ok((link, streams))) => {
+                    self.run_link(link, streams).await;
+                    backoff = BACKOFF_MIN;
+                }
+                Ok(Err(DialError::Handshake(error @ HandshakeError::Release { .. }))) => {
+                    self.config.other_releases.report(info.member.clone(), &error);
+                }
+                Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot connect to peer"),
+                Err(_) => tracing::debug!(%peer, error = %HandshakeError::Timeout, "cannot connect to peer"),
+            }
+            if !self.is_member(&info.member) {
+                return;
+            }
+            sleep(jittered(backoff)).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    async fn dial(&self, info: &MemberInfo) -> Result<(Arc<Link>, Streams<Stream>), DialError> {
+        let link = random_u64();
+        let (control, answer) = self.dial_lane(info, link, Lane::Control).await?;
+        let (data, _) = self.dial_lane(info, link, Lane::Data).await?;
+        Ok((self.link_to(info, &answer), Streams { control, data }))
+    }
+
+    async fn dial_lane(
+        &self,
+        info: &MemberInfo,
+        link: u64,
+        lane: Lane,
+    ) -> Result<(Stream, Hello), DialError> {
+        let configs = self.config.tls.configs().await?;
+        let name = ServerName::try_from(info.member.id.as_str().to_owned())
+            .map_err(|_| HandshakeError::Certificate(info.member.id.clone()))?;
+        let socket = TcpStream::connect(&info.endpoint).await.map_err(HandshakeError::Io)?;
+        let socket = prepare(socket)?;
+        let connector = TlsConnector::from(configs.client);
+        let mut stream =
+            TlsStream::Client(connector.connect(name, socket).await.map_err(HandshakeError::Io)?);
+        let which = Which { link, lane };
+        let hello = first_greeting(&self.config.terms, &self.view(), &info.member, which);
+        write_hello(&mut stream, hello).await?;
+        let answer = read_hello(&mut stream).await?;
+        let view = self.view();
+        let known = check(&answer, &self.config.terms, &view)?;
+        if known.member != info.member || answer.link != link || answer.lane()? != lane {
+            return Err(HandshakeError::WrongPeer.into());
+        }
+        Ok((stream, answer))
+    }
+
+    async fn accept(self: Arc<Self>, socket: TcpStream, admitted: Admitted) {
+        let accepted = timeout(HANDSHAKE, self.accept_lane(socket)).await;
+        drop(admitted);
+        let accepted = match accepted {
+            Ok(Ok(accepted)) => accepted,
+            Ok(Err(error)) => return tracing::debug!(%error, "rejected a peer connection"),
+            Err(_) => return tracing::debug!(error = %HandshakeError::Timeout, "rejected a peer connection"),
+        };
+        if let Some(Accepted { link, control, data }) = accepted {
+            let Ok(Ok(data)) = timeout(HANDSHAKE, data).await else { return };
+            self.run_link(link, Streams { control, data }).await;
+        }
+    }
+
+    /// Greets an accepted connection. A control lane is returned with the receiver of its data lane.
+    async fn accept_lane(&self, socket: TcpStream) -> Result<Option<Accepted>, DialError> {
+        let configs = self.config.tls.configs().await?;
+        let socket = prepare(socket)?;
+        let accepting = TlsAcceptor::from(configs.server).accept(socket);
+        let accepted = timeout(CERTIFICATE, accepting).await.map_err(|_| HandshakeError::Timeout)?;
+        let accepted = accepted.map_err(HandshakeError::Io)?;
+        let mut stream = TlsStream::Server(accepted);
+        let hello = read_hello(&mut stream).await?;
+        let view = self.view();
+        let info = match check(&hello, &self.config.terms, &view) {
+            Ok(info) => info.clone(),
+            Err(error) => return Err(self.refuse(&mut stream, &hello, error).await.into()),
+        };
+        certificate_names(&stream, &info.member.id)?;
+        let lane = hello.lane()?;
+        let data = (lane == Lane::Control).then(|| self.expect_data_lane(&hello));
+        let which = Which { link: hello.link, lane };
+        write_hello(&mut stream, greeting(&self.config.terms, &view, &info.member, which)).await?;
+        if let Some(data) = data {
+            return Ok(Some(Accepted { link: self.link_to(&info, &hello), control: stream, data }));
+        }
+        if let Some(control) = self.halves.lock().remove(&hello.link) {
+            // Fails only if the control lane has ended in the meantime.
+            let _ = control.send(stream);
+        }
+        Ok(None)
+    }
+
+    /// Refuses a greeting. A peer of another release gets an answer, so that it can tell its people why there is no
+    /// link.
+    async fn refuse(&self, stream: &mut Stream, hello: &Hello, error: HandshakeError) -> HandshakeError {
+        let (Ok(peer), Ok(lane)) = (hello.speaker(), hello.lane()) else { return error };
+        let is_other_release = matches!(error, HandshakeError::Release { .. });
+        if is_other_release && certificate_names(stream, &peer.id).is_ok() {
+            let which = Which { link: hello.link, lane };
+            let answer = greeting(&self.config.terms, &self.view(), &peer, which);
+            self.config.other_releases.report(peer, &error);
+            // The link is refused whether the answer arrives or not.
+            let _ = write_hello(stream, answer).await;
+        }
+        error
+    }
+
+    /// Authenticated peers number their links at random, so that nobody gets the data lane of another peer by chance.
+    fn expect_data_lane(&self, hello: &Hello) -> oneshot::Receiver<Stream> {
+        let (sender, receiver) = oneshot::channel();
+        let mut halves = self.halves.lock();
+        halves.retain(|_, waiting| !waiting.is_closed());
+        halves.insert(hello.link, sender);
+        receiver
+    }
+
+    async fn run_link(&self, link: Arc<Link>, streams: Streams<Stream>) {
+        // Only a peer that dialed again has a former link; it ends before the new one starts.
+        while let Err(former) = self.config.links.insert(&link) {
+            former.break_off(LinkEnd::Replaced);
+            former.ended().await;
+        }
+        self.handler.link_up(&link);
+        self.report_reachable();
+        tracing::info!(peer = %link.peer().id, "peer link is up");
+        Arc::clone(&link).run(streams, Arc::clone(&self.handler), &self.config.links).await;
+        self.report_reachable();
+    }
+
+    fn report_reachable(&self) {
+        // Read and reported under one lock: if two links change at the same time, the later report must include both.
+        let _reporting = self.reporting.lock();
+        let reachable = self.config.links.all().into_iter().map(|link| link.peer().id.clone()).collect();
+        self.config.coordination.set_reachable(reachable);
+    }
+
+    fn link_to(&self, info: &MemberInfo, hello: &Hello) -> Arc<Link> {
+        let own_epoch = self.view().own_epoch;
+        let bounds = FrameBounds {
+            receives: self.config.terms.frame_bytes_max(),
+            sends: usize::try_from(hello.frame_bytes_max).unwrap_or(usize::MAX),
+        };
+        Arc::new(Link::new(info.member.clone(), info.epoch, own_epoch, bounds))
+    }
+
+    fn view(&self) -> Arc<ClusterView> {
+        watch::Receiver::borrow(&self.config.coordination.view()).clone()
+    }
+
+    fn is_member(&self, member: &Member) -> bool {
+        self.view().members.get(&member.id).is_some_and(|info| info.member == *member)
+    }
+}
+
+/// An accepted control lane.
+struct Accepted {
+    link: Arc<Link>,
+    control: Stream,
+    /// Its data lane, once that has arrived.
+    data: oneshot::Receiver<Stream>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum DialError {
+    #[error(transparent)]
+    Handshake(#[from] HandshakeError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+impl From<crate::wire::WireError> for DialError {
+    fn from(error: crate::wire::WireError) -> Self {
+        Self::Handshake(error.into())
+    }
+}
+
+fn certificate_names(stream: &Stream, member: &MemberId) -> Result<(), HandshakeError> {
+    let (_, session) = stream.get_ref();
+    let certificate = session.peer_certificates().and_then(|chain| chain.first());
+    match certificate {
+        Some(certificate) if names_member(certificate, member) => Ok(()),
+        Some(_) | None => Err(HandshakeError::Certificate(member.clone())),
+    }
+}
+
+/// A random pause from half of `backoff` up to all of it.
+fn jittered(backoff: Duration) -> Duration {
+    let half = backoff / 2;
+    let span = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1);
+    half + Duration::from_nanos(random_u64() % span)
+}
+
+fn prepare(socket: TcpStream) -> Result<BufReader<TcpStream>, HandshakeError> {
+    socket.set_nodelay(true).map_err(HandshakeError::Io)?;
+    Ok(BufReader::with_capacity(SOCKET_READ_BYTES, socket))
+}

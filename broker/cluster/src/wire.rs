@@ -1,0 +1,291 @@
+//! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
+//!
+//! Version 3. Field numbers are never reused; a frame whose body is unknown is refused, because a peer sends only what
+//! the negotiated version has. Every conversion into core types checks and never panics.
+
+pub mod attach;
+pub mod call;
+pub mod deliver;
+pub mod exactly_once;
+pub mod forward;
+pub mod group;
+pub mod in_flight;
+pub mod inquiry;
+pub mod link;
+pub mod part;
+pub mod routes;
+pub mod stream;
+pub mod subscribe;
+mod values;
+
+#[cfg(test)]
+pub(crate) mod golden;
+
+use bytes::{Buf, Bytes, BytesMut};
+use prost::Message;
+use tidemill_core::binary::FormatError;
+use tidemill_core::topic::TopicError;
+
+/// A frame is at most the largest packet plus this. At most, it adds to a packet: a topic that the packet named by its
+/// alias, two names of clients, the identifiers of a session's subscriptions, or the offsets of a full window, twice.
+pub const FRAME_HEADROOM_BYTES: usize = 1 << 20;
+
+/// A varint length never has more bytes than this.
+const LENGTH_BYTES_MAX: usize = 10;
+
+/// The two lanes of a link, each with its own credit. Control never waits behind data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Lane {
+    /// Routes, attach, acknowledgements, heartbeats.
+    Control = 1,
+    /// Messages.
+    Data = 2,
+}
+
+impl Lane {
+    /// Reads the number on the wire.
+    #[must_use]
+    pub fn from_number(number: u32) -> Option<Self> {
+        match number {
+            1 => Some(Self::Control),
+            2 => Some(Self::Data),
+            _ => None,
+        }
+    }
+}
+
+/// A peer violated the protocol. Its link is broken.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WireError {
+    #[error("frame is not valid protobuf: {0}")]
+    Protobuf(#[from] prost::DecodeError),
+    #[error("the frame of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
+    TooLarge { bytes: usize, bytes_max: usize },
+    #[error("field {field} is missing")]
+    Missing { field: &'static str },
+    #[error("field {field} has the unknown value {value}")]
+    Value { field: &'static str, value: u64 },
+    #[error("field {field} is not a valid topic: {error}")]
+    Topic { field: &'static str, error: TopicError },
+    #[error("message is malformed: {0}")]
+    Record(#[from] FormatError),
+}
+
+/// One message between brokers: its body, the sender's epoch, and its number on the data lane.
+#[derive(Clone, PartialEq, Message)]
+pub struct Frame {
+    /// Member epoch of the sender. Frames of an older epoch than the link's are dropped.
+    #[prost(uint64, tag = "1")]
+    pub sender_epoch: u64,
+    /// Number of this frame on the data lane of this link, from 1; 0 on the control lane.
+    #[prost(uint64, tag = "2")]
+    pub data_sequence: u64,
+    #[prost(
+        oneof = "Body",
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65, 66, 67"
+    )]
+    pub body: Option<Body>,
+}
+
+/// The numbers are part of the protocol and are never reused; version 1 used 24 to 32, 35 to 37, 41, 44 and 49.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Body {
+    /// First frame of each connection, both ways.
+    #[prost(message, tag = "8")]
+    Hello(link::Hello),
+    /// Sent regularly to find out whether the peer still answers.
+    #[prost(message, tag = "9")]
+    Ping(link::Ping),
+    /// The answer to [`Body::Ping`].
+    #[prost(message, tag = "10")]
+    Pong(link::Pong),
+    /// Allows the peer to send more.
+    #[prost(message, tag = "11")]
+    Credit(link::Credit),
+    /// The sender gives up this link.
+    #[prost(message, tag = "12")]
+    Break(link::Break),
+    /// All routes of the sender.
+    #[prost(message, tag = "16")]
+    RouteSnapshot(routes::RouteSnapshot),
+    /// Changes of the sender's routes.
+    #[prost(message, tag = "17")]
+    RouteDelta(routes::RouteDelta),
+    /// The sender has the routes up to a sequence.
+    #[prost(message, tag = "18")]
+    RouteAck(routes::RouteAck),
+    /// Owner to host: close a connection that a newer one replaced.
+    #[prost(message, tag = "33")]
+    TakeOver(attach::TakeOver),
+    /// Host to owner: that connection is closed.
+    #[prost(message, tag = "34")]
+    TakenOver(attach::TakenOver),
+    /// Owner to host, data lane: messages of a queue.
+    #[prost(message, tag = "40")]
+    Deliver(deliver::Deliver),
+    /// Data lane: a message for the peer's live receivers.
+    #[prost(message, tag = "42")]
+    Forward(deliver::Forward),
+    /// Control lane: forwards that were taken.
+    #[prost(message, tag = "43")]
+    ForwardAck(deliver::ForwardAck),
+    /// Owner to host, data lane, so that it follows its deliveries: PUBRECs are stored.
+    #[prost(message, tag = "45")]
+    Release(exactly_once::Release),
+    /// First frame on the data lane after `Hello`: where the numbering of forwards stands.
+    #[prost(message, tag = "48")]
+    Resume(deliver::Resume),
+    /// Host to owner: a request.
+    #[prost(message, tag = "50")]
+    Ask(call::Ask),
+    /// Owner to host: its answer.
+    #[prost(message, tag = "51")]
+    Answer(call::Answer),
+    /// Host to owner: a report.
+    #[prost(message, tag = "52")]
+    Tell(call::Tell),
+    /// Control lane: a part of a larger frame.
+    #[prost(message, tag = "53")]
+    Part(part::Part),
+    /// A question for the admin API or for `$SYS`.
+    #[prost(message, tag = "64")]
+    Inquiry(inquiry::Document),
+    /// The answer to [`Body::Inquiry`].
+    #[prost(message, tag = "65")]
+    Report(inquiry::Document),
+    /// A call about a stream.
+    #[prost(message, tag = "66")]
+    StreamCall(stream::Piece),
+    /// Data lane: a piece of its answer.
+    #[prost(message, tag = "67")]
+    StreamAnswer(stream::Piece),
+}
+
+impl Body {
+    /// The lane that this body travels on; `Hello` opens both.
+    #[must_use]
+    pub fn lane(&self) -> Lane {
+        match self {
+            Self::Deliver(_)
+            | Self::Forward(_)
+            | Self::Release(_)
+            | Self::Resume(_)
+            | Self::StreamAnswer(_) => Lane::Data,
+            Self::Hello(_)
+            | Self::Ping(_)
+            | Self::Pong(_)
+            | Self::Credit(_)
+            | Self::Break(_)
+            | Self::RouteSnapshot(_)
+            | Self::RouteDelta(_)
+            | Self::RouteAck(_)
+            | Self::TakeOver(_)
+            | Self::TakenOver(_)
+            | Self::ForwardAck(_)
+            | Self::Ask(_)
+            | Self::Answer(_)
+            | Self::Tell(_)
+            | Self::Inquiry(_)
+            | Self::Report(_)
+            | Self::StreamCall(_)
+            | Self::Part(_) => Lane::Control,
+        }
+    }
+}
+
+impl Frame {
+    /// The encoded frame, length first.
+    #[must_use]
+    pub fn to_wire(&self) -> Bytes {
+        self.encode_length_delimited_to_vec().into()
+    }
+
+    /// Appends what [`Self::to_wire`] returns.
+    pub fn write(&self, output: &mut Vec<u8>) {
+        self.encode_length_delimited(output).expect("a Vec grows as needed");
+    }
+}
+
+/// Takes the next frame out of `input` and returns it with its size; `None` while it is incomplete.
+///
+/// # Errors
+///
+/// [`WireError::TooLarge`] before the frame has arrived, [`WireError::Protobuf`]; the link must be closed.
+pub fn take_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Frame, usize)>, WireError> {
+    let mut ahead = &input[..input.len().min(LENGTH_BYTES_MAX)];
+    let length = match prost::encoding::decode_varint(&mut ahead) {
+        Ok(length) => usize::try_from(length).unwrap_or(usize::MAX),
+        Err(_) if input.len() < LENGTH_BYTES_MAX && input.iter().all(|byte| byte & 0x80 != 0) => {
+            return Ok(None);
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if length > bytes_max {
+        return Err(WireError::TooLarge { bytes: length, bytes_max });
+    }
+    let head = input.len().min(LENGTH_BYTES_MAX) - ahead.len();
+    if input.len() < head + length {
+        input.reserve(head + length - input.len());
+        return Ok(None);
+    }
+    input.advance(head);
+    let frame = Frame::decode(input.split_to(length).freeze())?;
+    Ok(Some((frame, head + length)))
+}
+
+/// The value, or an error that names the missing field.
+pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, WireError> {
+    value.ok_or(WireError::Missing { field })
+}
+
+/// Converts a number to a narrower type, or fails.
+pub(crate) fn narrow<T: TryFrom<u32>>(value: u32, field: &'static str) -> Result<T, WireError> {
+    T::try_from(value).map_err(|_| WireError::Value { field, value: value.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_never_panic_and_never_pass_the_bound(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            let mut input = BytesMut::from(&bytes[..]);
+            while let Ok(Some((frame, size))) = take_frame(&mut input, 100) {
+                prop_assert!(size <= 100 + LENGTH_BYTES_MAX);
+                if let Some(body) = frame.body {
+                    let _ = body.lane();
+                }
+            }
+        }
+
+        #[test]
+        fn a_frame_is_taken_whole_wherever_the_stream_is_cut(cut in 0_usize..40) {
+            let frame = Frame {
+                sender_epoch: 7,
+                data_sequence: 0,
+                body: Some(Body::RouteAck(routes::RouteAck { sequence: 300, data_sequence: 5, wants_snapshot: false })),
+            };
+            let wire = frame.to_wire();
+            let cut = cut.min(wire.len() - 1);
+            let mut input = BytesMut::from(&wire[..cut]);
+
+            prop_assert_eq!(take_frame(&mut input, 1_000).unwrap(), None);
+            input.extend_from_slice(&wire[cut..]);
+            prop_assert_eq!(take_frame(&mut input, 1_000).unwrap(), Some((frame, wire.len())));
+            prop_assert!(input.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_frame_over_the_bound_is_refused_by_its_length_alone() {
+        let mut input = BytesMut::from(&[0xff, 0xff, 0x7f][..]);
+
+        assert_eq!(
+            take_frame(&mut input, 1_000),
+            Err(WireError::TooLarge { bytes: 2_097_151, bytes_max: 1_000 })
+        );
+    }
+}

@@ -1,0 +1,385 @@
+//! The task that runs the lease protocol between the API server and the broker.
+
+use super::api::{Events, LeaseApi};
+use super::object::{key_of, observe, version_of};
+use super::pods::{own_container, status_of};
+use super::{CoordinationState, LeaseConfig, Requests};
+use crate::identity::{Place, process_started};
+use futures::StreamExt;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use kube::runtime::watcher::{self, Event};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::{ClusterView, GroupCommand, GroupOwner, MemberInfo};
+use tidemill_core::member::{Member, MemberEpoch};
+use tidemill_core::membership::Membership;
+use tidemill_core::membership::event::MembershipEvent;
+use tidemill_core::membership::format_switch::FormatBlocker;
+use tidemill_core::membership::lease::{
+    LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
+};
+use tidemill_core::membership::log_reach::LogAccess;
+use tidemill_core::partition::PartitionGroup;
+use tidemill_core::time::BootTime;
+use tidemill_runtime::clock::boot_time_nanos;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// The longest sleep. While the machine is suspended the timers of the runtime stand still, but the clock of the leases
+/// does not.
+const SLEEP_MAX: Duration = Duration::from_millis(500);
+
+/// The result of a call to the API server.
+enum Answer {
+    Written(WriteId, LeaseKey, WriteResult, Option<Box<Lease>>),
+    Listed(ListId, Option<Vec<Lease>>),
+}
+
+/// Runs the lease protocol. One per process; see [`super::LeaseCoordination::new`].
+pub struct LeaseDriver {
+    membership: Membership,
+    config: LeaseConfig,
+    api: LeaseApi,
+    state: Arc<CoordinationState>,
+    commands: mpsc::Sender<GroupCommand>,
+    /// The newest object of each lease. A write replaces it and keeps what others have written there.
+    objects: BTreeMap<LeaseKey, Lease>,
+    /// The leases in the initial list of the watch, while that comes in.
+    listing: Option<BTreeSet<LeaseKey>>,
+    calls: JoinSet<Answer>,
+    stopping: JoinSet<PartitionGroup>,
+    joined: Option<(Member, MemberEpoch)>,
+    was_ready: bool,
+    /// When this process started, by the wall clock of the machine, which the kubelet uses too.
+    started: Timestamp,
+}
+
+impl LeaseDriver {
+    pub(super) fn new(
+        membership: Membership,
+        config: LeaseConfig,
+        api: LeaseApi,
+        state: Arc<CoordinationState>,
+        commands: mpsc::Sender<GroupCommand>,
+    ) -> Self {
+        Self {
+            membership,
+            config,
+            api,
+            state,
+            commands,
+            objects: BTreeMap::new(),
+            listing: None,
+            calls: JoinSet::new(),
+            stopping: JoinSet::new(),
+            joined: None,
+            was_ready: false,
+            started: process_started(),
+        }
+    }
+
+    /// Runs until this broker has left, its membership has ended, or `stop`. If it is dropped the lease expires, as
+    /// after a crash.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let mut leases = self.api.watch_leases();
+        let mut pods: Events<Pod> = match self.config.place {
+            Place::Pod { .. } => self.api.watch_pods(),
+            // Only the status of a pod can prove that a broker is dead.
+            Place::DataDirectory { .. } => futures::stream::pending().boxed(),
+        };
+        while self.poll_membership().is_continue() {
+            let due = self.membership.poll_timeout().since(now()).min(SLEEP_MAX);
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.state.requested.notified() => self.take_requests(),
+                Some(event) = leases.next() => self.handle_lease_event(event),
+                Some(event) = pods.next() => self.handle_pod_event(event),
+                Some(Ok(answer)) = self.calls.join_next() => self.handle_answer(answer),
+                Some(Ok(group)) = self.stopping.join_next() => {
+                    self.membership.handle_group_stopped(group, now());
+                }
+                () = sleep(due) => self.membership.handle_timeout(now()),
+            }
+        }
+    }
+
+    /// Carries out everything that the protocol asks for. `Break`: the driver ends.
+    fn poll_membership(&mut self) -> ControlFlow<()> {
+        self.state.validity.set(self.membership.valid_until().0);
+        self.update_format();
+        let mut flow = ControlFlow::Continue(());
+        while let Some(event) = self.membership.poll_event() {
+            if let MembershipEvent::Joined { member, epoch } = &event {
+                self.joined = Some((member.clone(), *epoch));
+                self.was_ready = false;
+            }
+            // Before the event, so that the owner of a new group finds the present members in the view.
+            self.publish_view();
+            if self.handle_event(event).is_break() {
+                flow = ControlFlow::Break(());
+            }
+        }
+        self.report_ready();
+        while let Some((id, write)) = self.membership.poll_write() {
+            self.send_write(id, write.key, write.expected, write.content);
+        }
+        while let Some(id) = self.membership.poll_list() {
+            let api = self.api.clone();
+            self.calls.spawn(async move { Answer::Listed(id, api.list().await) });
+        }
+        self.state.validity.set(self.membership.valid_until().0);
+        self.publish_view();
+        flow
+    }
+
+    /// Gives the format gate and the membership the newer of their two formats.
+    fn update_format(&mut self) {
+        let gate = &self.config.format;
+        self.membership.handle_stored_format(gate.current(), now());
+        gate.raise(self.membership.storage_format());
+        let reasons = self.membership.format_blockers(now()).into_iter().map(|blocker| match blocker {
+            FormatBlocker::OlderRelease(member) => format!("{member} runs an older release"),
+            FormatBlocker::AllowsRollback(member) => format!("{member} runs with allowRollback"),
+            FormatBlocker::Stopped(member) => format!("{member} has stopped and may run an older release"),
+        });
+        gate.set_waiting_for(reasons.collect());
+    }
+
+    fn handle_event(&mut self, event: MembershipEvent) -> ControlFlow<()> {
+        match event {
+            MembershipEvent::Joined { member, epoch } => {
+                tracing::info!(member = %member.id, incarnation = %member.incarnation, epoch = epoch.0, "joined");
+            }
+            MembershipEvent::Serving => tracing::info!("serving"),
+            MembershipEvent::StartGroup { group, epoch } => {
+                tracing::info!(group = group.0, epoch = epoch.0, "claimed a partition group");
+                return self.command(GroupCommand::Start { group, epoch });
+            }
+            MembershipEvent::StopGroup { group, urgency } => {
+                tracing::info!(group = group.0, ?urgency, "stopping a partition group");
+                let (stopped, confirmed) = oneshot::channel();
+                // An error means that the owner has ended, and so has stopped too.
+                self.stopping.spawn(async move { confirmed.await.map_or(group, |()| group) });
+                return self.command(GroupCommand::Stop { group, stopped });
+            }
+            MembershipEvent::MembersChanged => {}
+            MembershipEvent::Invalid { reason } => {
+                return self.end(format!("cluster membership ended: {reason:?}"));
+            }
+            MembershipEvent::Left => {
+                tracing::info!("released the member lease");
+                self.state.left.send_replace(true);
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn command(&self, command: GroupCommand) -> ControlFlow<()> {
+        match self.commands.try_send(command) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => self.end("the partition group owner task is not accepting commands".into()),
+        }
+    }
+
+    /// The membership has ended, so the process must exit.
+    fn end(&self, reason: String) -> ControlFlow<()> {
+        self.state.validity.set(0);
+        tracing::error!(reason, "cluster membership ended");
+        self.state.ended.send_replace(Some(reason));
+        ControlFlow::Break(())
+    }
+
+    fn send_write(
+        &mut self,
+        id: WriteId,
+        key: LeaseKey,
+        expected: ResourceVersion,
+        content: tidemill_core::membership::lease::LeaseContent,
+    ) {
+        let former = self.objects.get(&key).filter(|lease| version_of(lease) == Some(expected)).cloned();
+        let api = self.api.clone();
+        self.calls.spawn(async move {
+            let Some(former) = former else {
+                // A newer version is known already, so the API server would refuse the write.
+                return Answer::Written(id, key, WriteResult::Conflict, None);
+            };
+            let (result, stored) = api.replace(&key, &former, &content).await;
+            Answer::Written(id, key, result, stored.map(Box::new))
+        });
+    }
+
+    fn handle_answer(&mut self, answer: Answer) {
+        match answer {
+            Answer::Written(id, key, result, stored) => {
+                if let Some(stored) = stored {
+                    self.remember(&key, *stored);
+                }
+                self.membership.handle_write_result(id, result, now());
+            }
+            Answer::Listed(id, leases) => {
+                let observed = leases.map(|leases| self.learn_all(leases));
+                self.membership.handle_list(id, observed, now());
+            }
+        }
+    }
+
+    fn learn_all(&mut self, leases: Vec<Lease>) -> Vec<Observed> {
+        leases.into_iter().filter_map(|lease| self.learn(lease)).collect()
+    }
+
+    fn learn(&mut self, lease: Lease) -> Option<Observed> {
+        let observed = observe(self.api.cluster(), &lease)?;
+        self.remember(&observed.key, lease);
+        Some(observed)
+    }
+
+    fn remember(&mut self, key: &LeaseKey, lease: Lease) {
+        if self.objects.get(key).is_none_or(|known| version_of(known) <= version_of(&lease)) {
+            self.objects.insert(key.clone(), lease);
+        }
+    }
+
+    fn handle_lease_event(&mut self, event: Result<Event<Lease>, watcher::Error>) {
+        match event {
+            Ok(Event::Apply(lease)) => self.see(lease),
+            Ok(Event::Delete(lease)) => {
+                let name = lease.metadata.name.as_deref().unwrap_or_default();
+                if let (Some(key), Some(version)) = (key_of(self.api.cluster(), name), version_of(&lease)) {
+                    self.forget(key, version);
+                }
+            }
+            Ok(Event::Init) => self.listing = Some(BTreeSet::new()),
+            Ok(Event::InitApply(lease)) => self.see(lease),
+            Ok(Event::InitDone) => {
+                let shown = self.listing.take().unwrap_or_default();
+                let gone: Vec<_> = self
+                    .objects
+                    .iter()
+                    .filter(|(key, _)| !shown.contains(key))
+                    .filter_map(|(key, lease)| Some((key.clone(), version_of(lease)?)))
+                    .collect();
+                gone.into_iter().for_each(|(key, version)| self.forget(key, version));
+            }
+            Err(error) => tracing::warn!(%error, "lease watch failed; restarting it"),
+        }
+    }
+
+    fn see(&mut self, lease: Lease) {
+        if let Some(observed) = self.learn(lease) {
+            if let Some(listing) = &mut self.listing {
+                listing.insert(observed.key.clone());
+            }
+            self.membership.handle_watch(WatchEvent::Changed(observed), now());
+        }
+    }
+
+    fn forget(&mut self, key: LeaseKey, version: ResourceVersion) {
+        if self.objects.get(&key).and_then(version_of).is_none_or(|known| known <= version) {
+            self.objects.remove(&key);
+        }
+        self.membership.handle_watch(WatchEvent::Deleted(key, version), now());
+    }
+
+    fn handle_pod_event(&mut self, event: Result<Event<Pod>, watcher::Error>) {
+        match event {
+            Ok(Event::Apply(pod) | Event::InitApply(pod)) => {
+                let uid = self.config.place.uid();
+                let is_own = pod.metadata.name.as_deref() == Some(self.config.member.as_str());
+                if is_own && let Some(id) = own_container(&pod, uid, self.started) {
+                    self.membership.handle_container(id, now());
+                }
+                if let Some(status) = status_of(&pod) {
+                    self.membership.handle_pod_status(status, now());
+                }
+            }
+            // A deleted pod does not prove that its process has ended.
+            Ok(Event::Delete(_) | Event::Init | Event::InitDone) => {}
+            Err(error) => tracing::warn!(%error, "pod watch failed; restarting it"),
+        }
+    }
+
+    fn take_requests(&mut self) {
+        let requests = std::mem::take(&mut *self.state.requests.lock());
+        let Requests { ready, leave, reachable, raised, lost, digest, log_reach, troubles, streams_revision } =
+            requests;
+        if let Some(digest) = digest {
+            self.membership.handle_route_digest(digest);
+        }
+        if let Some(reachable) = reachable {
+            self.membership.handle_reachable(reachable, now());
+        }
+        if let Some(reach) = log_reach {
+            self.membership.handle_log_reach(reach, now());
+        }
+        if let Some(troubles) = troubles {
+            self.membership.handle_troubles(troubles, now());
+        }
+        if let Some(revision) = streams_revision {
+            self.membership.handle_streams_revision(revision, now());
+        }
+        for (group, epoch) in raised {
+            self.membership.handle_epoch_raised(group, epoch, now());
+        }
+        for group in lost {
+            self.membership.handle_group_stopped(group, now());
+        }
+        // `ready` stays set, because it is reported again after every join.
+        self.state.requests.lock().ready |= ready;
+        if leave {
+            self.membership.handle_leave(now());
+        }
+    }
+
+    /// Tells the protocol, once after each join, that the broker is ready.
+    fn report_ready(&mut self) {
+        if self.joined.is_some() && !self.was_ready && self.state.requests.lock().ready {
+            self.was_ready = true;
+            self.membership.handle_ready_to_serve(now());
+        }
+    }
+
+    fn publish_view(&self) {
+        let (own, own_epoch) = self.joined.clone().unwrap_or_else(|| {
+            let own = self.state.view.borrow().own.clone();
+            (own, MemberEpoch(0))
+        });
+        let known = self.membership.members(now());
+        let members = known.into_iter().map(|(id, known)| {
+            let state = known.lease.state;
+            let info = MemberInfo {
+                member: known.member,
+                epoch: known.epoch,
+                serving: state == MemberState::Serving,
+                leaving: matches!(state, MemberState::Draining | MemberState::Leaving),
+                is_cut_off: known.lease.log_access == Some(LogAccess::CutOff),
+                endpoint: known.lease.endpoint,
+            };
+            (id, info)
+        });
+        let mut owners = vec![None; usize::from(self.config.group_count)];
+        for (group, (holder, epoch)) in self.membership.owners() {
+            if let Some(place) = owners.get_mut(usize::from(group.0)) {
+                *place = Some(GroupOwner { member: holder.member, epoch });
+            }
+        }
+        let view = ClusterView { own, own_epoch, members: members.collect(), owners };
+        self.state.view.send_if_modified(|current| {
+            let is_new = **current != view;
+            if is_new {
+                *current = Arc::new(view);
+            }
+            is_new
+        });
+    }
+}
+
+fn now() -> BootTime {
+    BootTime(boot_time_nanos())
+}

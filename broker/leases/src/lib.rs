@@ -1,0 +1,263 @@
+//! `coordination: kubernetes`: membership and ownership by leases in the Kubernetes API.
+//!
+//! The broker uses [`LeaseCoordination`]. [`LeaseDriver`] is the task that talks to the API server and runs the
+//! protocol of `core::membership`.
+
+pub mod api;
+mod driver;
+pub mod identity;
+pub mod object;
+pub mod pods;
+
+use api::LeaseApi;
+pub use driver::LeaseDriver;
+use futures::future::BoxFuture;
+use identity::Place;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, Validity};
+use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
+use tidemill_contract::config::Membership as MembershipSettings;
+use tidemill_core::format::FormatStatus;
+use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
+use tidemill_core::membership::Membership;
+use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
+use tidemill_core::membership::lease::ProtocolRange;
+use tidemill_core::membership::log_reach::LogReach;
+use tidemill_core::membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
+use tidemill_core::partition::PartitionGroup;
+use tidemill_core::time::BootTime;
+use tidemill_runtime::clock::boot_time_nanos;
+use tidemill_runtime::format::FormatGate;
+use tidemill_runtime::random::random_u64;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::timeout;
+
+/// Brokers do not exchange grants yet.
+const MODE: Mode = Mode::Disconnect;
+/// The longest wait for the lease to be given up when the broker stops.
+const LEAVE_WAIT: Duration = Duration::from_secs(15);
+
+/// The broker cannot use leases and refuses to start.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaseError {
+    #[error("cannot access the Kubernetes API: {0}")]
+    Access(String),
+    #[error("cannot store the member identity in {path}: {error}")]
+    Identity {
+        path: PathBuf,
+        #[source]
+        error: std::io::Error,
+    },
+}
+
+#[derive(Debug, Clone)]
+pub struct LeaseConfig {
+    pub member: MemberId,
+    pub place: Place,
+    /// `host:port` under which peers reach this broker.
+    pub endpoint: String,
+    pub group_count: u16,
+    /// `None`: the defaults for the number of members.
+    pub timings: Option<Timings>,
+    /// A pod of the same name with another UID does not prove that the broker before is dead. Without pods it never
+    /// does.
+    pub strict_identity: bool,
+    /// The driver raises it when the cluster switches, and announces what the store has raised it to.
+    pub format: FormatGate,
+    /// This member does not agree to a newer storage format.
+    pub allow_rollback: bool,
+}
+
+/// The timings of the config file; `None` if it has none. Those that it leaves out get the defaults of a cluster of up
+/// to 16 brokers.
+#[must_use]
+pub fn timings_of(settings: &MembershipSettings) -> Option<Timings> {
+    let given = [settings.renew_interval_secs, settings.stop_after_secs, settings.lease_duration_secs];
+    if given.iter().all(Option::is_none) {
+        return None;
+    }
+    let defaults = Timings::of(MODE, 1);
+    let or =
+        |secs: Option<u16>, default: Duration| secs.map_or(default, |secs| Duration::from_secs(secs.into()));
+    Some(Timings {
+        renew: or(settings.renew_interval_secs, defaults.renew),
+        stop_after: or(settings.stop_after_secs, defaults.stop_after),
+        duration: or(settings.lease_duration_secs, defaults.duration),
+        hold_limit: HOLD_LIMIT_DEFAULT,
+    })
+}
+
+/// The longest wait of a durable SUBACK for the confirmation of all members: the lease duration + 5 s.
+#[must_use]
+pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
+    timings.unwrap_or_else(|| Timings::of(MODE, member_count)).duration + Duration::from_secs(5)
+}
+
+/// What the broker has asked for since the driver last looked.
+#[derive(Debug, Default)]
+struct Requests {
+    ready: bool,
+    leave: bool,
+    reachable: Option<BTreeSet<MemberId>>,
+    raised: BTreeMap<PartitionGroup, OwnerEpoch>,
+    lost: BTreeSet<PartitionGroup>,
+    digest: Option<u128>,
+    log_reach: Option<LogReach>,
+    troubles: Option<String>,
+    streams_revision: Option<u64>,
+}
+
+/// What the broker and the driver tell each other.
+struct CoordinationState {
+    view: watch::Sender<Arc<ClusterView>>,
+    validity: Arc<Validity>,
+    /// Why the membership has ended.
+    ended: watch::Sender<Option<String>>,
+    left: watch::Sender<bool>,
+    requests: Mutex<Requests>,
+    requested: Notify,
+    leave_timeout: Duration,
+}
+
+/// Membership and ownership by leases, as the broker sees them.
+pub struct LeaseCoordination {
+    state: Arc<CoordinationState>,
+    commands: Mutex<Option<mpsc::Receiver<GroupCommand>>>,
+}
+
+impl LeaseCoordination {
+    /// Nothing is read or written before the driver runs.
+    #[must_use]
+    pub fn new(config: LeaseConfig, api: LeaseApi) -> (Arc<Self>, LeaseDriver) {
+        let own = Member { id: config.member.clone(), incarnation: Incarnation(0) };
+        let view = ClusterView {
+            own,
+            own_epoch: MemberEpoch(0),
+            members: BTreeMap::new(),
+            owners: vec![None; usize::from(config.group_count)],
+        };
+        // At most one stop that the owner has not confirmed and one start after it are under way for each group.
+        let (commands, taken) = mpsc::channel(2 * usize::from(config.group_count) + 1);
+        let timings = config.timings.unwrap_or_else(|| Timings::of(MODE, 1));
+        let state = Arc::new(CoordinationState {
+            view: watch::Sender::new(Arc::new(view)),
+            validity: Arc::new(Validity::never()),
+            ended: watch::Sender::new(None),
+            left: watch::Sender::new(false),
+            requests: Mutex::default(),
+            requested: Notify::new(),
+            leave_timeout: timings.duration.min(LEAVE_WAIT),
+        });
+        let membership = Membership::new(protocol_config(&config), BootTime(boot_time_nanos()));
+        let driver = LeaseDriver::new(membership, config, api, Arc::clone(&state), commands);
+        (Arc::new(Self { state, commands: Mutex::new(Some(taken)) }), driver)
+    }
+}
+
+fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
+    MembershipConfig {
+        member: config.member.clone(),
+        pod_uid: config.place.uid().to_owned(),
+        endpoint: config.endpoint.clone(),
+        protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
+        formats: FormatStatus::at_start(config.allow_rollback),
+        group_count: config.group_count,
+        mode: MODE,
+        timings: config.timings,
+        // Only a StatefulSet guarantees that one pod of a name runs at a time.
+        identity: match &config.place {
+            Place::Pod { .. } if !config.strict_identity => StatefulSetIdentity::Trusted,
+            Place::Pod { .. } | Place::DataDirectory { .. } => StatefulSetIdentity::Doubted,
+        },
+        seed: random_u64(),
+    }
+}
+
+impl CoordinationState {
+    fn request(&self, change: impl FnOnce(&mut Requests)) {
+        change(&mut self.requests.lock());
+        self.requested.notify_one();
+    }
+}
+
+impl Coordination for LeaseCoordination {
+    fn view(&self) -> watch::Receiver<Arc<ClusterView>> {
+        self.state.view.subscribe()
+    }
+
+    fn validity(&self) -> Arc<Validity> {
+        Arc::clone(&self.state.validity)
+    }
+
+    fn take_group_commands(&self) -> Option<mpsc::Receiver<GroupCommand>> {
+        self.commands.lock().take()
+    }
+
+    fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
+        self.state.request(|requests| {
+            requests.raised.insert(group, epoch);
+        });
+    }
+
+    fn group_lost(&self, group: PartitionGroup) {
+        self.state.request(|requests| {
+            requests.lost.insert(group);
+        });
+    }
+
+    fn ready_to_serve(&self) {
+        self.state.request(|requests| requests.ready = true);
+    }
+
+    fn set_reachable(&self, reachable: Vec<MemberId>) {
+        self.state.request(|requests| requests.reachable = Some(reachable.into_iter().collect()));
+    }
+
+    fn set_route_digest(&self, digest: u128) {
+        self.state.request(|requests| requests.digest = Some(digest));
+    }
+
+    fn set_log_reach(&self, reach: LogReach) {
+        self.state.request(|requests| requests.log_reach = Some(reach));
+    }
+
+    fn set_streams_revision(&self, revision: u64) {
+        self.state.request(|requests| requests.streams_revision = Some(revision));
+    }
+
+    fn set_troubles(&self, troubles: String) {
+        self.state.request(|requests| requests.troubles = Some(troubles));
+    }
+
+    fn ended(&self) -> BoxFuture<'static, String> {
+        let mut ended = self.state.ended.subscribe();
+        Box::pin(async move {
+            match ended.wait_for(Option::is_some).await {
+                Ok(reason) => reason.clone().unwrap_or_default(),
+                Err(_) => "the Lease management task exited".to_owned(),
+            }
+        })
+    }
+
+    fn leave(&self) -> BoxFuture<'static, ()> {
+        self.state.request(|requests| requests.leave = true);
+        let mut left = self.state.left.subscribe();
+        let mut ended = self.state.ended.subscribe();
+        let leave_timeout = self.state.leave_timeout;
+        Box::pin(async move {
+            // After the lease duration the others expire this member anyway. A membership that has ended needs no
+            // leaving.
+            let gone = async {
+                tokio::select! {
+                    _ = left.wait_for(|left| *left) => {}
+                    _ = ended.wait_for(Option::is_some) => {}
+                }
+            };
+            let _ = timeout(leave_timeout, gone).await;
+        })
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds out for good which places have the records of abandoned attempts: appends a fence to every partition and to the
+//! retained messages, and reads up to it. One search serves all attempts that wait, of all groups of this broker.
+
+use super::parts::OwnerParts;
+use futures::future::{OptionFuture, join, join_all};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tidemill_core::fence::{ATTEMPTS_MAX, Fence, Fences};
+use tidemill_core::partition::Partition;
+use tidemill_core::record::Record;
+use tidemill_core::session::in_flight::{Found, IncomingPublish};
+use tidemill_store::retained::RETAINED_PARTITION;
+use tidemill_store::seek::offset_before;
+use tidemill_store::{AppendError, Log, ReadError, ReadEvent, Sequence};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+/// How far the log's clock may be behind that of the owners.
+const CLOCK_SLACK_MS: u64 = 60_000;
+/// Pause before a search: the groups notice a dead broker one after the other.
+const GATHERING: Duration = Duration::from_millis(250);
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The places of each attempt, by its id.
+pub(super) type Findings = BTreeMap<u128, Found>;
+
+#[derive(Default)]
+pub(super) struct FenceSearch {
+    /// At most one entry for each connection that has ended, and for each will.
+    waiting: Mutex<Vec<(Vec<IncomingPublish>, oneshot::Sender<Findings>)>>,
+    asked: Notify,
+}
+
+struct Search<'a> {
+    parts: &'a OwnerParts,
+    wanted: BTreeSet<u128>,
+    since_ms: u64,
+}
+
+impl FenceSearch {
+    pub(super) fn ask(&self, attempts: Vec<IncomingPublish>) -> oneshot::Receiver<Findings> {
+        let (answer, answered) = oneshot::channel();
+        self.waiting.lock().push((attempts, answer));
+        self.asked.notify_one();
+        answered
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run(&self, parts: &OwnerParts) {
+        loop {
+            self.asked.notified().await;
+            sleep(GATHERING).await;
+            let asked = std::mem::take(&mut *self.waiting.lock());
+            let attempts = asked.iter().flat_map(|(attempts, _)| attempts);
+            let Some(since_ms) = attempts.clone().map(|attempt| attempt.since_ms).min() else { continue };
+            let search =
+                Search { parts, wanted: attempts.map(|attempt| attempt.attempt_id).collect(), since_ms };
+            let findings = search.everywhere().await;
+            info!(
+                publishes = search.wanted.len(),
+                found = findings.len(),
+                "searched the message log for publishes with an unknown outcome"
+            );
+            for (attempts, answer) in asked {
+                let ids = attempts.iter().map(|attempt| attempt.attempt_id);
+                // The group may have moved.
+                drop(
+                    answer.send(ids.map(|id| (id, findings.get(&id).copied().unwrap_or_default())).collect()),
+                );
+            }
+        }
+    }
+}
+
+impl Search<'_> {
+    async fn everywhere(&self) -> Findings {
+        let partitions = self
+            .parts
+            .partitioning
+            .partitions()
+            .map(|partition| self.in_partition(&*self.parts.log, partition));
+        let retained = self.parts.retained.as_deref().map(|log| self.in_partition(log, RETAINED_PARTITION));
+        let (partitions, retained) = join(join_all(partitions), OptionFuture::from(retained)).await;
+        let mut findings = Findings::new();
+        for (number, ids) in partitions.into_iter().enumerate() {
+            ids.into_iter().for_each(|id| findings.entry(id).or_default().partitions |= 1 << number);
+        }
+        retained.into_iter().flatten().for_each(|id| findings.entry(id).or_default().is_retained = true);
+        findings
+    }
+
+    /// Tries for as long as the log is away: the publishes could not be repeated meanwhile anyway.
+    async fn in_partition(&self, log: &dyn Log, partition: Partition) -> Vec<u128> {
+        while let Err(error) = self.fence(log, partition).await {
+            warn!(
+                partition = partition.0,
+                %error,
+                "cannot append a fence record; retried publishes are blocked"
+            );
+            sleep(RETRY).await;
+        }
+        loop {
+            match self.read(log, partition).await {
+                Ok(found) => return found,
+                Err(error) => {
+                    warn!(
+                        partition = partition.0,
+                        %error,
+                        "cannot search the message log; retried publishes are blocked"
+                    )
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn fence(&self, log: &dyn Log, partition: Partition) -> Result<(), AppendError> {
+        // The newest first, so that no publish counts whose predecessor does not.
+        let ids: Vec<u128> = self.wanted.iter().rev().copied().collect();
+        for attempts in ids.chunks(ATTEMPTS_MAX) {
+            let fence = Fence { attempts: attempts.to_vec(), brokers: Vec::new() };
+            let now_ms = self.parts.surroundings.now_ms();
+            let build =
+                &mut |place: Sequence| fence.to_record(place.origin(&self.parts.member), now_ms).encode();
+            let (done, appended) = oneshot::channel();
+            log.append(partition, build, Box::new(move |outcome| drop(done.send(outcome))));
+            appended.await.unwrap_or(Err(AppendError::Closed))?;
+        }
+        Ok(())
+    }
+
+    /// The wanted attempts that stand before their first fence, which a former owner may have appended.
+    async fn read(&self, log: &dyn Log, partition: Partition) -> Result<Vec<u128>, ReadError> {
+        let bounds = log.bounds(partition).await?;
+        let mut next =
+            offset_before(log, partition, bounds, self.since_ms.saturating_sub(CLOCK_SLACK_MS)).await?;
+        let (mut reader, mut fences, mut found) =
+            (log.reader(partition, next), Fences::default(), Vec::new());
+        while next < bounds.end {
+            match reader.next().await {
+                Ok(ReadEvent::Records(records)) => {
+                    for stored in records {
+                        next = stored.offset + 1;
+                        if let Ok(record) = Record::decode(stored.bytes)
+                            && fences.follow(stored.offset, &record, 0)
+                        {
+                            found.extend(record.unique_id.filter(|id| self.wanted.contains(id)));
+                        }
+                    }
+                    tokio::task::yield_now().await;
+                }
+                Ok(ReadEvent::End(_)) => break,
+                // No queue gets what is there either.
+                Err(ReadError::Damaged { offset, .. }) => reader = log.reader(partition, offset + 1),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,253 @@
+//! Group commit of the state: one commit at a time, each with everything that waits.
+
+use super::job::Job;
+use super::partition_run::served_one;
+use super::{End, Group};
+use crate::stream_state::StreamWrites;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tidemill_core::owner::effect::AfterCommit;
+use tidemill_core::owner::partition::store::Counts;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::state::key::StateKey;
+use tidemill_runtime::health::Affected;
+use tidemill_store::queue_index::IndexWrite;
+use tidemill_store::state::{Commit, CommitOutcome, StateWrite, StateWriter};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+/// How long a change that nobody waits for may stay unstored. Together with the tick at most 1 s.
+const LAZY: Duration = Duration::from_millis(700);
+/// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
+/// is not compacted, so absent sessions may add no more than 5,000 records a second to it. What is not stored it counts again.
+const CURSOR_PAUSE: Duration = Duration::from_micros(200);
+/// Pauses before a commit with an unknown outcome is repeated; the last one stays.
+const UNKNOWN_PAUSES: [Duration; 4] = [
+    Duration::from_millis(20),
+    Duration::from_millis(100),
+    Duration::from_millis(300),
+    Duration::from_secs(1),
+];
+
+/// Who waits for a commit.
+pub(super) enum CommitWaiter {
+    /// An operation of the owner that is under way.
+    Owner(AfterCommit),
+    /// After this commit, the log may be trimmed to `floor`.
+    Trim { partition: Partition, floor: Offset },
+    /// With this commit, everything is stored of a partition that was set back: it is served again.
+    SetBack(Partition),
+    /// A partition of a stream.
+    Stream(oneshot::Sender<()>),
+}
+
+/// Changes that are not committed yet.
+#[derive(Default)]
+pub(super) struct Ledger {
+    writer: Option<Box<dyn StateWriter>>,
+    pending: BTreeMap<(Partition, Bytes), Option<Bytes>>,
+    waiters: Vec<CommitWaiter>,
+    in_flight: Vec<CommitWaiter>,
+    is_in_flight: bool,
+    changed_at: Option<Instant>,
+    repeats: usize,
+}
+
+impl Ledger {
+    /// Sets the writer of a group that is open.
+    pub(super) fn set_writer(&mut self, writer: Box<dyn StateWriter>) {
+        self.writer = Some(writer);
+    }
+
+    /// Stores or deletes `key` with the next commit; a later write of the same key replaces this one.
+    pub(super) fn write(&mut self, partition: Partition, key: &StateKey, value: Option<Bytes>) {
+        self.pending.insert((partition, key.encode()), value);
+    }
+
+    /// The next commit, with everything written before this call, begins at once and calls `waiter`.
+    pub(super) fn wait(&mut self, waiter: CommitWaiter) {
+        self.waiters.push(waiter);
+    }
+
+    /// Stores all of it with the next commit, which begins at once.
+    pub(super) fn write_for_stream(&mut self, StreamWrites { writes, committed }: StreamWrites) {
+        self.pending.extend(writes.into_iter().map(|write| ((write.partition, write.key), write.value)));
+        self.wait(CommitWaiter::Stream(committed));
+    }
+
+    /// Makes a commit due soon, whatever is pending.
+    pub(super) fn store_soon(&mut self) {
+        self.changed_at.get_or_insert_with(Instant::now);
+    }
+
+    /// When the next commit begins although nobody waits for it; `None` if nothing has changed, or one is under way.
+    pub(super) fn due_at(&self) -> Option<Instant> {
+        self.changed_at.filter(|_| !self.is_in_flight).map(|since| since + LAZY)
+    }
+
+    /// Drops all waiters without calling them.
+    pub(super) fn drop_waiters(&mut self) {
+        self.waiters.clear();
+        self.in_flight.clear();
+    }
+}
+
+impl Group {
+    /// Begins a commit if one is due and none is under way.
+    pub(super) fn start_commit(&mut self) {
+        let mut partitions = self.owner.partitions();
+        let is_changed = !self.ledger.pending.is_empty()
+            || partitions
+                .any(|owned| owned.is_stored() && (owned.queues.is_dirty() || owned.queues.is_counted()));
+        drop(partitions);
+        if is_changed && self.ledger.changed_at.is_none() {
+            self.ledger.changed_at = Some(Instant::now());
+        }
+        let is_due = self.ledger.changed_at.is_some_and(|since| since.elapsed() >= LAZY);
+        if self.ledger.is_in_flight || (self.ledger.waiters.is_empty() && !is_due) {
+            return;
+        }
+        let Some(writer) = self.ledger.writer.take() else { return };
+        self.ledger.changed_at = None;
+        let commit = self.collect(Counts::Left);
+        self.ledger.in_flight = std::mem::take(&mut self.ledger.waiters);
+        self.ledger.is_in_flight = true;
+        self.push_commit(writer, commit, Duration::ZERO);
+    }
+
+    fn push_commit(&mut self, mut writer: Box<dyn StateWriter>, commit: Commit, pause: Duration) {
+        self.jobs.push(async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            let outcome = writer.commit(commit.clone()).await;
+            Job::Committed { writer, commit, outcome }
+        });
+    }
+
+    /// Everything to store; counts only if they are due, or `least` says so. The index blocks go with the offset that a
+    /// partition is processed to, because they end at or below it.
+    fn collect(&mut self, least: Counts) -> Commit {
+        let mut index = Vec::new();
+        let now = Instant::now();
+        let partitions: Vec<Partition> = self.runs.keys().copied().collect();
+        for partition in partitions {
+            let Some(run) = self.runs.get_mut(&partition) else { continue };
+            let counts = if now >= run.counts_due_at { Counts::Stored } else { least };
+            let mut pause = Duration::ZERO;
+            let write = |key: &StateKey, value| {
+                pause += CURSOR_PAUSE;
+                self.ledger.write(partition, key, value);
+            };
+            if self.owner.store_cursors(partition, counts, write) {
+                run.counts_due_at = now + pause.max(LAZY);
+                index.extend(self.complete(partition));
+            }
+            self.owner.store_partition(partition);
+        }
+        self.carry_out();
+        let writes = std::mem::take(&mut self.ledger.pending)
+            .into_iter()
+            .map(|((partition, key), value)| StateWrite { partition, key, value })
+            .collect();
+        Commit { writes, index }
+    }
+
+    /// All cursors of a partition are stored with this commit. Returns what it changes in the index.
+    fn complete(&mut self, partition: Partition) -> Vec<IndexWrite> {
+        let has_index = self.parts.state.index().is_some();
+        let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else {
+            self.ledger.wait(CommitWaiter::SetBack(partition));
+            return has_index.then_some(IndexWrite::Clear { partition }).into_iter().collect();
+        };
+        let blocks = served.owned.queues.take_blocks().into_iter();
+        let mut index: Vec<_> = blocks.map(|block| IndexWrite::Block { partition, block }).collect();
+        if let Some(floor) = served.take_trim_floor() {
+            index.extend(has_index.then_some(IndexWrite::Trim { partition, floor }));
+            self.ledger.wait(CommitWaiter::Trim { partition, floor });
+        }
+        index
+    }
+
+    /// A commit ended: calls its waiters, repeats it, or ends the group.
+    pub(super) fn handle_commit_outcome(
+        &mut self,
+        writer: Box<dyn StateWriter>,
+        commit: Commit,
+        outcome: CommitOutcome,
+    ) {
+        match outcome {
+            CommitOutcome::Committed => {
+                self.parts.metrics.commits.inc();
+                if self.ledger.repeats > 0 {
+                    self.parts.troubles.end(Affected::Group(self.group));
+                }
+                self.ledger.repeats = 0;
+                self.ledger.is_in_flight = false;
+                self.ledger.writer = Some(writer);
+                for waiter in std::mem::take(&mut self.ledger.in_flight) {
+                    self.call(waiter);
+                }
+            }
+            CommitOutcome::Unknown => {
+                self.parts.metrics.commits_unknown.inc();
+                // Repeated until the outcome is known: only that answers the waiters. Whoever asked has a time limit of
+                // its own.
+                let pause = UNKNOWN_PAUSES[self.ledger.repeats.min(UNKNOWN_PAUSES.len() - 1)];
+                self.ledger.repeats += 1;
+                warn!(
+                    group = self.group.0,
+                    repeats = self.ledger.repeats,
+                    "commit outcome is unknown; retrying"
+                );
+                self.report("cannot store the state: commits are not being confirmed".to_owned());
+                self.push_commit(writer, commit, pause);
+            }
+            CommitOutcome::Fenced => self.end = Some(End::Fenced),
+        }
+    }
+
+    fn call(&mut self, waiter: CommitWaiter) {
+        if !self.parts.validity.is_valid() {
+            self.end = Some(End::Invalid);
+            return;
+        }
+        match waiter {
+            CommitWaiter::Owner(after) => {
+                self.owner.handle_committed(after);
+                self.carry_out();
+            }
+            CommitWaiter::Trim { partition, floor } => self.start_trim(partition, floor),
+            CommitWaiter::SetBack(partition) => self.serve_again(partition, 0),
+            CommitWaiter::Stream(committed) => drop(committed.send(())),
+        }
+    }
+
+    /// Stores the last changes of a group that stops. Tries only once.
+    pub(super) async fn commit_last(&mut self) {
+        use futures::StreamExt;
+        while self.ledger.is_in_flight {
+            match self.jobs.running.next().await {
+                Some(Job::Committed { writer, outcome: CommitOutcome::Committed, .. }) => {
+                    self.ledger.is_in_flight = false;
+                    self.ledger.writer = Some(writer);
+                }
+                Some(Job::Committed { .. }) | None => return,
+                Some(_) => {}
+            }
+        }
+        let Some(mut writer) = self.ledger.writer.take() else { return };
+        if !self.parts.validity.is_valid() {
+            return;
+        }
+        self.owner.partitions().for_each(|owned| owned.queues.end_block());
+        let commit = self.collect(Counts::Stored);
+        match writer.commit(commit).await {
+            CommitOutcome::Committed => self.parts.metrics.commits.inc(),
+            // What is not stored is delivered again by the next owner.
+            CommitOutcome::Unknown | CommitOutcome::Fenced => {}
+        }
+    }
+}

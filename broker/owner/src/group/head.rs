@@ -1,0 +1,203 @@
+//! Reading at the head of each partition: every record once and in order, offered to all queues.
+
+use super::Group;
+use super::cut::Suspicion;
+use super::origins::Place;
+use super::partition_run::{Served, served, served_one};
+use super::unreadable::Beginning;
+use crate::parts::OwnerParts;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::record::{Origin, Record};
+use tidemill_store::{LogReader, ReadError, ReadEvent, StoredRecord};
+use tracing::{info, warn};
+
+/// Pause before a read that failed is repeated.
+const READ_RETRY: Duration = Duration::from_millis(200);
+/// About how many subscriptions the records of one partition may match in one turn of the group.
+const TURN_MATCHES_MAX: usize = 16_384;
+/// Records below the head that a new owner reads to know which ones may come again. What a replaced producer repeats is
+/// among the newest.
+const LOOK_BACK: Offset = 4_096;
+/// Bytes after which it stops doing so: the records may be large, and the queues wait.
+const LOOK_BACK_BYTES: usize = 16 << 20;
+
+/// What was read at the head of a partition and not offered yet.
+pub(super) struct AtHead {
+    reader: Box<dyn LogReader>,
+    records: VecDeque<StoredRecord>,
+}
+
+impl Group {
+    /// Begins to read at the head of a partition. In a log that other brokers append to, a little below it.
+    pub(super) fn read_head(&mut self, partition: Partition) {
+        let Some(Served { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition) else {
+            return;
+        };
+        let (head, start) = (owned.queues.head(), owned.queues.log_start().max(owned.stored().trim_floor));
+        let back = if self.parts.log.is_shared() { LOOK_BACK } else { 0 };
+        let from = head.saturating_sub(back).max(start).min(head);
+        run.looked_back = 0;
+        self.jobs.read(partition, self.parts.log.reader(partition, from), Duration::ZERO);
+    }
+
+    /// The armed read at the head of a partition ended.
+    pub(super) fn handle_read(
+        &mut self,
+        partition: Partition,
+        reader: Box<dyn LogReader>,
+        event: Result<ReadEvent, ReadError>,
+    ) {
+        let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
+        let mut pause = Duration::ZERO;
+        let is_shared = self.parts.log.is_shared();
+        match event {
+            Ok(ReadEvent::Records(records)) => {
+                served.run.at_head = Some(AtHead { reader, records: records.into() });
+                return;
+            }
+            Ok(ReadEvent::End(end)) => served.owned.queues.handle_end(end),
+            Err(ReadError::OutOfRange { offset, start, .. }) if is_shared && offset < start => {
+                served.lose_below(start);
+                return self.read_head(partition);
+            }
+            Err(error @ ReadError::OutOfRange { offset, start, .. }) if !is_shared || offset < start => {
+                return served.refuse(&error.to_string(), &self.parts);
+            }
+            Err(error @ ReadError::OutOfRange { .. }) => {
+                warn!(partition = partition.0, %error, "the message log may have been truncated; checking");
+                let head = served.owned.queues.head();
+                return self.find_cut(partition, head, Suspicion::TooShort);
+            }
+            Err(error @ ReadError::Damaged { offset, .. }) => {
+                if !is_shared && offset >= served.run.may_be_damaged_below {
+                    return served.refuse(&error.to_string(), &self.parts);
+                }
+                served.run.name_unreadable(offset, &error, None, &self.parts);
+                served.owned.queues.handle_end(offset + 1);
+                let reader = self.parts.log.reader(partition, offset + 1);
+                return self.jobs.read(partition, reader, Duration::ZERO);
+            }
+            Err(error @ ReadError::Unavailable { .. }) => {
+                warn!(partition = partition.0, %error, "cannot read the message log; deliveries are paused");
+                pause = READ_RETRY;
+            }
+            Err(ReadError::Closed) => {
+                info!(partition = partition.0, "message log is closed; deliveries have stopped");
+                return;
+            }
+        }
+        self.jobs.read(partition, reader, pause);
+    }
+
+    /// Offers what was read at the heads, within the bounds of one turn: while very many queues want a record, the other
+    /// work of the group must not wait for the next thousand records.
+    pub(super) fn process_heads(&mut self) {
+        let now_ms = self.parts.surroundings.now_ms();
+        let mut suspicious = Vec::new();
+        for mut served in served(&mut self.owner, &mut self.runs) {
+            let Some(AtHead { mut reader, mut records }) = served.run.at_head.take() else { continue };
+            let mut left = TURN_MATCHES_MAX;
+            while served.run.missing_below.is_none()
+                && let Some(stored) = (left > 0).then(|| records.pop_front()).flatten()
+            {
+                match served.process(stored, now_ms, &self.parts) {
+                    Ok(matches) => left = left.saturating_sub(matches),
+                    Err(reason) => {
+                        served.refuse(&reason, &self.parts);
+                        break;
+                    }
+                }
+            }
+            if served.owned.is_refused() {
+                continue;
+            }
+            if let Some(below) = served.run.missing_below.take() {
+                suspicious.push((served.run.partition, below));
+                continue;
+            }
+            if served.run.looked_back > LOOK_BACK_BYTES {
+                served.run.looked_back = 0;
+                records.clear();
+                reader = self.parts.log.reader(served.run.partition, served.owned.queues.head());
+            }
+            if records.is_empty() {
+                self.jobs.read(served.run.partition, reader, Duration::ZERO);
+            } else {
+                served.run.at_head = Some(AtHead { reader, records });
+                self.has_more = true;
+            }
+        }
+        for (partition, below) in suspicious {
+            self.find_cut(partition, below, Suspicion::Gap);
+        }
+    }
+}
+
+impl Served<'_> {
+    /// Offers one record. Returns the number of subscriptions that it matched.
+    fn process(&mut self, stored: StoredRecord, now_ms: u64, parts: &OwnerParts) -> Result<usize, String> {
+        let StoredRecord { offset, bytes, append_time_ms } = stored;
+        self.run.origins.note_time(append_time_ms);
+        let head = self.owned.queues.head();
+        if offset < head {
+            if !parts.log.is_shared() {
+                return Err(format!("the message log is out of order: offset {offset} came after {head}"));
+            }
+            self.run.looked_back += bytes.len();
+            // What cannot be read here was counted when it was at the head.
+            if let Ok(origin) = Record::origin_of(bytes) {
+                self.run.origins.follow(&origin);
+            }
+            return Ok(0);
+        }
+        let beginning = Beginning::of(&bytes);
+        let record = match Record::decode(bytes) {
+            Ok(record) => record,
+            Err(error) if self.run.may_pass(offset, &error, parts) => {
+                self.run.name_unreadable(offset, &error, Some(beginning), parts);
+                self.owned.queues.handle_end(offset + 1);
+                return Ok(0);
+            }
+            Err(error) => return Err(format!("cannot read the record at offset {offset}: {error}")),
+        };
+        parts.metrics.records_read.inc();
+        let place = self.check_origin(offset, &record.origin, parts);
+        if !self.owned.fences.follow(offset, &record, now_ms) || record.is_filler() {
+            self.owned.queues.handle_end(offset + 1);
+            return Ok(0);
+        }
+        if place == Place::Repeated {
+            parts.metrics.records_repeated.inc();
+            if !self.owned.queues.handle_repeat(offset, &record.message) {
+                warn!(
+                    partition = self.run.partition.0,
+                    offset, "some queues will deliver a duplicate record"
+                );
+            }
+            return Ok(0);
+        }
+        let matches = self.owned.queues.handle_record(offset, &record.message, now_ms);
+        self.run.recent.push(offset, record.message);
+        Ok(matches)
+    }
+
+    /// Tracks the sequence of a record's origin; counts records that are missing.
+    fn check_origin(&mut self, offset: Offset, origin: &Origin, parts: &OwnerParts) -> Place {
+        let place = self.run.origins.follow(origin);
+        if let Place::Behind { expected } = place {
+            self.run.missing_below = parts.log.is_shared().then_some(offset);
+            parts.metrics.sequence_faults.inc_by(origin.sequence - expected);
+            warn!(
+                partition = self.run.partition.0,
+                offset,
+                member = %origin.member.id,
+                expected,
+                sequence = origin.sequence,
+                "gap in the sequence of records from a broker"
+            );
+        }
+        place
+    }
+}

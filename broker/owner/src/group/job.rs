@@ -1,0 +1,131 @@
+//! What runs in the background for the task of a group, so that nothing blocks it.
+
+use super::cut::Suspicion;
+use super::dead_letter::Burial;
+use super::load::LoadOutcome;
+use super::origins::Origins;
+use super::park::ReadToPark;
+use super::queue_reader::{QueueRead, QueueReader};
+use crate::fence_search::Findings;
+use bytestring::ByteString;
+use futures::future::{AbortHandle, Abortable, BoxFuture};
+use futures::stream::FuturesUnordered;
+use std::future::Future;
+use std::time::Duration;
+use tidemill_core::attach::{QueueId, ReceiverId};
+use tidemill_core::member::Member;
+use tidemill_core::owner::effect::Ticket;
+use tidemill_core::owner::wills::WillPublished;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_store::state::{Commit, CommitOutcome, StateWriter};
+use tidemill_store::{Bounds, LogReader, ReadError, ReadEvent};
+use tokio::time::sleep;
+
+/// Something that has completed.
+pub(super) enum Job {
+    /// The group was opened, or not.
+    Loaded(LoadOutcome),
+    /// The old connection of a client is closed, or counts as closed.
+    TakenOver {
+        client_id: ByteString,
+        /// The attach that waits for it.
+        ticket: Ticket,
+        host: Member,
+        /// Whether the host has confirmed it; false if the time limit has passed.
+        is_closed: bool,
+    },
+    /// The armed read at the head of a partition.
+    Read { partition: Partition, reader: Box<dyn LogReader>, event: Result<ReadEvent, ReadError> },
+    /// A read behind the head for one queue.
+    CaughtUp {
+        partition: Partition,
+        ticket: u64,
+        reader: Box<QueueReader>,
+        event: Result<QueueRead, ReadError>,
+    },
+    /// The end of the log for a SUBSCRIBE; `None` when it cannot be asked.
+    LogEnd { ticket: Ticket, end: Option<Offset> },
+    /// All members have the routes of a SUBSCRIBE, or not.
+    Routed { ticket: Ticket, is_routed: bool },
+    /// A commit ended.
+    Committed { writer: Box<dyn StateWriter>, commit: Commit, outcome: CommitOutcome },
+    /// The log was trimmed, or not.
+    Trimmed { partition: Partition, result: Result<(), ReadError> },
+    /// A dead letter is durable, or was not published.
+    Buried { partition: Partition, queue: QueueId, offset: Offset, outcome: Burial },
+    /// Messages to be parked were read, as far as possible.
+    ToPark { partition: Partition, read: Vec<ReadToPark> },
+    /// Where the log of a partition was cut off `below` an offset, or why that is not known; and what was read of it.
+    CutFound {
+        partition: Partition,
+        below: Offset,
+        suspicion: Suspicion,
+        found: Result<Offset, String>,
+        read: Origins,
+    },
+    /// The connections of a refused partition are closed: it can be set back.
+    ConnectionsClosed { partition: Partition },
+    /// The log of a refused partition is ready to be served again.
+    LossAccepted { partition: Partition, bounds: Bounds },
+    /// Attempts of a client are fenced, and were found in these places.
+    Searched { client_id: ByteString, found: Findings },
+    /// The attempt of a will has ended.
+    WillPublished { of: ReceiverId, outcome: WillPublished },
+    /// Nobody waits for the result any more.
+    Nothing,
+}
+
+/// The running jobs. Their number is bounded by what starts them: one load, one commit, one read for each partition,
+/// the readers behind the head, one for each client that attaches, subscribes or has left, [`DEAD_LETTERS_MAX`](
+/// tidemill_core::queue::progress::dead_letters::DEAD_LETTERS_MAX) for each queue, one for each partition that parks
+/// messages, and one for each refused partition.
+#[derive(Default)]
+pub(super) struct Jobs {
+    pub(super) running: FuturesUnordered<BoxFuture<'static, Job>>,
+    tickets: u64,
+}
+
+impl Jobs {
+    /// A number that no job of this group has had.
+    pub(super) fn next_ticket(&mut self) -> u64 {
+        self.tickets += 1;
+        self.tickets
+    }
+
+    pub(super) fn push(&mut self, job: impl Future<Output = Job> + Send + 'static) {
+        self.running.push(Box::pin(job));
+    }
+
+    /// Reads on at the head of a partition, after `pause`.
+    pub(super) fn read(&mut self, partition: Partition, mut reader: Box<dyn LogReader>, pause: Duration) {
+        self.push(async move {
+            wait(pause).await;
+            let event = reader.next().await;
+            Job::Read { partition, reader, event }
+        });
+    }
+
+    /// Reads on behind the head until the returned handle aborts it.
+    pub(super) fn read_behind(
+        &mut self,
+        partition: Partition,
+        ticket: u64,
+        mut reader: Box<QueueReader>,
+        pause: Duration,
+    ) -> AbortHandle {
+        let (handle, registration) = AbortHandle::new_pair();
+        let read = async move {
+            wait(pause).await;
+            let event = reader.next().await;
+            Job::CaughtUp { partition, ticket, reader, event }
+        };
+        self.push(async move { Abortable::new(read, registration).await.unwrap_or(Job::Nothing) });
+        handle
+    }
+}
+
+async fn wait(pause: Duration) {
+    if !pause.is_zero() {
+        sleep(pause).await;
+    }
+}

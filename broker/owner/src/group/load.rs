@@ -1,0 +1,279 @@
+//! Opening a group: fence, load, check against the log, store the epoch, serve.
+
+use super::cut::{Suspicion, find_cut};
+use super::lost_state::{STATE_LOST, was_in_use};
+use super::origins::Origins;
+use super::partition_run::PartitionRun;
+use super::rebuild::{build, parse};
+use super::{End, Group};
+use crate::intent_search::IntentSearch;
+use crate::parts::OwnerParts;
+use crate::stream_state::{Home, StreamEntries, take_entries};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::RandomState;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::member::OwnerEpoch;
+use tidemill_core::owner::partition::OwnedPartition;
+use tidemill_core::owner::stored::{LoadedGroup, StoredGroup};
+use tidemill_core::partition::{Offset, Partition, PartitionGroup};
+use tidemill_core::state::key::StateKey;
+use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
+use tidemill_store::{Loss, ReadError};
+use tokio::time::sleep;
+use tracing::{debug, error};
+
+/// Pause before the next attempt to open a group. It is repeated for as long as this broker owns the group.
+const RETRY: Duration = Duration::from_millis(500);
+/// Pause before the first commit is repeated.
+const COMMIT_RETRY: Duration = Duration::from_millis(100);
+/// The records of a publish are not older than its intent, except when a clock was set back. This much is allowed for
+/// it.
+const CLOCK_SLACK_MS: u64 = 2_000;
+
+/// The result of opening a group.
+pub(super) enum LoadOutcome {
+    /// Open; the epoch is stored.
+    Loaded(Box<Loaded>),
+    /// Another owner has opened it in the meantime.
+    Fenced,
+    /// The stored state is invalid.
+    Damaged(String),
+    /// Temporary: it is tried again.
+    Unavailable(String),
+}
+
+pub(super) struct Loaded {
+    group: LoadedGroup<RandomState>,
+    /// As of [`OpenedGroup::stored_ms`].
+    stored_ms: BTreeMap<Partition, u64>,
+    writer: Box<dyn StateWriter>,
+    streams: StreamEntries,
+}
+
+impl Group {
+    /// Opens the group after `pause`.
+    pub(super) fn start_loading(&mut self, pause: Duration) {
+        let (parts, search) = (Arc::clone(&self.parts), Arc::clone(&self.intent_search));
+        let (group, epoch) = (self.group, self.owner.epoch());
+        self.jobs.push(async move {
+            sleep(pause).await;
+            let outcome = open(&parts, &search, group, epoch).await.unwrap_or_else(|outcome| outcome);
+            if !matches!(outcome, LoadOutcome::Unavailable(_)) {
+                search.end(group).await;
+            }
+            super::job::Job::Loaded(outcome)
+        });
+    }
+
+    /// Tells people why the queues of the group are not served.
+    pub(super) fn report(&self, reason: String) {
+        self.parts.troubles.report(Trouble::new(Affected::Group(self.group), reason));
+    }
+
+    /// Serves the queues, or tries again.
+    pub(super) fn handle_loaded(&mut self, outcome: LoadOutcome) {
+        match outcome {
+            LoadOutcome::Loaded(loaded) => self.serve(*loaded),
+            LoadOutcome::Fenced => self.end = Some(End::Fenced),
+            LoadOutcome::Damaged(reason) => {
+                error!(
+                    group = self.group.0,
+                    reason, "state is corrupt; the queues of the partition group are unavailable"
+                );
+                self.report(format!("the state is corrupt: {reason}"));
+                self.is_damaged = true;
+                let refused = i64::try_from(self.partition_count()).unwrap_or(i64::MAX);
+                self.parts.metrics.partitions_refused.add(refused);
+                for partition in self.parts.partitioning.partitions_of(self.group) {
+                    self.parts.log.refuse(partition, "the state of the partition group is corrupt");
+                }
+                let now = self.now();
+                self.owner.handle_damaged(now);
+                self.carry_out();
+            }
+            LoadOutcome::Unavailable(reason) => {
+                // What lasts is told once, for all groups together.
+                debug!(
+                    group = self.group.0,
+                    reason, "cannot open the partition group yet; clean sessions are served"
+                );
+                self.report(format!("cannot open the partition group yet: {reason}"));
+                self.start_loading(RETRY);
+            }
+        }
+    }
+
+    fn serve(&mut self, loaded: Loaded) {
+        let Loaded { mut group, stored_ms, writer, streams } = loaded;
+        self.ledger.set_writer(writer);
+        for (partition, owned) in &group.partitions {
+            let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
+            run.origins.note_time(stored_ms.get(partition).copied().unwrap_or_default());
+            self.runs.insert(*partition, run);
+        }
+        let refused = std::mem::take(&mut group.refused);
+        let now = self.now();
+        self.owner.handle_loaded(group, now);
+        let (home, stream_writes) = Home::new(self.group, self.owner.epoch(), streams);
+        self.stream_writes = stream_writes;
+        let homes = self.parts.homes.clone();
+        self.jobs.push(async move {
+            drop(homes.send(home).await);
+            super::job::Job::Nothing
+        });
+        self.parts.troubles.end(Affected::Group(self.group));
+        for (partition, reason) in refused {
+            if let Some(run) = self.runs.get_mut(&partition) {
+                run.note_refused(&reason, &self.parts);
+            }
+        }
+        for partition in self.parts.partitioning.partitions_of(self.group) {
+            if self.owner.served(partition).is_some() {
+                self.parts.log.admit(partition);
+                self.read_head(partition);
+            }
+        }
+        self.carry_out();
+        let sessions = self.counted.sessions;
+        debug!(group = self.group.0, epoch = self.owner.epoch().0, sessions, "serving queues");
+    }
+}
+
+async fn open(
+    parts: &Arc<OwnerParts>,
+    search: &IntentSearch,
+    group: PartitionGroup,
+    lease_epoch: OwnerEpoch,
+) -> Result<LoadOutcome, LoadOutcome> {
+    let partitions: Vec<Partition> = parts.partitioning.partitions_of(group).collect();
+    // The group is fenced first and then loaded, so that nothing is missed that a former owner could still commit.
+    let opened = parts.state.open(group, partitions.clone()).await;
+    let OpenedGroup { mut entries, stored_ms, of_other_log, mut writer } =
+        opened.map_err(|error| match error {
+            OpenError::Fenced { .. } => LoadOutcome::Fenced,
+            OpenError::Unavailable { reason, .. } => LoadOutcome::Unavailable(reason),
+            OpenError::Damaged { reason, .. } => LoadOutcome::Damaged(reason),
+        })?;
+    let mut logs = BTreeMap::new();
+    for partition in partitions {
+        let bounds = parts.log.bounds(partition).await.map_err(unavailable)?;
+        logs.insert(partition, bounds.start..bounds.end);
+    }
+    let streams = take_entries(&mut entries)
+        .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a stream key")))?;
+    let mut stored = parse(parts, entries).await?;
+    of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
+    give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
+    let mut lost = Vec::new();
+    for (partition, log) in &logs {
+        if parts.log.is_shared() && !stored.has(*partition) {
+            lost.extend(was_in_use(parts, *partition, log).await.map_err(unavailable)?.then_some(*partition));
+        }
+    }
+    let mut loaded = build(parts, stored, logs, lease_epoch).await?;
+    lost.into_iter().for_each(|partition| loaded.refuse(partition, STATE_LOST));
+    if parts.state.index().is_some() {
+        loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
+    }
+    // That its end is lost is stored of a refused partition, because a later owner cannot see it.
+    let is_stored = |owned: &OwnedPartition<_>| !owned.is_refused() || owned.stored().is_end_lost;
+    let served = loaded.partitions.iter().filter(|(_, owned)| is_stored(owned));
+    let mut writes: Vec<StateWrite> = served
+        .map(|(partition, owned)| StateWrite {
+            partition: *partition,
+            key: StateKey::Owner { partition: *partition }.encode(),
+            value: Some(owned.stored().encode()),
+        })
+        .collect();
+    if !parts.has_peers {
+        writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
+    }
+    // Until the outcome is known. Stopping the group drops this future.
+    loop {
+        match writer.commit(writes.clone().into()).await {
+            CommitOutcome::Committed => break,
+            CommitOutcome::Fenced => return Err(LoadOutcome::Fenced),
+            CommitOutcome::Unknown => {
+                parts.metrics.commits_unknown.inc();
+                sleep(COMMIT_RETRY).await;
+            }
+        }
+    }
+    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams })))
+}
+
+fn unavailable(error: ReadError) -> LoadOutcome {
+    LoadOutcome::Unavailable(error.to_string())
+}
+
+/// A log that ends below an offset that the state names has lost records. If the log may lose acknowledged records, its
+/// end is moved up, so that no offset in the state is used again; otherwise the partition is refused later. `stored_ms` tells
+/// what the log took since the state was stored.
+async fn give_up_what_is_lost(
+    parts: &OwnerParts,
+    stored: &mut StoredGroup,
+    stored_ms: &BTreeMap<Partition, u64>,
+    logs: &mut BTreeMap<Partition, Range<Offset>>,
+) -> Result<(), LoadOutcome> {
+    let known_ends: Vec<_> = stored.known_ends().collect();
+    for (partition, known_end) in known_ends {
+        let Some(log) = logs.get_mut(&partition).filter(|log| log.end < known_end) else { continue };
+        match parts.log.give_up(partition, known_end, Loss::Foreseen).await {
+            Ok(()) => log.end = known_end,
+            Err(ReadError::OutOfRange { .. }) if parts.log.is_shared() => {
+                let unknown = |reason| {
+                    let reason =
+                        format!("the log of partition {} may have been truncated: {reason}", partition.0);
+                    LoadOutcome::Unavailable(reason)
+                };
+                let mut read = Origins::default();
+                read.note_time(stored_ms.get(&partition).copied().unwrap_or_default());
+                let cut = find_cut(parts, partition, known_end, Suspicion::TooShort, &read)
+                    .await
+                    .map_err(unknown)?;
+                if cut < known_end {
+                    stored.lose_end(partition, cut);
+                } else {
+                    // A former leader had answered.
+                    log.end = known_end;
+                }
+            }
+            Err(ReadError::OutOfRange { .. }) => {}
+            Err(error @ (ReadError::Unavailable { .. } | ReadError::Damaged { .. } | ReadError::Closed)) => {
+                return Err(unavailable(error));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Looks for the records of QoS 2 publishes that were under way when their host died. They may be in the logs of some
+/// partitions and missing in others, so all are read, from the oldest such publish on. No host repeats a publish before
+/// that, so the result is final. Reads nothing if there is no such publish. Returns what to store.
+async fn find_unsettled(
+    parts: &OwnerParts,
+    search: &IntentSearch,
+    group: PartitionGroup,
+    loaded: &mut LoadedGroup<RandomState>,
+) -> Result<Vec<StateWrite>, ReadError> {
+    let unsettled = loaded.unsettled();
+    let Some(since_ms) = unsettled.values().min() else { return Ok(Vec::new()) };
+    let since_ms = since_ms.saturating_sub(CLOCK_SLACK_MS);
+    let wanted: BTreeSet<u128> = unsettled.into_keys().collect();
+    let mut found: BTreeMap<u128, u64> = BTreeMap::new();
+    for partition in parts.partitioning.partitions() {
+        for unique_id in search.find(group, partition, since_ms, &wanted).await? {
+            *found.entry(unique_id).or_default() |= 1_u64 << (partition.0 % 64);
+        }
+    }
+    debug!(
+        publishes = wanted.len(),
+        found = found.len(),
+        "searched the message log for incomplete QoS 2 publishes"
+    );
+    let writes = loaded.handle_found(&found).into_iter();
+    Ok(writes.map(|(partition, key, value)| StateWrite { partition, key: key.encode(), value }).collect())
+}

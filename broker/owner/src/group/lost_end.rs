@@ -1,0 +1,192 @@
+//! Partitions that are refused, and how they are served again. Most often the log has lost its end, and with it acknowledged
+//! records. Where other brokers append as well, new records are at the lost offsets by then. So the queues are set back to
+//! where the log was cut off, and are offered whatever is there.
+
+use super::Group;
+use super::cut::{Suspicion, find_cut};
+use super::job::Job;
+use super::origins::Origins;
+use super::partition_run::{Refusal, served_one};
+use crate::refused::{Acceptance, RefusedPartition};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::attach::OwnerError;
+use tidemill_core::owner::stored::end_lost;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_runtime::health::Affected;
+use tidemill_store::{Bounds, Loss, ReadError};
+use tokio::time::sleep;
+use tracing::warn;
+
+/// Pause before something is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+/// Why a whole group is refused.
+const STATE_DAMAGED: &str = "the state of the partition group is corrupt; restore it from a backup";
+
+impl Group {
+    /// The log may have lost its end: finds out whether it has other records than those that were read `below` this offset.
+    pub(super) fn find_cut(&mut self, partition: Partition, below: Offset, suspicion: Suspicion) {
+        let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
+        let read = std::mem::take(&mut served.run.origins);
+        let parts = Arc::clone(&self.parts);
+        self.jobs.push(async move {
+            let found = find_cut(&parts, partition, below, suspicion, &read).await;
+            let is_again = suspicion == Suspicion::TooShort && found == Ok(below);
+            if is_again || found.is_err() {
+                sleep(RETRY).await;
+            }
+            Job::CutFound { partition, suspicion, below, found, read }
+        });
+    }
+
+    /// Where the log was cut off is known: at `below`, if it was not.
+    pub(super) fn handle_cut_found(
+        &mut self,
+        partition: Partition,
+        below: Offset,
+        suspicion: Suspicion,
+        found: Result<Offset, String>,
+        read: Origins,
+    ) {
+        let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
+        served.run.origins = read;
+        match found {
+            Ok(from) if from < below => {
+                if self.owner.lose_end(partition, from)
+                    && let Some(run) = self.runs.get_mut(&partition)
+                {
+                    run.note_refused(&end_lost(from), &self.parts);
+                }
+            }
+            // A former leader had answered, or a producer has left records out.
+            Ok(_) => self.read_head(partition),
+            Err(reason) => {
+                warn!(
+                    partition = partition.0,
+                    reason, "the end offset of the message log is unknown; deliveries are paused"
+                );
+                self.find_cut(partition, below, suspicion);
+            }
+        }
+    }
+
+    pub(super) fn refused_partitions(&self) -> Vec<RefusedPartition> {
+        if self.is_damaged {
+            let all = self.parts.partitioning.partitions_of(self.group);
+            let refused = |partition| RefusedPartition {
+                partition,
+                reason: STATE_DAMAGED.to_owned(),
+                is_accepted: false,
+            };
+            return all.map(refused).collect();
+        }
+        let refused = self.runs.iter().filter_map(|(partition, run)| {
+            let Refusal { reason, is_accepted } = run.refusal.clone()?;
+            Some(RefusedPartition { partition: *partition, reason, is_accepted })
+        });
+        refused.collect()
+    }
+
+    /// Serves a refused partition again, without what it lost.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` while the group is not open.
+    pub(super) fn accept_loss(&mut self, partition: Partition) -> Result<Acceptance, OwnerError> {
+        if self.is_damaged {
+            return Ok(Acceptance::Impossible(STATE_DAMAGED.to_owned()));
+        }
+        let owned = self.owner.partitions().find(|owned| owned.number() == partition);
+        let owned = owned.ok_or(OwnerError::Unavailable)?;
+        let (is_cut, until) = (owned.lost_from().is_some(), owned.known_end());
+        let refusal = self.runs.get_mut(&partition).and_then(|run| run.refusal.as_mut());
+        let Some(refusal) = refusal else { return Ok(Acceptance::NothingLost) };
+        if !std::mem::replace(&mut refusal.is_accepted, true) {
+            if is_cut {
+                self.close_connections(partition);
+            } else {
+                self.move_on(partition, until);
+            }
+        }
+        Ok(Acceptance::Begun)
+    }
+
+    /// Closes the connections of a partition that is about to be set back. What they have in flight names offsets that
+    /// other messages get.
+    fn close_connections(&mut self, partition: Partition) {
+        let hosts = &self.parts.hosts;
+        let connections = self.owner.connections(partition).into_iter();
+        let closing = connections.map(|(host, id)| hosts.take_over(&host, &id.client_id, id.connection));
+        // Each has a bound of its own.
+        let closed = join_all(closing.collect::<Vec<_>>());
+        self.jobs.push(async move {
+            closed.await;
+            Job::ConnectionsClosed { partition }
+        });
+    }
+
+    /// Sets the queues of a refused partition back. The commit that stores the last of them calls [`Self::serve_again`].
+    pub(super) fn set_back(&mut self, partition: Partition) {
+        // Hosts have reported the ends of the connections before they answered.
+        let notices = self.inbox.notices.take_now();
+        self.handle_notices(notices);
+        let has_index = self.parts.state.index().is_some();
+        if self.owner.set_back(partition)
+            && has_index
+            && let Some(owned) = self.owner.partitions().find(|owned| owned.number() == partition)
+        {
+            owned.queues.keep_index(self.parts.index_block_offsets);
+        }
+    }
+
+    /// Moves the end of a log that this broker alone appends to up to `until`, so that no offset is used twice. Any other
+    /// log needs only the decision.
+    fn move_on(&mut self, partition: Partition, until: Offset) {
+        let parts = Arc::clone(&self.parts);
+        self.jobs.push(async move {
+            loop {
+                let moved = match parts.log.give_up(partition, until, Loss::Accepted).await {
+                    // If it has lost its end in the meantime, the reader at the head finds out.
+                    Err(ReadError::OutOfRange { .. }) if parts.log.is_shared() => Ok(()),
+                    moved => moved,
+                };
+                let bounds = match moved {
+                    Ok(()) => parts.log.bounds(partition).await,
+                    Err(error) => Err(error),
+                };
+                match bounds {
+                    Ok(bounds) => return Job::LossAccepted { partition, bounds },
+                    Err(error) => {
+                        warn!(partition = partition.0, %error, "cannot resume the partition yet");
+                    }
+                }
+                sleep(RETRY).await;
+            }
+        });
+    }
+
+    /// The log of a refused partition is ready: serves it again.
+    pub(super) fn handle_loss_accepted(&mut self, partition: Partition, bounds: Bounds) {
+        if let Some(owned) = self.owner.partitions().find(|owned| owned.number() == partition) {
+            owned.queues.handle_log_start(bounds.start);
+        }
+        self.serve_again(partition, bounds.end);
+    }
+
+    /// Serves a refused partition again. What cannot be read below `damaged_below` is accepted as lost.
+    pub(super) fn serve_again(&mut self, partition: Partition, damaged_below: Offset) {
+        let now = self.now();
+        if !self.owner.readmit(partition, now) {
+            return;
+        }
+        self.parts.log.admit(partition);
+        self.parts.metrics.partitions_refused.dec();
+        self.parts.troubles.end(Affected::Partition(partition));
+        let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
+        let (trim_floor, head) = (served.owned.stored().trim_floor, served.owned.queues.head());
+        served.run.start_again(trim_floor, head, damaged_below);
+        warn!(partition = partition.0, "data loss accepted; the partition is available again");
+        self.read_head(partition);
+    }
+}

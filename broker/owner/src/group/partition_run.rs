@@ -1,0 +1,165 @@
+//! What the shell keeps of one partition: what it reads of the log, and when it last checked it.
+
+use super::head::AtHead;
+use super::origins::Origins;
+use super::readings::CatchUps;
+use super::recent::Recent;
+use super::trim::TrimLag;
+use super::unreadable::Unreadable;
+use crate::metrics::OwnerMetrics;
+use crate::parts::OwnerParts;
+use std::collections::BTreeMap;
+use std::hash::RandomState;
+use tidemill_core::owner::Owner;
+use tidemill_core::owner::partition::OwnedPartition;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_runtime::health::{Affected, Trouble};
+use tokio::time::Instant;
+use tracing::{error, warn};
+
+/// The reading state of one partition.
+pub(super) struct PartitionRun {
+    pub(super) partition: Partition,
+    pub(super) recent: Recent,
+    /// What was read at the head and not offered yet; `None` while a read is armed.
+    pub(super) at_head: Option<AtHead>,
+    /// Queues that read behind the head.
+    pub(super) catch_ups: CatchUps,
+    /// When the trim floor was last computed, and the head at that time.
+    pub(super) trim_seen: (Instant, Offset),
+    /// How far the log may be trimmed.
+    pub(super) trim_lag: TrimLag,
+    /// The next commit can raise the trim floor.
+    pub(super) is_trim_due: bool,
+    /// When all queues were last scanned.
+    pub(super) scanned: Instant,
+    /// From when on a commit also stores what was only counted.
+    pub(super) counts_due_at: Instant,
+    /// Messages are being parked.
+    pub(super) is_parking: bool,
+    /// The number of queues near their limit that the metric has.
+    pub(super) near_limit: i64,
+    /// The number of queues that cannot continue that the metric has.
+    pub(super) stopped: i64,
+    /// Why the partition is refused.
+    pub(super) refusal: Option<Refusal>,
+    pub(super) origins: Origins,
+    /// Records of an origin are missing that should have come before this offset.
+    pub(super) missing_below: Option<Offset>,
+    /// Bytes read below the head to learn the origins.
+    pub(super) looked_back: usize,
+    /// Somebody has accepted that records below this offset are damaged.
+    pub(super) may_be_damaged_below: Offset,
+    pub(super) unreadable: Unreadable,
+}
+
+/// Why a partition is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) reason: String,
+    /// Somebody has accepted what is lost, and the partition is being prepared.
+    pub(super) is_accepted: bool,
+}
+
+impl PartitionRun {
+    pub(super) fn new(partition: Partition, trim_floor: Offset, head: Offset) -> Self {
+        Self {
+            partition,
+            recent: Recent::new(head),
+            at_head: None,
+            catch_ups: CatchUps::default(),
+            trim_seen: (Instant::now(), head),
+            trim_lag: TrimLag::new(trim_floor, head),
+            is_trim_due: false,
+            scanned: Instant::now(),
+            counts_due_at: Instant::now(),
+            is_parking: false,
+            near_limit: 0,
+            stopped: 0,
+            refusal: None,
+            origins: Origins::default(),
+            missing_below: None,
+            looked_back: 0,
+            may_be_damaged_below: 0,
+            unreadable: Unreadable::default(),
+        }
+    }
+
+    /// Reports that the partition is refused: a human must act. A log that this broker alone uses accepts nothing more,
+    /// because new records would hide what is missing, and nothing would ever be trimmed.
+    pub(super) fn note_refused(&mut self, reason: &str, parts: &OwnerParts) {
+        self.refusal = Some(Refusal { reason: reason.to_owned(), is_accepted: false });
+        parts.metrics.partitions_refused.inc();
+        let trouble =
+            format!("the partition is rejected until an administrator accepts the data loss: {reason}");
+        parts.troubles.report(Trouble::new(Affected::Partition(self.partition), trouble));
+        parts.log.refuse(self.partition, reason);
+        error!(
+            partition = self.partition.0,
+            reason,
+            "partition rejected: its queues are unavailable until an administrator accepts the data loss \
+             (docs/damaged-log.md#rejected-partitions)"
+        );
+    }
+
+    /// The partition is served again: reads anew from `head`. What is damaged below `damaged_below` is accepted.
+    pub(super) fn start_again(&mut self, trim_floor: Offset, head: Offset, damaged_below: Offset) {
+        let mut again = Self::new(self.partition, trim_floor, head);
+        again.origins.note_time(self.origins.newest_ms());
+        // The metrics have them.
+        (again.near_limit, again.stopped) = (self.near_limit, self.stopped);
+        again.may_be_damaged_below = damaged_below;
+        *self = again;
+    }
+
+    /// Removes the partition's numbers from the metrics.
+    pub(super) fn forget(&self, metrics: &OwnerMetrics) {
+        metrics.queues_near_limit.sub(self.near_limit);
+        metrics.queues_stopped.sub(self.stopped);
+        metrics.set_largest(self.partition, Vec::new());
+    }
+}
+
+/// A partition that is served: its queues, and what is read for them.
+pub(super) struct Served<'a> {
+    pub(super) owned: &'a mut OwnedPartition<RandomState>,
+    pub(super) run: &'a mut PartitionRun,
+}
+
+/// All partitions that are served.
+pub(super) fn served<'a>(
+    owner: &'a mut Owner<RandomState>,
+    runs: &'a mut BTreeMap<Partition, PartitionRun>,
+) -> impl Iterator<Item = Served<'a>> {
+    // Both have all partitions of the group, in order.
+    let all = owner.partitions().zip(runs.values_mut());
+    all.filter(|(owned, _)| !owned.is_refused()).map(|(owned, run)| Served { owned, run })
+}
+
+/// One partition, if it is served.
+pub(super) fn served_one<'a>(
+    owner: &'a mut Owner<RandomState>,
+    runs: &'a mut BTreeMap<Partition, PartitionRun>,
+    partition: Partition,
+) -> Option<Served<'a>> {
+    Some(Served { owned: owner.served(partition)?, run: runs.get_mut(&partition)? })
+}
+
+impl Served<'_> {
+    /// Somebody has deleted everything below `start` from the log: the queues lose what they needed of it, and go on.
+    pub(super) fn lose_below(&mut self, start: Offset) {
+        warn!(
+            partition = self.run.partition.0,
+            start,
+            "records below this offset were deleted externally; the Kafka topic must have unlimited retention"
+        );
+        self.owned.queues.handle_log_start(start);
+    }
+
+    /// Stops serving the partition until somebody accepts what is lost, because its log or state is invalid.
+    pub(super) fn refuse(&mut self, reason: &str, parts: &OwnerParts) {
+        if self.owned.refuse() {
+            self.run.note_refused(reason, parts);
+        }
+    }
+}

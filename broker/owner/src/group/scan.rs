@@ -1,0 +1,75 @@
+//! Regular scans of all queues: messages that have waited too long, messages to park, and the longest queues.
+
+use super::Group;
+use super::partition_run::{Served, served};
+use crate::metrics::{OwnerMetrics, TOP};
+use tokio::time::Instant;
+use tracing::{error, warn};
+
+/// Sessions of one partition that are named at a time when messages are lost; the admin API tells it of each.
+const LOSSES_NAMED_MAX: usize = 10;
+
+impl Served<'_> {
+    /// Reports to metrics and log lines what happened to messages since the last call.
+    pub(super) fn tell(&mut self, metrics: &OwnerMetrics) {
+        metrics.records_lost.inc_by(self.owned.queues.take_lost());
+        let losses = self.owned.queues.take_losses();
+        for (queue, messages) in losses.iter().take(LOSSES_NAMED_MAX) {
+            error!(client_id = %queue.name, messages, "messages lost: they are no longer in the message log");
+        }
+        if let Some(queues) = losses.len().checked_sub(LOSSES_NAMED_MAX).filter(|queues| *queues > 0) {
+            error!(partition = self.run.partition.0, queues, "additional sessions lost messages");
+        }
+        let drops = self.owned.queues.take_drops();
+        if !drops.is_empty() {
+            metrics.count_drops(&drops);
+        }
+        let near_limit = i64::try_from(self.owned.queues.near_limit_count()).unwrap_or(i64::MAX);
+        if near_limit != self.run.near_limit {
+            metrics.queues_near_limit.add(near_limit - self.run.near_limit);
+            self.run.near_limit = near_limit;
+        }
+        let stopped = i64::try_from(self.run.catch_ups.stopped_count()).unwrap_or(i64::MAX);
+        if stopped != self.run.stopped {
+            metrics.queues_stopped.add(stopped - self.run.stopped);
+            self.run.stopped = stopped;
+        }
+        for (queue, waiting) in self.owned.queues.take_near_limit() {
+            warn!(
+                client_id = %queue.name,
+                messages = waiting.messages,
+                bytes = waiting.bytes,
+                "queue is above 80% of its limit"
+            );
+        }
+        for (queue, reason) in self.owned.queues.take_at_limit() {
+            warn!(client_id = %queue.name, limit = reason.name(), "queue is at its limit; messages are dropped");
+        }
+    }
+}
+
+impl Group {
+    /// Scans the queues of all partitions that are due for it.
+    pub(super) fn scan_queues(&mut self) {
+        let now_ms = self.parts.surroundings.now_ms();
+        let rules = &self.parts.queues;
+        let mut overdue = Vec::new();
+        for mut served in served(&mut self.owner, &mut self.runs) {
+            if served.run.scanned.elapsed() < self.parts.trim_interval {
+                continue;
+            }
+            served.run.scanned = Instant::now();
+            served.owned.queues.give_up_old(now_ms);
+            served.owned.queues.forget_lost();
+            served.owned.fences.forget_old(served.owned.stored().trim_floor, now_ms);
+            let partition = served.run.partition;
+            self.parts.metrics.set_largest(partition, served.owned.queues.largest(TOP));
+            overdue.push((partition, served.take_overdue(now_ms, rules.park_after)));
+        }
+        for (partition, overdue) in overdue {
+            if !overdue.is_empty() {
+                self.read_to_park(partition, overdue);
+            }
+        }
+    }
+}

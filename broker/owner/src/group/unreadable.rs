@@ -1,0 +1,97 @@
+//! Records that cannot be read: they are not of a broker, or damaged. Where other programs can write, such a record must
+//! not keep the queues of a partition from what comes behind it.
+
+use super::partition_run::PartitionRun;
+use crate::parts::OwnerParts;
+use bytes::Bytes;
+use std::fmt;
+use std::time::Duration;
+use tidemill_core::binary::FormatError;
+use tidemill_core::partition::Offset;
+use tidemill_core::record::is_of_newer_release;
+use tidemill_core::state::key::StateKey;
+use tidemill_store::state::StateEntry;
+use tokio::time::Instant;
+use tracing::error;
+
+/// How often such a record is named for each partition. Another program may write thousands.
+const NAMED_EVERY: Duration = Duration::from_secs(1);
+/// Bytes of a record that are shown: less than stands before the message in a record of ours, so nobody's payload.
+const SHOWN_BYTES: usize = 16;
+
+/// The first bytes of a record.
+#[derive(Clone, Copy)]
+pub(super) struct Beginning {
+    bytes: [u8; SHOWN_BYTES],
+    length: usize,
+}
+
+impl Beginning {
+    pub(super) fn of(record: &Bytes) -> Self {
+        let mut bytes = [0; SHOWN_BYTES];
+        let length = record.len().min(SHOWN_BYTES);
+        bytes[..length].copy_from_slice(&record[..length]);
+        Self { bytes, length }
+    }
+}
+
+impl fmt::Display for Beginning {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.bytes[..self.length].escape_ascii().fmt(formatter)
+    }
+}
+
+/// Takes out what other programs have written to the state, counts it, and names the first one.
+pub(super) fn pass_foreign(entries: &mut Vec<StateEntry>, parts: &OwnerParts) {
+    let Some(first) = entries.iter().find(|entry| StateKey::is_foreign(&entry.key)) else { return };
+    let (partition, begins_with) = (first.partition.0, Beginning::of(&first.key));
+    let all = entries.len();
+    entries.retain(|entry| !StateKey::is_foreign(&entry.key));
+    let count = all - entries.len();
+    parts.metrics.records_unreadable.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
+    error!(
+        partition,
+        %begins_with,
+        count,
+        "skipping state records that no broker wrote: another program writes to the state topic"
+    );
+}
+
+/// Which of them were named.
+#[derive(Default)]
+pub(super) struct Unreadable {
+    named_at: Option<Instant>,
+    unnamed: u64,
+}
+
+impl PartitionRun {
+    /// Whether the queues go on behind a record that cannot be read. A record of a newer release waits for a broker that
+    /// can read it.
+    pub(super) fn may_pass(&self, offset: Offset, error: &FormatError, parts: &OwnerParts) -> bool {
+        offset < self.may_be_damaged_below || parts.log.is_shared() && !is_of_newer_release(error)
+    }
+
+    /// Counts and names a record that the queues pass over.
+    pub(super) fn name_unreadable(
+        &mut self,
+        offset: Offset,
+        reason: &dyn std::fmt::Display,
+        beginning: Option<Beginning>,
+        parts: &OwnerParts,
+    ) {
+        parts.metrics.records_unreadable.inc();
+        if self.unreadable.named_at.is_some_and(|at| at.elapsed() < NAMED_EVERY) {
+            self.unreadable.unnamed += 1;
+            return;
+        }
+        self.unreadable.named_at = Some(Instant::now());
+        error!(
+            partition = self.partition.0,
+            offset,
+            %reason,
+            begins_with = beginning.map(tracing::field::display),
+            unnamed = std::mem::take(&mut self.unreadable.unnamed),
+            "skipping an unreadable record: it is corrupt, or another program writes to the message log"
+        );
+    }
+}

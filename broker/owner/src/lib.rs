@@ -1,0 +1,11 @@
+//! Runs the partition groups that this broker owns: reads their logs, serves their queues and commits their state. The
+//! decisions are in `tidemill_core::owner`.
+
+mod fence_search;
+mod group;
+mod intent_search;
+pub mod metrics;
+pub mod parts;
+pub mod refused;
+pub mod service;
+pub mod stream_state;

@@ -1,0 +1,119 @@
+//! What the owner needs from the rest of the broker.
+
+use super::metrics::OwnerMetrics;
+use crate::stream_state::Home;
+use bytestring::ByteString;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::{DeadLetters, HostSide};
+use tidemill_cluster_api::{RouteExchange, Validity};
+use tidemill_core::attach::group::GroupPath;
+use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
+use tidemill_core::message::Message;
+use tidemill_core::owner::wills::WillPublished;
+use tidemill_core::packet::Will;
+use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
+use tidemill_core::queue::limits::QueueLimits;
+use tidemill_core::queue::pace::TokenBucket;
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::topic::{SharedFilter, TopicFilter};
+use tidemill_runtime::format::FormatGate;
+use tidemill_runtime::health::Troubles;
+use tidemill_store::Log;
+use tidemill_store::state::State;
+use tokio::sync::mpsc;
+
+/// What the owner asks and tells the rest of the broker. Calls must not block.
+pub trait Surroundings: Send + Sync + 'static {
+    /// Milliseconds since the Unix epoch. For deadlines only, never for order.
+    fn now_ms(&self) -> u64;
+    /// Members whose re-attach frames a new owner awaits before it lets new connections in. Empty on a broker without
+    /// peers.
+    fn awaited_members(&self) -> Vec<MemberId>;
+    /// Whether this incarnation of a member is dead, so that its connections are gone.
+    fn is_dead(&self, host: Incarnation) -> bool;
+
+    /// Whether deliveries can reach `host` now.
+    fn is_linked(&self, host: &Member) -> bool;
+    /// Reports that the group is served with a higher epoch than its lease has.
+    fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
+    /// Whether the client still has the right to publish its will.
+    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool;
+    /// Publishes a will as a client would. Nothing depends on whether the future is polled.
+    fn publish_will(
+        &self,
+        will: Message,
+        attempt: Option<IncomingPublish>,
+    ) -> BoxFuture<'static, WillPublished>;
+
+    /// Reports whether a shared subscription has a queue.
+    fn set_group_path(&self, target: SharedFilter, path: GroupPath);
+
+    /// Whether a new subscription to `filter` may get retained messages that outlive this broker. May return true where
+    /// the exact answer would take long.
+    fn may_get_retained(&self, filter: &TopicFilter) -> bool;
+    /// Reports that another owner has opened the group; this one has stopped serving it.
+    fn fenced(&self, group: PartitionGroup);
+}
+
+/// What queues may hold, and how fast they are served.
+#[derive(Debug, Clone)]
+pub struct QueueRules {
+    pub limits: QueueLimits,
+    /// The topic of dead letters; may contain `{clientId}`.
+    pub dead_letter_topic: Arc<str>,
+    /// How long a receiver may have a message before it is parked outside the log.
+    pub park_after: Duration,
+    /// Messages per second that one queue gets behind the head; `None` for as many as its receiver takes.
+    pub replay_per_queue: Option<u32>,
+    /// The same for all queues of this broker together.
+    pub replay_total: Option<Arc<Mutex<TokenBucket>>>,
+}
+
+impl Default for QueueRules {
+    /// No bounds; a message is parked after an hour.
+    fn default() -> Self {
+        Self {
+            limits: QueueLimits::NONE,
+            dead_letter_topic: "$dead/{clientId}".into(),
+            park_after: Duration::from_secs(3_600),
+            replay_per_queue: None,
+            replay_total: None,
+        }
+    }
+}
+
+/// What [`super::service::OwnerService`] works on.
+#[derive(Clone)]
+pub struct OwnerParts {
+    /// This broker.
+    pub member: Member,
+    /// Whether there can be other brokers.
+    pub has_peers: bool,
+    pub partitioning: Partitioning,
+    /// How often a partition's trim floor is computed when little is read.
+    pub trim_interval: Duration,
+    /// Most subscriptions of one persistent session.
+    pub subscriptions_max: usize,
+    pub queues: QueueRules,
+    /// Offsets in one block of the index, if the state keeps an index.
+    pub index_block_offsets: Offset,
+    pub log: Arc<dyn Log>,
+    /// The retained messages, if they are in a log that all brokers share.
+    pub retained: Option<Arc<dyn Log>>,
+    pub state: Arc<dyn State>,
+    pub hosts: Arc<dyn HostSide>,
+    pub dead_letters: Arc<dyn DeadLetters>,
+    /// Gets each group that is open, for the streams that are at home in it.
+    pub homes: mpsc::Sender<Home>,
+    /// The routers of all brokers, including this one.
+    pub route_exchange: Arc<dyn RouteExchange>,
+    pub surroundings: Arc<dyn Surroundings>,
+    pub validity: Arc<Validity>,
+    pub format: FormatGate,
+    pub metrics: OwnerMetrics,
+    /// Groups that are not served and partitions that are refused, with the reasons.
+    pub troubles: Arc<Troubles>,
+}

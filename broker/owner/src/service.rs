@@ -1,0 +1,236 @@
+//! The entry to the owner: passes requests to the task of their group, and returns the replies.
+
+use super::fence_search::FenceSearch;
+use super::group::{self, GroupHandle, ReplySender, Request};
+use super::intent_search::IntentSearch;
+use super::parts::OwnerParts;
+use super::refused::{Acceptance, RefusedPartition};
+use futures::future::{BoxFuture, join_all, try_join_all};
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::GroupCommand;
+use tidemill_cluster_api::OwnerSide;
+use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
+use tidemill_core::member::OwnerEpoch;
+use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// How long an answer to a host or an administrator may take. Changes of subscriptions also wait until their routes are
+/// known everywhere; that time is added.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+
+/// Serves the partition groups that this broker owns. Cheap to share.
+pub struct OwnerService {
+    parts: Arc<OwnerParts>,
+    intent_search: Arc<IntentSearch>,
+    fence_search: Arc<FenceSearch>,
+    groups: RwLock<BTreeMap<PartitionGroup, GroupHandle>>,
+}
+
+impl OwnerService {
+    /// Starts without any group.
+    #[must_use]
+    pub fn new(parts: OwnerParts) -> Arc<Self> {
+        let intent_search = Arc::new(IntentSearch::new(Arc::clone(&parts.log), parts.partitioning));
+        Arc::new(Self {
+            parts: Arc::new(parts),
+            intent_search,
+            fence_search: Arc::default(),
+            groups: RwLock::default(),
+        })
+    }
+
+    /// Starts and stops groups as told, until `commands` closes; then stops all. A group that ended by itself (fenced,
+    /// or this broker's membership is over) is gone until the next start.
+    ///
+    /// # Panics
+    ///
+    /// When the task of a group panicked: the process must end.
+    pub async fn run(self: Arc<Self>, mut commands: mpsc::Receiver<GroupCommand>) {
+        let mut tasks: JoinSet<PartitionGroup> = JoinSet::new();
+        let mut searching = std::pin::pin!(self.fence_search.run(&self.parts));
+        loop {
+            tokio::select! {
+                () = &mut searching => break,
+                command = commands.recv() => match command {
+                    Some(GroupCommand::Start { group, epoch }) => self.start(group, epoch, &mut tasks),
+                    Some(GroupCommand::Stop { group, stopped }) => self.stop(group, stopped),
+                    None => break,
+                },
+                Some(ended) = tasks.join_next() => self.end(ended),
+            }
+        }
+        for handle in std::mem::take(&mut *self.groups.write()).into_values() {
+            handle.stop(oneshot::channel().0);
+        }
+        while let Some(ended) = tasks.join_next().await {
+            self.end(ended);
+        }
+    }
+
+    fn start(&self, group: PartitionGroup, epoch: OwnerEpoch, tasks: &mut JoinSet<PartitionGroup>) {
+        let (handle, runner) = group::prepare(
+            Arc::clone(&self.parts),
+            Arc::clone(&self.intent_search),
+            Arc::clone(&self.fence_search),
+            group,
+            epoch,
+        );
+        // A group that is started again while it runs continues only under the new claim; fencing keeps the two apart.
+        let former = self.groups.write().insert(group, handle);
+        if let Some(former) = former {
+            former.stop(oneshot::channel().0);
+        }
+        tasks.spawn(async move {
+            runner.run().await;
+            group
+        });
+    }
+
+    fn stop(&self, group: PartitionGroup, stopped: oneshot::Sender<()>) {
+        let handle = self.groups.write().remove(&group);
+        match handle {
+            Some(handle) => handle.stop(stopped),
+            // Not served, so there is nothing to stop. The receiver may have been dropped.
+            None => drop(stopped.send(())),
+        }
+    }
+
+    fn end(&self, ended: Result<PartitionGroup, tokio::task::JoinError>) {
+        match ended {
+            Ok(group) => {
+                let mut groups = self.groups.write();
+                if groups.get(&group).is_some_and(GroupHandle::has_ended) {
+                    groups.remove(&group);
+                }
+            }
+            Err(error) => {
+                if let Ok(panic) = error.try_into_panic() {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+        }
+    }
+
+    /// The first persistent sessions that match `query`, of all groups that this broker owns, in the order of their
+    /// client ids.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] when a group does not serve its queues now, or not within 10 s.
+    pub async fn list_sessions(&self, query: SessionQuery) -> Result<Vec<SessionStanding>, OwnerError> {
+        self.list(query, Request::ListSessions, |session| &session.client_id).await
+    }
+
+    /// The same for shared subscriptions, in the order of their names.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::list_sessions`].
+    pub async fn list_groups(&self, query: SessionQuery) -> Result<Vec<GroupStanding>, OwnerError> {
+        self.list(query, Request::ListGroups, |group| &group.name).await
+    }
+
+    async fn list<T: Send + 'static>(
+        &self,
+        query: SessionQuery,
+        request: fn(SessionQuery, ReplySender<Vec<T>>) -> Request,
+        name: fn(&T) -> &str,
+    ) -> Result<Vec<T>, OwnerError> {
+        let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
+        let ask =
+            |handle| Self::ask_group(Some(handle), ANSWER_WAIT, |answer| request(query.clone(), answer));
+        let mut listed: Vec<T> =
+            try_join_all(handles.into_iter().map(ask)).await?.into_iter().flatten().collect();
+        listed.sort_unstable_by(|one, other| name(one).cmp(name(other)));
+        listed.truncate(query.limit);
+        Ok(listed)
+    }
+
+    /// The persistent session of `client_id`; `None` when it has none, or another broker owns it.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] when its group does not serve its queues now, or not within 10 s.
+    pub async fn show_session(&self, client_id: &str) -> Result<Option<SessionDetail>, OwnerError> {
+        let group = self.parts.partitioning.group_of_client(client_id);
+        let Some(handle) = self.handle(group) else { return Ok(None) };
+        let client_id = client_id.to_owned();
+        Self::ask_group(Some(handle), ANSWER_WAIT, |answer| Request::ShowSession(client_id, answer)).await
+    }
+
+    /// The partitions of this broker's groups whose queues are not served. Groups that do not answer now are left out.
+    pub async fn refused_partitions(&self) -> Vec<RefusedPartition> {
+        let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
+        let asked = handles
+            .into_iter()
+            .map(|handle| Self::ask_group(Some(handle), ANSWER_WAIT, Request::ListRefused));
+        let mut refused: Vec<_> = join_all(asked).await.into_iter().flatten().flatten().collect();
+        refused.sort_unstable_by_key(|refused| refused.partition);
+        refused
+    }
+
+    /// Serves a refused partition again, without what it lost.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] when this broker does not own its group, or the group is not open now.
+    pub async fn accept_loss(&self, partition: Partition) -> Result<Acceptance, OwnerError> {
+        let handle = self.handle(self.parts.partitioning.group_of(partition));
+        Self::ask_group(handle, ANSWER_WAIT, |answer| Request::AcceptLoss(partition, answer)).await
+    }
+
+    /// The groups that have been started and not stopped.
+    #[must_use]
+    pub fn started_groups(&self) -> Vec<PartitionGroup> {
+        self.groups.read().keys().copied().collect()
+    }
+
+    fn handle(&self, group: PartitionGroup) -> Option<GroupHandle> {
+        self.groups.read().get(&group).cloned()
+    }
+
+    fn wait_for(&self, request: &OwnerRequest) -> Duration {
+        let gate = request.waits_for_routes().then(|| self.parts.route_exchange.durable_gate());
+        gate.unwrap_or_default() + ANSWER_WAIT
+    }
+
+    fn ask_group<T: Send + 'static>(
+        handle: Option<GroupHandle>,
+        wait: Duration,
+        request: impl FnOnce(oneshot::Sender<Result<T, OwnerError>>) -> Request,
+    ) -> BoxFuture<'static, Result<T, OwnerError>> {
+        let (answer, answered) = oneshot::channel();
+        let request = request(answer);
+        Box::pin(async move {
+            let handle = handle.ok_or(OwnerError::Unavailable)?;
+            let asked = async {
+                handle.ask(request).await.map_err(|()| OwnerError::Unavailable)?;
+                answered.await.unwrap_or(Err(OwnerError::Unavailable))
+            };
+            timeout(wait, asked).await.unwrap_or(Err(OwnerError::Unavailable))
+        })
+    }
+}
+
+impl OwnerSide for OwnerService {
+    fn ask(
+        &self,
+        group: PartitionGroup,
+        request: OwnerRequest,
+    ) -> BoxFuture<'static, Result<OwnerReply, OwnerError>> {
+        let wait = self.wait_for(&request);
+        Self::ask_group(self.handle(group), wait, |answer| Request::OfHost(request, answer))
+    }
+
+    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
+        if let Some(handle) = self.handle(group) {
+            handle.tell(notice);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Small parts that all broker crates use. None of them knows about MQTT or about a particular store.
+
+pub mod admission;
+pub mod background;
+pub mod clock;
+pub mod data_directory;
+pub mod format;
+pub mod health;
+pub mod random;
+pub mod sockets;
+pub mod tick;

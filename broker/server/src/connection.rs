@@ -1,0 +1,396 @@
+//! One client's connection: a small task that sleeps until its socket is readable, its mailbox wakes it, or a SUBSCRIBE
+//! completes. The only work per message is `read -> decode -> session -> router`.
+
+mod arrival;
+mod authorization;
+mod closing;
+mod exactly_once;
+mod feeds;
+mod handshake;
+mod input;
+mod limiter;
+mod pace;
+mod packets;
+mod retained;
+mod services;
+mod shared;
+mod stall;
+mod subscriptions;
+mod sweep;
+mod threads;
+mod unfinished;
+
+pub use arrival::{Arrival, Entrance, Origin};
+pub use limiter::{Lobby, Place, Wait};
+pub use services::{OwnerHandle, ServiceParts, Services};
+pub use threads::{ConnectionThreads, default_count};
+
+use crate::access::LoginEnd;
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
+use crate::metrics::{ClosedBy, Visitor, reason_label};
+use crate::registry::Registered;
+use crate::router::{Publisher, RouteCache};
+use bytes::BytesMut;
+use bytestring::ByteString;
+use closing::{close, farewell};
+use exactly_once::ExactlyOnceWork;
+use feeds::Feeds;
+use futures::future::BoxFuture;
+use handshake::Connected;
+use input::Input;
+use retained::RetainedFeed;
+use std::future::poll_fn;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use subscriptions::SubscriptionWork;
+use tidemill_codec::Codec;
+use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
+use tidemill_core::packet::{Answer, PublishPacket, ReasonCode, reason_string};
+use tidemill_core::session::in_flight::InFlight;
+use tidemill_core::session::inbound::Inbound;
+use tidemill_core::session::pace::Pace;
+use tidemill_core::session::state::Subscriptions;
+
+use tokio::net::tcp::OwnedWriteHalf;
+
+/// How long the end of a connection may wait for its retained messages and for the outcome of its QoS 2 publishes; below the
+/// bound of a takeover.
+const SETTLE_WAIT: Duration = Duration::from_secs(4);
+/// Reads in one poll of the task; then other connections get their turn.
+const TURNS_PER_POLL: usize = 8;
+
+/// Serves one client from its first byte to its last. Runs on a connection thread. Once its mailbox is asked to close
+/// it ends by itself, whatever the client does.
+///
+/// Handshake and shutdown are boxed, so that their memory is freed and the task of an idle client holds one pointer.
+pub async fn serve(services: Arc<Services>, arrival: Box<Arrival>) {
+    let Some(mut connection) = Box::pin(arrival::begin(services, arrival)).await else { return };
+    let reason = connection.run().await;
+    Box::pin(connection.finish(reason)).await;
+}
+
+/// A client after its CONNACK.
+struct Connection {
+    services: Arc<Services>,
+    mailbox: Arc<Mailbox>,
+    writer: Arc<OwnedWriteHalf>,
+    input: Input,
+    codec: Codec,
+    registered: Arc<Registered>,
+    inbound: Inbound,
+    cache: RouteCache,
+    subscriptions: Subscriptions,
+    /// A PUBLISH that must wait: for an acknowledgement (3.x), the log, its rate or its right. Nothing is read meanwhile.
+    held: Option<Box<PublishPacket>>,
+    /// Completes when it can be tried again.
+    relief: Option<BoxFuture<'static, ()>>,
+    /// The request to the authorization service about a dead letter.
+    origin_answer: Option<Box<rights::OriginAnswer>>,
+    /// Present while a large packet is incomplete.
+    unfinished: Option<Box<unfinished::Entry>>,
+    /// Buffered bytes may hold a whole packet.
+    has_more: bool,
+    /// SUBSCRIBE and UNSUBSCRIBE under way.
+    work: SubscriptionWork,
+    /// Retained messages that follow a SUBACK.
+    retained: RetainedFeed,
+    /// Subscriptions to streams, which are not among `subscriptions`.
+    feeds: Feeds,
+    /// QoS 2 publishes that wait for the owner.
+    exactly_once: ExactlyOnceWork,
+    /// Finished deliveries, reported to the owner of the session's queue at the end of the turn.
+    done: DeliveriesDone,
+    /// It may be in shared subscriptions.
+    is_member: bool,
+    /// Why it ends, for the log and the reason string of DISCONNECT. Boxed to keep idle connections small.
+    words: Option<Box<ByteString>>,
+    /// As requested by CONNECT; DISCONNECT may change it.
+    session_expiry_secs: Option<u32>,
+    origin: Origin,
+    place: Place,
+    /// Its mailbox has a guard.
+    is_guarded: bool,
+    pace: Pace,
+    /// Everything that reached its socket before this monotonic time was handled. The time is taken before the read, because
+    /// the thread can stall at any point.
+    heard_us: u64,
+}
+
+impl Connection {
+    fn new(
+        services: Arc<Services>,
+        mailbox: Arc<Mailbox>,
+        writer: Arc<OwnedWriteHalf>,
+        input: Input,
+        connected: Connected,
+        origin: Origin,
+        place: Place,
+    ) -> Self {
+        let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
+        let has_more = input.has_rest();
+        let mut connection = Self {
+            inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
+                .with_payload_format(services.payload_format),
+            is_guarded: mailbox.with_guard(|_| ()).is_some(),
+            cache: RouteCache::new(Publisher::Connection(mailbox.id())),
+            subscriptions: Subscriptions::new(services.limits.subscriptions),
+            services,
+            mailbox,
+            writer,
+            input,
+            codec,
+            registered,
+            held: None,
+            relief: None,
+            origin_answer: None,
+            unfinished: None,
+            work: SubscriptionWork::default(),
+            retained: RetainedFeed::default(),
+            feeds: Feeds::default(),
+            has_more,
+            exactly_once: ExactlyOnceWork::resume(&resumed.incoming),
+            done: DeliveriesDone::default(),
+            is_member: false,
+            words: None,
+            session_expiry_secs: None,
+            origin,
+            place,
+            pace: Pace::default(),
+            heard_us: began_us,
+        };
+        connection.forget_feeds(&grant.discarded);
+        connection.resume_feeds(&mut grant.subscriptions);
+        connection.rejoin(&grant.subscriptions);
+        let gate = connection.restore(grant.subscriptions);
+        connection.restore_retained(resumed.retained, gate);
+        connection.begin_shared();
+        connection
+    }
+
+    /// Serves the client until the connection is to end.
+    async fn run(&mut self) -> CloseReason {
+        self.services.metrics.connection_opened();
+        let swept = sweep::watch(&self.mailbox);
+        tracing::debug!(client_id = %self.registered.request.client_id, "client connected");
+        let reason = poll_fn(|context| self.poll(context)).await;
+        drop(swept);
+        reason
+    }
+
+    /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
+    async fn finish(mut self: Box<Self>, reason: CloseReason) {
+        self.mailbox.close(reason);
+        self.drop_unfinished();
+        let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
+        // The next connection must not get again what this one has acknowledged.
+        self.end_feeds(reason);
+        let _ = tokio::time::timeout_at(deadline, poll_fn(|context| self.feeds.poll_ended(context))).await;
+        if self.registered.is_persistent() {
+            let settled = poll_fn(|context| {
+                self.poll_exactly_once(context);
+                self.mailbox.poll_settled(context)
+            });
+            let _ = tokio::time::timeout_at(deadline, settled).await;
+        }
+        // The will must not overtake them.
+        if let Some(routed) = self.services.router.routed(&self.cache) {
+            let _ = tokio::time::timeout_at(deadline, routed).await;
+        }
+        self.end(reason);
+        let words = self.words.take().filter(|_| self.mailbox.closing() == Some(reason)).map(|words| *words);
+        let words = words.or_else(|| Some(self.login_end()?.to_string().into()));
+        self.report_end(reason, words.clone());
+        let farewell = self.mailbox.closing().and_then(|reason| farewell(reason, words));
+        let Self { services, mailbox, writer, input, place: _until_closed, .. } = *self;
+        close(&services, &mailbox, writer, input, farewell).await;
+    }
+
+    fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
+        let (kind, usual) = match reason {
+            CloseReason::ClientDisconnect(_) => return,
+            CloseReason::ConnectionLost => {
+                ("connection_lost", Some("the connection closed without DISCONNECT".into()))
+            }
+            CloseReason::Broker(code) => (reason_label(code), reason_string(Answer::Disconnect, code)),
+        };
+        let request = &self.registered.request;
+        let visitor = Visitor {
+            client_id: Some(&request.client_id),
+            user: request.user.as_deref(),
+            ..self.origin.visitor()
+        };
+        self.services.metrics.doors().closed(visitor, kind, &words.or(usual).unwrap_or_default());
+    }
+
+    /// Stops deliveries and publishes, and reports the detach to the owner. Only then may a newer
+    /// connection of this client go on.
+    fn end(&mut self, reason: CloseReason) {
+        let client_id = self.registered.request.client_id.clone();
+        tracing::debug!(%client_id, ?reason, "client disconnected");
+        self.services.metrics.connection_closed(match reason {
+            CloseReason::ConnectionLost => ClosedBy::Network,
+            CloseReason::ClientDisconnect(_) => ClosedBy::Client,
+            CloseReason::Broker(_) => ClosedBy::Broker,
+        });
+        self.forget_subscriptions();
+        self.end_shared();
+        let will = self.will_outcome(reason);
+        let in_flight = self.registered.is_persistent().then(|| {
+            Box::new(InFlight { retained: self.retained.take_due(), ..self.mailbox.take_in_flight() })
+        });
+        let connection = self.registered.first;
+        // The next CONNECT can reach the owner before this does, and must not find a session that has ended.
+        let has_ended = self.expiry_secs() == 0 && !matches!(reason, CloseReason::Broker(_));
+        let session_expiry_secs = self.session_expiry_secs.or(has_ended.then_some(0));
+        let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
+        self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
+        self.services.registry.end(&self.registered);
+    }
+
+    /// The owner publishes the will, unless the client disconnected normally or has lost all rights.
+    fn will_outcome(&self, reason: CloseReason) -> WillOutcome {
+        if self.registered.request.will.is_none() {
+            WillOutcome::Absent
+        } else if reason == CloseReason::ClientDisconnect(ReasonCode::SUCCESS)
+            || self.login_end().is_some_and(LoginEnd::is_for_good)
+            || self.has_lost_will()
+        {
+            WillOutcome::Over
+        } else if reason.is_brokers_own() {
+            WillOutcome::DueUnlessBack
+        } else {
+            WillOutcome::Due
+        }
+    }
+
+    /// Seconds that the session outlives this connection, as CONNECT and DISCONNECT asked for.
+    fn expiry_secs(&self) -> u32 {
+        self.session_expiry_secs.unwrap_or(self.registered.request.lifetime.expiry_secs())
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
+        for _ in 0..TURNS_PER_POLL {
+            let state = self.mailbox.poll_state(context);
+            if let Some(reason) = state.closing {
+                return Poll::Ready(reason);
+            }
+            if state.must_flush {
+                self.mailbox.flush();
+            }
+            if state.is_blocked && self.writer.as_ref().as_ref().poll_write_ready(context).is_ready() {
+                self.mailbox.handle_writable();
+                continue;
+            }
+            self.poll_origin(context, state.has_undecided);
+            self.poll_work(context);
+            self.poll_exactly_once(context);
+            self.poll_retained(context);
+            self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);
+            self.poll_feeds(context);
+            // A client that does not read its answers gets no further ones, but its keep alive continues.
+            if state.is_crowded {
+                return Poll::Pending;
+            }
+            if self.is_paused(context) {
+                self.mailbox.handle_paused();
+                return Poll::Pending;
+            }
+            match self.poll_turn(context) {
+                Poll::Ready(ControlFlow::Continue(())) => {}
+                Poll::Ready(ControlFlow::Break(reason)) => return Poll::Ready(reason),
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Whether nothing may be read at the moment. Whatever ends the pause wakes the task.
+    fn is_paused(&mut self, context: &mut Context<'_>) -> bool {
+        if self.work.is_full() {
+            return true;
+        }
+        if self.held.is_none() {
+            return false;
+        }
+        if let Some(relief) = &mut self.relief {
+            if relief.as_mut().poll(context).is_pending() {
+                return true;
+            }
+            self.relief = None;
+            if self.mailbox.closing().is_some() {
+                return true;
+            }
+        }
+        !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
+    }
+
+    /// One turn: handles buffered packets, or reads once if there are none, then writes to every mailbox that got
+    /// something.
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<CloseReason>> {
+        let heard_us =
+            if self.has_more { self.heard_us } else { self.heard_us.max(stall::last_running_us()) };
+        let (mut buffer, count) = if self.has_more {
+            (self.input.take_rest(), 0)
+        } else {
+            match self.input.poll_read(context) {
+                Poll::Ready(Ok(read)) => read,
+                Poll::Ready(Err(error)) => {
+                    self.words = error.get_ref().map(|cause| Box::new(cause.to_string().into()));
+                    return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));
+                }
+                Poll::Pending => return Poll::Pending,
+            }
+        };
+        // A broker that wakes up after its lease must not publish what lies in its sockets: the clients have gone on elsewhere.
+        if !self.services.validity.is_valid() {
+            return Poll::Ready(ControlFlow::Break(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN)));
+        }
+        let mut batch = WriteBatch::begin(&self.services.metrics);
+        batch.count_read(count);
+        self.mailbox.handle_received(batch.now_us() / 1_000);
+        let outcome = self.handle_input(&mut buffer, &mut batch);
+        self.input.put_back(buffer);
+        self.count_unfinished();
+        if !self.has_more && self.input.is_drained() {
+            self.heard_us = heard_us;
+        }
+        self.report_acked();
+        // Messages that wait for a new member of a shared subscription follow its SUBACK.
+        if !self.work.is_under_way() {
+            self.drain_shared(&mut batch);
+        }
+        match outcome {
+            ControlFlow::Continue(()) => batch.finish_with_round(),
+            // Nothing of this connection must wait for a later turn.
+            ControlFlow::Break(_) => batch.finish(),
+        }
+        Poll::Ready(outcome)
+    }
+
+    fn handle_input(&mut self, buffer: &mut BytesMut, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
+        if let Some(held) = self.held.take() {
+            self.handle_publish(*held, batch)?;
+        }
+        self.has_more = true;
+        while self.held.is_none() && !self.work.is_full() {
+            match self.codec.decode(buffer) {
+                Ok(Some(packet)) => {
+                    batch.count_packet();
+                    self.handle_packet(packet, batch)?;
+                }
+                Ok(None) => {
+                    self.has_more = false;
+                    break;
+                }
+                Err(error) => {
+                    self.words = Some(Box::new(error.to_string().into()));
+                    return ControlFlow::Break(CloseReason::Broker(error.reason()));
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,208 @@
+//! Handles the packets of a connected client.
+
+use super::{Connection, stall};
+use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
+use crate::router::PublishDone;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use tidemill_contract::topics::RECORD_OVERHEAD_BYTES;
+use tidemill_core::attach::OwnerNotice;
+use tidemill_core::message::Message;
+use tidemill_core::packet::{Ack, AckKind, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode};
+use tidemill_runtime::clock::unix_ms;
+
+use tidemill_core::session::ack_window::Opened;
+use tidemill_core::session::delivery::AckError;
+use tidemill_core::session::inbound::PublishRefusal;
+
+/// The most that a record adds to its message and its publisher.
+const RECORD_FIELDS_BYTES: usize = 1_024;
+
+impl Connection {
+    pub(super) fn handle_packet(
+        &mut self,
+        packet: Packet,
+        batch: &mut WriteBatch,
+    ) -> ControlFlow<CloseReason> {
+        match packet {
+            Packet::Publish(publish) => self.handle_publish(publish, batch),
+            Packet::Ack(ack) => self.handle_ack(&ack, batch),
+            Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
+                self.begin_work(packet, batch);
+                ControlFlow::Continue(())
+            }
+            Packet::PingReq => {
+                self.mailbox.send(&Packet::PingResp, batch);
+                ControlFlow::Continue(())
+            }
+            Packet::Disconnect(disconnect) => ControlFlow::Break(self.handle_disconnect(&disconnect)),
+            // Extended authentication was refused at CONNECT; the others are sent only by brokers, or only as the first
+            // packet.
+            Packet::Auth(_)
+            | Packet::Connect(_)
+            | Packet::ConnAck(_)
+            | Packet::SubAck(_)
+            | Packet::UnsubAck(_)
+            | Packet::PingResp => ControlFlow::Break(CloseReason::Broker(ReasonCode::PROTOCOL_ERROR)),
+        }
+    }
+
+    /// Handles a PUBLISH: holds it if it must wait, opens its ticket, has the session check it, and routes it.
+    pub(super) fn handle_publish(
+        &mut self,
+        publish: PublishPacket,
+        batch: &mut WriteBatch,
+    ) -> ControlFlow<CloseReason> {
+        if self.must_wait(&publish) || self.must_hold_back(&publish, batch.now_us()) {
+            self.held = Some(Box::new(publish));
+            return ControlFlow::Continue(());
+        }
+        batch.count_received(publish.qos, publish.payload.len());
+        let packet_id = publish.packet_id;
+        let opened = packet_id.map(|id| self.mailbox.open_ticket(id, publish.qos, batch));
+        // A repeated PUBLISH sets a topic alias like any other.
+        let message = match self.message_of(publish, batch) {
+            // Where it cannot be told, it is dropped: a client that was closed would repeat it for ever.
+            Ok(message) if !self.may_publish(&message) => match opened {
+                None => return ControlFlow::Continue(()),
+                Some(_) if self.registered.request.version.is_v5() => Err(ReasonCode::NOT_AUTHORIZED),
+                Some(_) => Err(ReasonCode::SUCCESS),
+            },
+            // The log would refuse it; checked before anybody receives it.
+            Ok(message) if self.is_too_large(&message) => {
+                return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
+            }
+            Ok(message) => Ok(Arc::new(message)),
+            Err(PublishRefusal::Answer(reason)) => Err(reason),
+            Err(PublishRefusal::Close(reason)) => {
+                return ControlFlow::Break(CloseReason::Broker(reason));
+            }
+        };
+        match (message, opened) {
+            (Ok(message), None) => {
+                self.services.router.publish(&message, &mut self.cache, PublishDone::Nobody, batch);
+            }
+            (Ok(message), Some(Opened::New(ticket))) if self.is_stored_first(&message) => {
+                // A packet that has a ticket has a packet id.
+                self.publish_stored(packet_id.unwrap_or(PacketId::MIN), ticket, message);
+            }
+            (Ok(message), Some(Opened::New(ticket))) => {
+                let done = PublishDone::Ticket(&self.mailbox, ticket);
+                self.services.router.publish(&message, &mut self.cache, done, batch);
+            }
+            (Ok(message), Some(Opened::Again(ticket, stored))) => {
+                self.publish_again(packet_id.unwrap_or(PacketId::MIN), &stored, ticket, message, batch);
+            }
+            (Err(reason), Some(Opened::New(ticket) | Opened::Again(ticket, _))) => {
+                self.mailbox.complete(ticket, reason, batch);
+            }
+            (_, Some(Opened::InUse(ticket))) => {
+                self.mailbox.complete(ticket, ReasonCode::PACKET_IDENTIFIER_IN_USE, batch);
+            }
+            (_, Some(Opened::Repeated)) => {}
+            (_, Some(Opened::Full)) => {
+                return ControlFlow::Break(CloseReason::Broker(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED));
+            }
+            (Err(reason), None) => return ControlFlow::Break(CloseReason::Broker(reason)),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn message_of(&mut self, publish: PublishPacket, batch: &WriteBatch) -> Result<Message, PublishRefusal> {
+        let can_be_overtaken = publish.retain && self.services.router.is_in_cluster();
+        // Both clocks are read now, because the thread can have stalled since the batch began.
+        let publish_time_ms = if can_be_overtaken {
+            unix_ms().saturating_sub(stall::age_ms(self.heard_us, monotonic_us()))
+        } else {
+            batch.now_ms()
+        };
+        let publisher = &self.registered.request.client_id;
+        let message = self.inbound.handle_publish(publish, publisher, publish_time_ms)?;
+        if self.services.refuses_topic(message.topic.as_str()) {
+            return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
+        }
+        Ok(message)
+    }
+
+    /// Whether the record of a message is larger than a log takes: with a topic by alias and a long client id it can be
+    /// much larger than its packet.
+    fn is_too_large(&self, message: &Message) -> bool {
+        let record_bytes = message.bytes() + message.publisher.len() + RECORD_FIELDS_BYTES;
+        record_bytes as u64 > u64::from(self.services.packet_bytes_max) + u64::from(RECORD_OVERHEAD_BYTES)
+    }
+
+    /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those
+    /// that need a congested log, store, stream or peer wait for it; a retained message at any QoS.
+    fn must_wait(&mut self, publish: &PublishPacket) -> bool {
+        let router = &self.services.router;
+        if let Some(relief) = router.retained_relief(publish.retain, &self.cache) {
+            self.relief = Some(relief);
+            return true;
+        }
+        if let Some(relief) =
+            router.stream_relief(publish.qos, || self.inbound.resolve_topic(publish).ok(), &mut self.cache)
+        {
+            self.relief = Some(relief);
+            return true;
+        }
+        if publish.qos == QoS::AtMostOnce {
+            return false;
+        }
+        if router.log().is_congested()
+            && let Ok(topic) = self.inbound.resolve_topic(publish)
+            && router.needs_log(&topic, &mut self.cache)
+        {
+            self.relief = Some(router.log().relieved());
+            return true;
+        }
+        if let Some(relief) = router.peer_relief(|| self.inbound.resolve_topic(publish).ok(), &mut self.cache)
+        {
+            self.relief = Some(relief);
+            return true;
+        }
+        !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
+    }
+
+    /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.
+    fn must_hold_back(&mut self, publish: &PublishPacket, now_us: u64) -> bool {
+        self.relief = self.rights_relief(publish).or_else(|| self.pace_relief(publish, now_us));
+        self.relief.is_some()
+    }
+
+    fn handle_ack(&mut self, ack: &Ack, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
+        if ack.kind == AckKind::PubRel && self.release_stored(ack.packet_id) {
+            return ControlFlow::Continue(());
+        }
+        let Err(error) = self.mailbox.handle_ack(ack, batch, &mut self.done) else {
+            if ack.kind == AckKind::PubAck {
+                self.feeds.handle_puback(ack.packet_id);
+            }
+            return ControlFlow::Continue(());
+        };
+        self.services.metrics.count_unknown_ack();
+        match error {
+            AckError::Unknown(_) => ControlFlow::Continue(()),
+            AckError::OutOfStep(_) => ControlFlow::Break(CloseReason::Broker(ReasonCode::PROTOCOL_ERROR)),
+        }
+    }
+
+    fn handle_disconnect(&mut self, disconnect: &Disconnect) -> CloseReason {
+        if let Some(expiry_secs) = disconnect.session_expiry_secs {
+            if expiry_secs > 0 && self.registered.request.lifetime.expiry_secs() == 0 {
+                return CloseReason::Broker(ReasonCode::PROTOCOL_ERROR);
+            }
+            self.session_expiry_secs = Some(expiry_secs.min(self.services.max_expiry_secs));
+        }
+        // Any other reason than a normal end asks for the will (MQTT 5.0 section 3.14.4).
+        CloseReason::ClientDisconnect(disconnect.reason)
+    }
+
+    /// Reports to the owner what the client has acknowledged, once per turn.
+    pub(super) fn report_acked(&mut self) {
+        if !self.done.is_empty()
+            && let Some(acked) = self.registered.acked(std::mem::take(&mut self.done))
+        {
+            self.services.owner.tell(self.registered.group, OwnerNotice::Acked(acked));
+        }
+    }
+}

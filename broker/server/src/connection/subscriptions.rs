@@ -1,0 +1,376 @@
+//! SUBSCRIBE and UNSUBSCRIBE: one after the other, in the background of the connection, so that the client's other
+//! packets do not wait until all brokers know the new routes.
+
+mod live;
+mod planned;
+
+use super::Connection;
+use super::authorization::Refusals;
+use super::feeds::Opening;
+use super::retained::CatchingUp;
+use super::shared::Joining;
+use crate::mailbox::{CloseReason, WriteBatch};
+use crate::router::RetainedRequest;
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture, join};
+use planned::Planned;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tidemill_cluster_api::OwnerSideExt;
+use tidemill_core::attach::{
+    OwnerError, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
+};
+use tidemill_core::packet::{
+    Answer, Packet, PacketId, QoS, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe,
+};
+use tidemill_core::topic::SubscriptionTarget;
+use tokio::time::timeout;
+
+/// SUBSCRIBE and UNSUBSCRIBE packets that wait for the one before them; at the bound the socket is not read.
+const WAITING_MAX: usize = 16;
+
+/// What is under way, and what waits for it.
+#[derive(Default)]
+pub(super) struct SubscriptionWork(Option<Box<Work>>);
+
+struct Work {
+    stage: Stage,
+    waiting: VecDeque<Packet>,
+}
+
+enum Stage {
+    /// The owners of streams fix where their subscriptions begin.
+    Opening(Opening, Planned<StoredSubscription>),
+    /// The service for rights is asked.
+    Judging(BoxFuture<'static, Refusals>, Planned<StoredSubscription>),
+    /// The owners of shared subscriptions take the client in.
+    Joining(Joining, Planned<StoredSubscription>),
+    /// The owner of a persistent session stores subscriptions.
+    Subscribing(
+        BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>,
+        Planned<StoredSubscription>,
+        Lowered,
+    ),
+    /// The owner of a persistent session ends subscriptions.
+    Unsubscribing(BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>, Planned<SubscriptionTarget>),
+    /// Peers learn the live routes; then the answer leaves, and retained messages follow it.
+    Gate(BoxFuture<'static, Option<CatchingUp>>, Packet, Vec<RetainedRequest>),
+}
+
+/// Subscriptions that a SUBSCRIBE lowers to QoS 0, as they were before. They are served from memory before the owner
+/// ends the durable ones, so that no message is lost in between (MQTT-3.8.4-4).
+struct Lowered(Vec<StoredSubscription>);
+
+impl SubscriptionWork {
+    pub(super) fn is_under_way(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.0.as_ref().is_some_and(|work| work.waiting.len() >= WAITING_MAX)
+    }
+}
+
+impl Connection {
+    /// Restores the subscriptions of a resumed session: what it gets at QoS 0 is served from memory again. The future
+    /// completes when the peers know.
+    pub(super) fn restore(&mut self, stored: Vec<StoredSubscription>) -> BoxFuture<'static, ()> {
+        let live = self.take_subscriptions(stored);
+        self.services.router.subscribe_live(&self.mailbox, live)
+    }
+
+    pub(super) fn begin_work(&mut self, packet: Packet, batch: &mut WriteBatch) {
+        if let Some(work) = &mut self.work.0 {
+            work.waiting.push_back(packet);
+            return;
+        }
+        if let Some(stage) = self.stage_of(packet, batch) {
+            self.work.0 = Some(Box::new(Work { stage, waiting: VecDeque::new() }));
+        }
+    }
+
+    /// Continues with the packets under way, as far as possible without waiting.
+    pub(super) fn poll_work(&mut self, context: &mut Context<'_>) {
+        if self.work.0.is_none() {
+            return;
+        }
+        let mut batch = WriteBatch::begin(&self.services.metrics);
+        // Ends: each round takes a packet away or waits.
+        while let Some(mut work) = self.work.0.take() {
+            let Poll::Ready(next) = self.poll_stage(&mut work.stage, context, &mut batch) else {
+                self.work.0 = Some(work);
+                break;
+            };
+            self.advance(work, next, &mut batch);
+        }
+        batch.finish();
+    }
+
+    fn poll_stage(
+        &mut self,
+        stage: &mut Stage,
+        context: &mut Context<'_>,
+        batch: &mut WriteBatch,
+    ) -> Poll<Option<Stage>> {
+        Poll::Ready(match stage {
+            Stage::Opening(opening, planned) => {
+                // A consumer that is being deleted may be the one to be made.
+                ready!(self.feeds.poll_ended(context));
+                let refusals = self.feeds.handle_opened(ready!(opening.as_mut().poll(context)));
+                self.check_rights(planned.without(&refusals), batch)
+            }
+            Stage::Judging(refusals, planned) => {
+                self.join(planned.without(&ready!(refusals.as_mut().poll(context))), batch)
+            }
+            Stage::Joining(owners, planned) => {
+                let planned = planned.without(&ready!(owners.as_mut().poll(context)));
+                self.subscribe(planned, batch)
+            }
+            Stage::Subscribing(owner, planned, lowered) => {
+                self.subscribed(ready!(owner.as_mut().poll(context)), planned, lowered)
+            }
+            Stage::Unsubscribing(owner, planned) => {
+                self.unsubscribed(ready!(owner.as_mut().poll(context)), planned)
+            }
+            Stage::Gate(gate, answer, retained) => {
+                if matches!(answer, Packet::UnsubAck(_)) {
+                    ready!(self.feeds.poll_ended(context));
+                }
+                let behind = ready!(gate.as_mut().poll(context));
+                self.mailbox.send(answer, batch);
+                self.feeds.start_opened();
+                retained.drain(..).for_each(|request| self.retained.begin(request));
+                if let Some(behind) = behind {
+                    self.retained.wait_for(behind);
+                }
+                // Messages that waited for a member follow its SUBACK.
+                self.drain_shared(batch);
+                self.confirm_joins();
+                None
+            }
+        })
+    }
+
+    /// The next stage of the packet under way, or else the first stage of the next packet that has one.
+    fn advance(&mut self, mut work: Box<Work>, next: Option<Stage>, batch: &mut WriteBatch) {
+        let mut next = next;
+        while next.is_none() {
+            let Some(packet) = work.waiting.pop_front() else { return };
+            next = self.stage_of(packet, batch);
+        }
+        if let Some(stage) = next {
+            work.stage = stage;
+            self.work.0 = Some(work);
+        }
+    }
+
+    fn stage_of(&mut self, packet: Packet, batch: &mut WriteBatch) -> Option<Stage> {
+        match packet {
+            Packet::Subscribe(subscribe) => self.begin_subscribe(&subscribe, batch),
+            Packet::Unsubscribe(unsubscribe) => self.begin_unsubscribe(&unsubscribe, batch),
+            Packet::Connect(_)
+            | Packet::ConnAck(_)
+            | Packet::Publish(_)
+            | Packet::Ack(_)
+            | Packet::SubAck(_)
+            | Packet::UnsubAck(_)
+            | Packet::PingReq
+            | Packet::PingResp
+            | Packet::Disconnect(_)
+            | Packet::Auth(_) => None,
+        }
+    }
+
+    fn begin_subscribe(&mut self, subscribe: &Subscribe, batch: &mut WriteBatch) -> Option<Stage> {
+        let mut planned = self.plan(subscribe);
+        match self.open_feeds(planned.entries.iter_mut().flatten(), subscribe) {
+            Some(opening) => Some(Stage::Opening(opening, planned)),
+            None => self.check_rights(planned, batch),
+        }
+    }
+
+    /// The entries that continue, but for streams.
+    fn topics_of(&self, planned: &Planned<StoredSubscription>) -> Vec<StoredSubscription> {
+        planned.newest().into_iter().filter(|entry| !self.feeds.is_opened(&entry.target)).collect()
+    }
+
+    fn build_suback(&mut self, packet_id: PacketId, reasons: Vec<ReasonCode>) -> SubAck {
+        SubAck { packet_id, reasons, reason_string: self.feeds.take_words() }
+    }
+
+    fn check_rights(
+        &mut self,
+        planned: Planned<StoredSubscription>,
+        batch: &mut WriteBatch,
+    ) -> Option<Stage> {
+        if !self.is_guarded {
+            return self.join(planned, batch);
+        }
+        let mut judging = self.judge(self.topics_of(&planned));
+        match (&mut judging).now_or_never() {
+            Some(refusals) => self.join(planned.without(&refusals), batch),
+            None => Some(Stage::Judging(judging, planned)),
+        }
+    }
+
+    fn join(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
+        match self.ask_groups(&self.topics_of(&planned)) {
+            Some(joining) => Some(Stage::Joining(joining, planned)),
+            None => self.subscribe(planned, batch),
+        }
+    }
+
+    fn subscribe(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
+        let accepted = planned.newest();
+        if accepted.is_empty() {
+            let answer = self.build_suback(planned.packet_id, planned.reasons([]));
+            self.mailbox.send(&Packet::SubAck(answer), batch);
+            self.confirm_joins();
+            return None;
+        }
+        if self.registered.is_persistent() {
+            let request = SubscribeRequest {
+                client_id: self.registered.request.client_id.clone(),
+                connection: self.registered.first,
+                subscriptions: accepted,
+            };
+            let (gate, lowered) = self.lower(&request.subscriptions);
+            let (owner, group) = (self.services.owner.clone(), self.registered.group);
+            let asked = async move {
+                gate.await;
+                owner.call(group, request).await
+            };
+            return Some(Stage::Subscribing(asked.boxed(), planned, lowered));
+        }
+        let reasons = planned.granted_reasons(|_| None);
+        let answer = self.build_suback(planned.packet_id, reasons);
+        Some(self.serve_live(accepted, answer))
+    }
+
+    /// Adds live receivers. The SUBACK leaves when all peers know of them; at once if there are none.
+    fn serve_live(&mut self, mut accepted: Vec<StoredSubscription>, answer: SubAck) -> Stage {
+        for stream in self.feeds.take_accepted(&mut accepted) {
+            // It was an ordinary subscription while there was no such stream.
+            if self.subscriptions.contains(&stream.target) {
+                self.drop_subscription(&stream.target);
+            }
+        }
+        let live = self.take_subscriptions(accepted);
+        let retained: Vec<_> =
+            live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
+        let gate = self.services.router.subscribe_live(&self.mailbox, live);
+        let groups =
+            self.is_member.then(|| self.services.router.announce_groups(self.subscriptions.shared()));
+        let router = self
+            .needs_copy(retained.iter().map(|request| &request.filter))
+            .then(|| Arc::clone(&self.services.router));
+        let gate = async move {
+            join(gate, OptionFuture::from(groups)).await;
+            // What is retained from now on finds the routes.
+            let router = router?;
+            let mut behind = router.catch_up_retained();
+            timeout(router.retained_patience(), &mut behind).await.is_err().then_some(behind)
+        };
+        Stage::Gate(gate.boxed(), Packet::SubAck(answer), retained)
+    }
+
+    /// Serves what is lowered to QoS 0 from memory. The future completes when all peers know of it.
+    fn lower(&mut self, accepted: &[StoredSubscription]) -> (BoxFuture<'static, ()>, Lowered) {
+        let mut lowered = Vec::new();
+        let mut live = Vec::new();
+        for entry in accepted.iter().filter(|entry| entry.options.qos == QoS::AtMostOnce) {
+            let SubscriptionTarget::Filter(filter) = &entry.target else { continue };
+            let former = self.subscriptions.get(filter);
+            if let Some(former) = former.filter(|former| former.options.qos > QoS::AtMostOnce) {
+                lowered.push(former);
+                live.extend(self.take_subscriptions(vec![entry.clone()]));
+            }
+        }
+        if live.is_empty() {
+            return (futures::future::ready(()).boxed(), Lowered(lowered));
+        }
+        (self.services.router.subscribe_live(&self.mailbox, live), Lowered(lowered))
+    }
+
+    /// Restores the subscriptions that the owner did not lower: they keep their queue.
+    fn raise_again(&mut self, Lowered(former): &Lowered, accepted: &[StoredSubscription]) {
+        let is_kept = |former: &&StoredSubscription| accepted.iter().all(|new| new.target != former.target);
+        let kept: Vec<_> = former.iter().filter(is_kept).cloned().collect();
+        if !kept.is_empty() {
+            drop(self.restore(kept));
+        }
+    }
+
+    fn subscribed(
+        &mut self,
+        answer: Result<SubscriptionReasons, OwnerError>,
+        planned: &Planned<StoredSubscription>,
+        lowered: &Lowered,
+    ) -> Option<Stage> {
+        let asked = planned.newest();
+        let mut answers = self.answers(answer, asked.len()).into_iter();
+        let failures: BTreeMap<SubscriptionTarget, Option<ReasonCode>> = asked
+            .iter()
+            .map(|entry| {
+                let reason = answers.next().unwrap_or(ReasonCode::UNSPECIFIED_ERROR);
+                (entry.target.clone(), reason.is_failure().then_some(reason))
+            })
+            .collect();
+        let failure = |target: &SubscriptionTarget| failures.get(target).copied().flatten();
+        let reasons = planned.granted_reasons(failure);
+        let accepted: Vec<_> = asked.into_iter().filter(|entry| failure(&entry.target).is_none()).collect();
+        self.raise_again(lowered, &accepted);
+        let answer = self.build_suback(planned.packet_id, reasons);
+        Some(self.serve_live(accepted, answer))
+    }
+
+    fn begin_unsubscribe(&mut self, unsubscribe: &Unsubscribe, batch: &mut WriteBatch) -> Option<Stage> {
+        let plan = |text| SubscriptionTarget::parse(text).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID);
+        let entries: Vec<_> = unsubscribe.filters.iter().map(plan).collect();
+        let planned = Planned { packet_id: unsubscribe.packet_id, entries };
+        let targets: Vec<_> =
+            planned.entries.iter().filter_map(|entry| entry.as_ref().ok().cloned()).collect();
+        if self.registered.is_persistent() && !targets.is_empty() {
+            let request = UnsubscribeRequest {
+                client_id: self.registered.request.client_id.clone(),
+                connection: self.registered.first,
+                targets,
+            };
+            let asked = self.services.owner.call(self.registered.group, request);
+            return Some(Stage::Unsubscribing(asked, planned));
+        }
+        let reasons = targets.iter().map(|target| self.drop_subscription(target)).collect::<Vec<_>>();
+        let reasons = planned.reasons(reasons);
+        let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
+        if self.feeds.is_ending() {
+            return Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()));
+        }
+        self.mailbox.send(&answer, batch);
+        None
+    }
+
+    fn unsubscribed(
+        &mut self,
+        answer: Result<SubscriptionReasons, OwnerError>,
+        planned: &Planned<SubscriptionTarget>,
+    ) -> Option<Stage> {
+        let reasons = planned.reasons(self.answers(answer, planned.entries.len()));
+        for (entry, reason) in planned.entries.iter().zip(&reasons) {
+            if let (Ok(target), false) = (entry, reason.is_failure()) {
+                self.drop_subscription(target);
+            }
+        }
+        let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
+        Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()))
+    }
+
+    fn answers(&self, answer: Result<SubscriptionReasons, OwnerError>, count: usize) -> SubscriptionReasons {
+        answer.unwrap_or_else(|error| {
+            if error == OwnerError::TakenOver {
+                self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
+            }
+            vec![error.reason(Answer::SubAck); count]
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! Accepts clients. The accept loop never waits for one of them: a socket goes to a connection thread, if need be by way of
+//! the background threads, which read a PROXY header and shake hands for TLS and WebSocket.
+
+mod acceptor;
+pub mod proxy;
+mod tls;
+pub mod upgrade;
+
+pub use acceptor::Door;
+
+use crate::connection::{Arrival, ConnectionThreads, Lobby, serve};
+use futures::future::join_all;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::config;
+use tidemill_runtime::background::Background;
+use tidemill_runtime::sockets;
+use tidemill_streams::http::StreamApi;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// Pause after a failed accept (no file descriptors left), so that the loop does not spin.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const HANDSHAKE_THREADS_MAX: usize = 8;
+
+/// A listener cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("listener '{name}' cannot listen on {address}")]
+pub struct BindError {
+    pub name: String,
+    pub address: String,
+    /// Often another process uses the port.
+    #[source]
+    pub source: io::Error,
+}
+
+#[derive(Debug)]
+pub struct Listener {
+    /// Two for `localhost`.
+    sockets: Vec<TcpListener>,
+    address: SocketAddr,
+    door: Arc<Door>,
+}
+
+/// Where all listeners bring their clients.
+#[derive(Debug)]
+pub struct Reception {
+    api: Arc<StreamApi>,
+    threads: Arc<ConnectionThreads>,
+    lobby: Arc<Lobby>,
+    /// `None` if all listeners are plain.
+    handshakes: Option<Background>,
+    stop: CancellationToken,
+}
+
+impl Reception {
+    /// # Errors
+    ///
+    /// [`io::Error`] if the system provides no threads.
+    pub fn new(
+        listeners: &[Listener],
+        api: Arc<StreamApi>,
+        threads: Arc<ConnectionThreads>,
+        lobby: Arc<Lobby>,
+        stop: CancellationToken,
+    ) -> io::Result<Arc<Self>> {
+        let has_handshakes = listeners.iter().any(|listener| !listener.door.is_plain());
+        let handshakes =
+            has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;
+        Ok(Arc::new(Self { api, threads, lobby, handshakes, stop }))
+    }
+
+    fn serve(&self, arrival: Box<Arrival>) {
+        self.threads.spawn(serve(Arc::clone(&self.api.services), arrival));
+    }
+
+    async fn greet(self: Arc<Self>, door: Arc<Door>, arrival: Box<Arrival>) {
+        if !door.config.protocol.is_http() {
+            if let Some(arrival) = door.greet(arrival).await {
+                self.serve(arrival);
+            }
+        } else if let Some(visit) = door.greet_visit(arrival).await {
+            self.threads.spawn(visit.serve(door, Arc::clone(&self.api), self.stop.clone()));
+        }
+    }
+}
+
+impl Listener {
+    /// Binds a listener.
+    ///
+    /// # Errors
+    ///
+    /// [`BindError`]: the broker must not start without it.
+    pub async fn bind(listener: &config::Listener, door: Door) -> Result<Self, BindError> {
+        let failed =
+            |source| BindError { name: listener.name.clone(), address: listener.address.clone(), source };
+        let socket = sockets::bind(&listener.address).await.map_err(failed)?;
+        let address = socket.local_addr().map_err(failed)?;
+        let sockets =
+            [socket].into_iter().chain(sockets::bind_twin(&listener.address, address.port())).collect();
+        Ok(Self { sockets, address, door: Arc::new(door) })
+    }
+
+    /// The bound address; its port is the real one if 0 was configured.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// What clients connect to.
+    #[must_use]
+    pub fn url(&self) -> String {
+        let config::Listener { protocol, path, .. } = &self.door.config;
+        let path = path.as_deref().unwrap_or(if protocol.is_websocket() { "/mqtt" } else { "" });
+        format!("{}://{}{path}", protocol.as_str(), self.address)
+    }
+
+    /// Accepts clients until the reception stops.
+    pub async fn accept(self, reception: Arc<Reception>) {
+        let accepting = join_all(self.sockets.iter().map(|socket| self.accept_from(socket, &reception)));
+        reception.stop.run_until_cancelled(futures::future::join(accepting, self.door.watch_expiry())).await;
+    }
+
+    async fn accept_from(&self, socket: &TcpListener, reception: &Arc<Reception>) {
+        let (mut greetings, mut is_failing) = (JoinSet::new(), false);
+        loop {
+            let accepted = tokio::select! {
+                accepted = socket.accept() => accepted,
+                Some(_) = greetings.join_next() => continue,
+            };
+            let outcome =
+                accepted.and_then(|(socket, peer)| self.take_in(socket, peer, reception, &mut greetings));
+            let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
+            if let Err(error) = outcome {
+                if !was_failing {
+                    tracing::warn!(listener = %self.door.config.name, %error, "accept failed");
+                }
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+
+    fn take_in(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        reception: &Arc<Reception>,
+        greetings: &mut JoinSet<()>,
+    ) -> io::Result<()> {
+        let origin = self.door.origin(peer);
+        let Some((place, wait)) = reception.lobby.enter(&origin) else { return Ok(()) };
+        // The socket moves to the reactor of the thread that serves it.
+        let socket = socket.into_std()?;
+        let arrival = Box::new(Arrival { socket, origin, layers: None, certificate: None, place, wait });
+        let greeting = |arrival| Arc::clone(reception).greet(Arc::clone(&self.door), arrival);
+        match reception.handshakes.as_ref().filter(|_| !self.door.is_plain()) {
+            Some(handshakes) => drop(greetings.spawn_on(greeting(arrival), handshakes.handle())),
+            None if self.door.config.protocol.is_http() => drop(greetings.spawn(greeting(arrival))),
+            None => reception.serve(arrival),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,193 @@
+//! What comes before MQTT or HTTP at one listener: the PROXY header, the TLS handshake, the upgrade to WebSocket.
+
+use super::proxy::{self, ProxyError};
+use super::tls::Tls;
+use super::upgrade::{Pages, Upgrade, UpgradeError};
+use crate::access::Certificate;
+use crate::connection::{Arrival, Entrance, Origin, Wait};
+use crate::metrics::Metrics;
+use crate::reload::{FileError, Reloads};
+use crate::transport::Layers;
+use crate::transport::frames::FrameReader;
+use crate::transport::hints::explained;
+use std::io;
+use std::net::{self, IpAddr, SocketAddr};
+use std::sync::Arc;
+use tidemill_contract::config::{self, Auth};
+use tidemill_streams::http::connection::Visit;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 22;
+
+#[derive(Debug)]
+pub struct Door {
+    pub(super) config: config::Listener,
+    entrance: Arc<Entrance>,
+    tls: Option<Tls>,
+    /// Its pages and proxies hold for the requests of an `http` listener, too.
+    pub(super) upgrade: Upgrade,
+    metrics: Metrics,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum GreetingError {
+    /// As a health check does.
+    #[error("the client disconnected without sending data")]
+    Silent,
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+    #[error("{}", explained(.0))]
+    Tls(io::Error),
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
+}
+
+pub(super) type Channel = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+struct Greeted {
+    socket: net::TcpStream,
+    layers: Option<Layers>,
+    certificate: Option<Certificate>,
+}
+
+impl Door {
+    /// Reads the files of a listener, and has them watched.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]: the broker must not start.
+    pub fn open(
+        config: &config::Listener,
+        auth: &Auth,
+        reloads: &Arc<Reloads>,
+        metrics: &Metrics,
+    ) -> Result<Self, FileError> {
+        let admits_anonymous = auth.admits_anonymous(config);
+        // A browser lends its place on this machine, and its certificates, to any page that is open in it.
+        let pages = match &config.allowed_origins[..] {
+            [] if config.is_local() && admits_anonymous => Pages::OfThisMachine,
+            [] if config.takes_certificates() => Pages::OfSameHost,
+            [] => Pages::Named(vec!["*".to_owned()]),
+            named => Pages::Named(named.to_vec()),
+        };
+        let upgrade = Upgrade { path: config.path.clone(), pages, proxies: config.trusted_proxies.clone() };
+        Ok(Self {
+            config: config.clone(),
+            entrance: Arc::new(Entrance { name: config.name.as_str().into(), admits_anonymous }),
+            tls: config.tls.as_ref().map(|tls| Tls::open(&config.name, tls, reloads, metrics)).transpose()?,
+            upgrade,
+            metrics: metrics.clone(),
+        })
+    }
+
+    /// Whether the first byte is MQTT, or a call of a stream.
+    pub(super) fn is_plain(&self) -> bool {
+        self.tls.is_none() && !self.config.protocol.is_websocket() && !self.config.proxy_protocol
+    }
+
+    pub(super) fn origin(&self, peer: SocketAddr) -> Origin {
+        Origin { entrance: Arc::clone(&self.entrance), address: peer.ip().to_canonical() }
+    }
+
+    pub(super) async fn watch_expiry(&self) {
+        if let Some(tls) = &self.tls {
+            tls.watch_expiry().await;
+        }
+    }
+
+    /// Brings a client as far as its first byte of MQTT, or refuses it.
+    pub(super) async fn greet(&self, arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+        let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
+        let outcome = wait.bound(self.shake_hands(socket, &mut origin.address)).await?;
+        let Greeted { socket, layers, certificate } =
+            outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
+        Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }))
+    }
+
+    /// Brings a client as far as its first byte of HTTP, or refuses it.
+    pub(super) async fn greet_visit(&self, arrival: Box<Arrival>) -> Option<Visit> {
+        let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
+        let outcome = wait.bound(self.open_channel(socket, &mut origin.address)).await?;
+        let (channel, certificate) = outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
+        Some(Visit { channel, origin, certificate, place, wait })
+    }
+
+    fn report(&self, error: &GreetingError, origin: &Origin, wait: &Wait) {
+        let reason = match error {
+            GreetingError::Silent | GreetingError::Upgrade(UpgradeError::Silent) => return,
+            GreetingError::Proxy(_) => "proxy_header",
+            GreetingError::Tls(_) => "tls_handshake",
+            GreetingError::Upgrade(_) => "websocket_upgrade",
+        };
+        if wait.refusal().is_none() {
+            self.metrics.doors().refused(origin.visitor(), reason, error);
+        }
+    }
+
+    async fn shake_hands(
+        &self,
+        socket: net::TcpStream,
+        address: &mut IpAddr,
+    ) -> Result<Greeted, GreetingError> {
+        let (mut channel, certificate) = self.open_channel(socket, address).await?;
+        let frames = Box::pin(self.upgrade(&mut channel, address)).await?;
+        let (socket, session) = match channel {
+            Either::Left(socket) => (socket, None),
+            Either::Right(stream) => {
+                let (socket, session) = stream.into_inner();
+                (socket, Some(Box::new(session)))
+            }
+        };
+        let socket = socket.into_std().map_err(|_| GreetingError::Silent)?;
+        Ok(Greeted { socket, layers: Layers::new(session, frames), certificate })
+    }
+
+    async fn open_channel(
+        &self,
+        socket: net::TcpStream,
+        address: &mut IpAddr,
+    ) -> Result<(Channel, Option<Certificate>), GreetingError> {
+        let socket = socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket));
+        let mut socket = socket.map_err(|_| GreetingError::Silent)?;
+        if self.config.proxy_protocol {
+            first_byte(&socket).await?;
+            let proxies = &self.config.trusted_proxies;
+            if !proxies.is_empty() && !proxies.iter().any(|proxy| proxy.contains(*address)) {
+                return Err(ProxyError::Untrusted.into());
+            }
+            *address = proxy::read(&mut socket).await?.unwrap_or(*address).to_canonical();
+        }
+        match (&self.tls, first_byte(&socket).await?) {
+            (None, _) => Ok((Either::Left(socket), None)),
+            (Some(tls), TLS_HANDSHAKE) => {
+                let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(GreetingError::Tls)?;
+                Ok((Either::Right(stream), certificate))
+            }
+            (Some(_), _) => Err(GreetingError::Tls(io::Error::other("the client is not using TLS"))),
+        }
+    }
+
+    async fn upgrade(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        address: &mut IpAddr,
+    ) -> Result<Option<FrameReader>, UpgradeError> {
+        if !self.config.protocol.is_websocket() {
+            return Ok(None);
+        }
+        self.upgrade.accept(stream, address).await.map(Some)
+    }
+}
+
+/// Waits for the next byte, and leaves it in the socket.
+async fn first_byte(socket: &TcpStream) -> Result<u8, GreetingError> {
+    let mut byte = [0];
+    match socket.peek(&mut byte).await {
+        Ok(1) => Ok(byte[0]),
+        Ok(_) | Err(_) => Err(GreetingError::Silent),
+    }
+}

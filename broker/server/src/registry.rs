@@ -1,0 +1,346 @@
+//! Which clients are connected here, and the host's side of the calls between hosts and owners.
+
+mod memberships;
+mod registered;
+mod slot;
+
+pub use memberships::MemberTerms;
+pub use registered::Registered;
+
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
+use crate::metrics::{DropReason, Metrics};
+use bytestring::ByteString;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use slot::{Slot, Slots};
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidemill_cluster_api::OwnerSide;
+use tidemill_core::attach::{
+    Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Detach,
+    OwnerError, OwnerNotice, Release,
+};
+use tidemill_core::member::Member;
+use tidemill_core::packet::{Answer, ReasonCode};
+use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
+use tokio::sync::SetOnce;
+
+/// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
+/// the owner waits for 5 s.
+const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
+const SHARDS: usize = 64;
+
+/// The connections of this broker by client id. Share it behind an `Arc`.
+pub struct Registry {
+    own: Member,
+    partitioning: Partitioning,
+    metrics: Metrics,
+    hasher: RandomState,
+    shards: Vec<Mutex<Slots>>,
+    owner: OnceLock<Arc<dyn OwnerSide>>,
+    /// Numbers the changes of members of shared subscriptions.
+    members_version: AtomicU64,
+}
+
+/// A client id whose attach is under way. Dropping it without [`Attaching::complete`] leaves no trace.
+#[derive(Debug)]
+pub struct Attaching {
+    registry: Arc<Registry>,
+    client_id: ByteString,
+    partition: Partition,
+    group: PartitionGroup,
+    is_completed: bool,
+}
+
+/// The connection was taken over before it had begun. It closes with 0x8E.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the connection was taken over while attaching to its session")]
+pub struct TakenOver;
+
+impl Registry {
+    #[must_use]
+    pub fn new(own: Member, partitioning: Partitioning, metrics: Metrics) -> Self {
+        let shards = (0..SHARDS).map(|_| Mutex::new(Slots::default())).collect();
+        Self {
+            own,
+            partitioning,
+            metrics,
+            hasher: RandomState::new(),
+            shards,
+            owner: OnceLock::new(),
+            members_version: AtomicU64::new(0),
+        }
+    }
+
+    /// Sets the owner that this host reports to. Once, before the first client.
+    pub fn connect(&self, owner: Arc<dyn OwnerSide>) {
+        let is_first = self.owner.set(owner).is_ok();
+        debug_assert!(is_first, "a registry is connected once");
+    }
+
+    /// Announces that `client_id` is about to attach, so that deliveries and takeovers that arrive before the grant are
+    /// not lost.
+    #[must_use]
+    pub fn begin(self: &Arc<Self>, client_id: &ByteString) -> Attaching {
+        self.shard(client_id).lock().entry(client_id.clone()).or_default().attaching += 1;
+        let partition = self.partitioning.partition_of(QueueKind::Session, client_id);
+        Attaching {
+            registry: Arc::clone(self),
+            client_id: client_id.clone(),
+            partition,
+            group: self.partitioning.group_of(partition),
+            is_completed: false,
+        }
+    }
+
+    /// The connection of `client_id`, if it is here.
+    #[must_use]
+    pub fn find(&self, client_id: &str) -> Option<Arc<Registered>> {
+        self.shard(client_id).lock().get(client_id).and_then(|slot| slot.current.clone())
+    }
+
+    /// Every connection, in no particular order.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<Registered>> {
+        let current = |slots: &Slots| slots.values().filter_map(|slot| slot.current.clone()).collect();
+        self.shards.iter().flat_map(|shard| -> Vec<_> { current(&shard.lock()) }).collect()
+    }
+
+    /// Removes a connection that has ended, unless a newer one has taken its place.
+    pub fn end(&self, registered: &Arc<Registered>) {
+        let client_id = &registered.request.client_id;
+        let mut slots = self.shard(client_id).lock();
+        if let Some(slot) = slots.get_mut(client_id)
+            && slot.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, registered))
+        {
+            slot.current = None;
+        }
+        Slot::remove_if_idle(&mut slots, client_id);
+        drop(slots);
+        // Only the first call sets it.
+        let _ = registered.closed.set(());
+    }
+
+    /// Asks every connection to end.
+    pub fn close_all(&self, reason: ReasonCode) {
+        for registered in self.all() {
+            registered.mailbox.close(CloseReason::Broker(reason));
+        }
+    }
+
+    /// The client ids in `group` whose attach is under way.
+    #[must_use]
+    pub fn attaching(&self, group: PartitionGroup) -> Vec<ByteString> {
+        let of_shard = |shard: &Mutex<Slots>| -> Vec<ByteString> {
+            let slots = shard.lock();
+            let attaching = slots.iter().filter(|(_, slot)| slot.attaching > 0);
+            attaching.map(|(client_id, _)| client_id.clone()).collect()
+        };
+        let attaching = self.shards.iter().flat_map(of_shard);
+        attaching.filter(|client_id| self.partitioning.group_of_client(client_id) == group).collect()
+    }
+
+    /// All attachments of this host in `group`, for its new owner.
+    #[must_use]
+    pub fn attachments(&self, group: PartitionGroup) -> Vec<Attachment> {
+        let attached = self.all().into_iter().filter(|one| one.group == group);
+        attached
+            .map(|registered| {
+                let (in_flight, done) = registered.mailbox.offsets();
+                Attachment {
+                    request: registered.request.clone(),
+                    session: registered.session,
+                    first: registered.first,
+                    connection: *registered.connection.lock(),
+                    done,
+                    in_flight,
+                }
+            })
+            .collect()
+    }
+
+    /// Handles a new owner's answer to one re-attach. A connection that the owner refuses is closed. If it has ended in
+    /// the meantime, the owner is told so again.
+    pub fn reattached(
+        &self,
+        group: PartitionGroup,
+        told: &Attachment,
+        answer: Result<ConnectionEpoch, OwnerError>,
+    ) {
+        let client_id = &told.request.client_id;
+        let current = self.find(client_id).filter(|current| current.first == told.first);
+        match (current, answer) {
+            (Some(registered), Ok(connection)) => {
+                *registered.connection.lock() = connection;
+                self.report(group, registered.acked(registered.mailbox.done_since(&told.in_flight)));
+            }
+            (Some(registered), Err(error)) => {
+                tracing::info!(%client_id, %error, "cannot re-attach the session; closing connection");
+                registered.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
+            }
+            (None, Ok(_)) => {
+                self.tell(group, OwnerNotice::Detach(Detach::unbegun(client_id.clone(), told.first)))
+            }
+            (None, Err(_)) => {}
+        }
+    }
+
+    /// Delivers messages to a session that is connected here, or attaching.
+    pub fn deliver(&self, deliver: Deliver) {
+        if deliver.queue.kind == QueueKind::SharedGroup {
+            return self.deliver_to_member(deliver);
+        }
+        let client_id = &deliver.receiver.client_id;
+        let mut slots = self.shard(client_id).lock();
+        let Some(slot) = slots.get_mut(client_id) else {
+            return self.metrics.count_drop(DropReason::NoConnection);
+        };
+        let current = slot.current.clone();
+        match current {
+            Some(registered) if registered.is_meant_by(&deliver, slot.attaching) => {
+                drop(slots);
+                self.report(registered.group, self.hand_over(&registered, &deliver));
+                // Its groups may go by its load.
+                self.serve_member(&registered);
+            }
+            Some(_) | None if slot.attaching > 0 => slot.push_early(deliver),
+            Some(_) | None => self.metrics.count_drop(DropReason::NoConnection),
+        }
+    }
+
+    /// Sends the PUBRELs of PUBRECs that the owner has stored.
+    pub fn release(&self, release: Release) {
+        // Only the current connection: a newer one learns it from its grant. A new owner may use its new
+        // epoch before the answer to the re-attach has arrived.
+        let current = self.find(&release.receiver.client_id);
+        let current = current.filter(|one| *one.connection.lock() <= release.receiver.connection);
+        if let Some(registered) = current {
+            let mut batch = WriteBatch::begin(&self.metrics);
+            let completed = registered.mailbox.release_stored(&release.packet_ids, &mut batch);
+            batch.finish();
+            self.report(
+                registered.group,
+                registered.acked(DeliveriesDone { completed, ..DeliveriesDone::default() }),
+            );
+        }
+    }
+
+    /// Closes the connection that a newer one replaced (0x8E). Completes when it is closed, or after 6 s.
+    pub fn take_over(&self, client_id: &str, connection: ConnectionEpoch) -> BoxFuture<'static, ()> {
+        let mut slots = self.shard(client_id).lock();
+        let Some(slot) = slots.get_mut(client_id) else { return futures::future::ready(()).boxed() };
+        slot.revoke(connection);
+        let current = slot.current.clone().filter(|current| current.first <= connection);
+        drop(slots);
+        let Some(registered) = current else { return futures::future::ready(()).boxed() };
+        registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
+        async move {
+            let closed = registered.closed.wait();
+            if tokio::time::timeout(TAKE_OVER_WAIT, closed).await.is_err() {
+                tracing::warn!(
+                    client_id = %registered.request.client_id,
+                    "connection is slow to close after a session takeover"
+                );
+            }
+        }
+        .boxed()
+    }
+
+    fn shard(&self, client_id: &str) -> &Mutex<Slots> {
+        let number = usize::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or(0) % SHARDS;
+        &self.shards[number]
+    }
+
+    /// Puts deliveries into the client's mailbox. Returns those that are already finished, to be reported to the owner.
+    fn hand_over(&self, registered: &Registered, deliver: &Deliver) -> Option<Acked> {
+        let mut batch = WriteBatch::begin(&self.metrics);
+        let done = registered.mailbox.deliver_queue(&deliver.deliveries, &mut batch);
+        batch.finish_with_round();
+        registered.acked(done)
+    }
+
+    fn report(&self, group: PartitionGroup, acked: impl IntoIterator<Item = Acked>) {
+        acked.into_iter().for_each(|acked| self.tell(group, OwnerNotice::Acked(acked)));
+    }
+
+    fn tell(&self, group: PartitionGroup, notice: OwnerNotice) {
+        if let Some(owner) = self.owner.get() {
+            owner.tell(group, notice);
+        }
+    }
+}
+
+impl Attaching {
+    #[must_use]
+    pub fn group(&self) -> PartitionGroup {
+        self.group
+    }
+
+    /// Registers the connection that the owner has granted, and hands over deliveries that arrived before the grant.
+    ///
+    /// # Errors
+    ///
+    /// [`TakenOver`] if a takeover arrived before the grant.
+    pub fn complete(
+        mut self,
+        mailbox: Arc<Mailbox>,
+        request: AttachRequest,
+        grant: &AttachGrant,
+    ) -> Result<Arc<Registered>, TakenOver> {
+        let registered = Arc::new(Registered {
+            mailbox,
+            request: AttachRequest { clean_start: false, ..request },
+            partition: self.partition,
+            group: self.group,
+            session: grant.session,
+            first: grant.connection,
+            memberships: Mutex::new(None),
+            connection: Mutex::new(grant.connection),
+            closed: SetOnce::new(),
+        });
+        self.is_completed = true;
+        let registry = Arc::clone(&self.registry);
+        let mut slots = registry.shard(&self.client_id).lock();
+        let slot = slots.entry(self.client_id.clone()).or_default();
+        if slot.is_revoked(grant.connection) {
+            slot.end_attach();
+            Slot::remove_if_idle(&mut slots, &self.client_id);
+            return Err(TakenOver);
+        }
+        let early = slot.take_early(grant.connection);
+        slot.end_attach();
+        let former = slot.current.replace(Arc::clone(&registered));
+        // Under the lock, so that no later delivery overtakes an early one.
+        let acked: Vec<_> =
+            early.iter().filter_map(|deliver| registry.hand_over(&registered, deliver)).collect();
+        drop(slots);
+        registry.report(registered.group, acked);
+        if let Some(former) = former {
+            former.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
+        }
+        Ok(registered)
+    }
+}
+
+impl Drop for Attaching {
+    fn drop(&mut self) {
+        if self.is_completed {
+            return;
+        }
+        let mut slots = self.registry.shard(&self.client_id).lock();
+        if let Some(slot) = slots.get_mut(&self.client_id) {
+            slot.end_attach();
+        }
+        Slot::remove_if_idle(&mut slots, &self.client_id);
+    }
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Registry").field("own", &self.own).finish_non_exhaustive()
+    }
+}

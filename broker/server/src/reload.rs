@@ -1,0 +1,238 @@
+//! Files that are read again when they change: certificates, users, rules. What is broken never replaces what works.
+//!
+//! They are looked at by path, so it does not matter whether a file is rewritten, renamed, or reached through the `..data` link
+//! of a mounted Secret.
+
+use crate::metrics::Metrics;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// A change is read when it is the same at two looks, so that no half-written file counts.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A file that cannot be used is tried again after so many looks: the cause may be elsewhere.
+const RETRY_LOOKS: u32 = 30;
+/// Two million users.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// A file cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{subject}: {reason}")]
+pub struct FileError {
+    subject: String,
+    reason: String,
+}
+
+impl FileError {
+    pub(crate) fn new(subject: impl AsRef<Path>, reason: impl Display) -> Self {
+        Self { subject: subject.as_ref().display().to_string(), reason: reason.to_string() }
+    }
+}
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+    let hint = if path.starts_with("~") { "; ~ is not expanded, so use an absolute path" } else { "" };
+    let failed = |error| FileError::new(path, format_args!("cannot read the file: {error}{hint}"));
+    let file = std::fs::metadata(path).map_err(failed)?;
+    if !file.is_file() || file.len() > FILE_BYTES_MAX {
+        return Err(FileError::new(path, "expected a file of at most 256 MiB"));
+    }
+    std::fs::read(path).map_err(failed)
+}
+
+pub(crate) fn read_text(path: &Path) -> Result<String, FileError> {
+    tidemill_access::text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
+}
+
+/// Any bytes, or a text without what an editor puts around it.
+pub(crate) fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> {
+    let bytes = read(path)?;
+    let text = tidemill_access::text::decode(&bytes)
+        .ok()
+        .filter(|text| text.is_ascii() || str::from_utf8(&bytes).is_ok());
+    let secret = text.map_or(bytes, |text| text.trim().into());
+    if secret.is_empty() {
+        return Err(FileError::new(path, "the secret is empty"));
+    }
+    if secret.len() < bytes_min {
+        return Err(FileError::new(path, format_args!("the secret is shorter than {bytes_min} bytes")));
+    }
+    Ok(secret)
+}
+
+/// The newest usable value of some files.
+pub struct Current<T>(Arc<RwLock<Arc<T>>>);
+
+impl<T> Current<T> {
+    #[must_use]
+    pub fn get(&self) -> Arc<T> {
+        Arc::clone(&self.0.read())
+    }
+}
+
+impl<T> Clone for Current<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> fmt::Debug for Current<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Current")
+    }
+}
+
+/// All watched files of a broker.
+pub struct Reloads {
+    watched: Mutex<Vec<Watched>>,
+    generation: AtomicU64,
+    asked: Notify,
+    /// By config key.
+    complaints: Mutex<BTreeMap<String, String>>,
+    troubles: Arc<Troubles>,
+    metrics: Metrics,
+}
+
+/// Inode, size and time of the last change of each file.
+type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+
+struct Watched {
+    key: String,
+    paths: Vec<PathBuf>,
+    seen: Stamps,
+    read: Stamps,
+    /// Looks since it failed.
+    failed: Option<u32>,
+    reload: Box<dyn Fn() -> Result<(), FileError> + Send>,
+}
+
+impl Reloads {
+    #[must_use]
+    pub fn new(metrics: Metrics, troubles: Arc<Troubles>) -> Arc<Self> {
+        let (watched, generation, asked, complaints) = Default::default();
+        Arc::new(Self { watched, generation, asked, complaints, troubles, metrics })
+    }
+
+    /// Calls `load` now, and with the former value whenever one of `paths` has changed. `key` is where the config names them.
+    pub(crate) fn watch<T: Send + Sync + 'static>(
+        &self,
+        key: &str,
+        paths: Vec<PathBuf>,
+        load: impl Fn(Option<&T>) -> Result<T, FileError> + Send + 'static,
+    ) -> Result<Current<T>, FileError> {
+        let seen = stamps(&paths);
+        let first = load(None).map_err(|error| FileError::new(key, error))?;
+        let current = Current(Arc::new(RwLock::new(Arc::new(first))));
+        let place = current.clone();
+        let reload = Box::new(move || {
+            let former = place.get();
+            let new = Arc::new(load(Some(&former))?);
+            *place.0.write() = new;
+            Ok(())
+        });
+        if !paths.is_empty() {
+            self.watched.lock().push(Watched {
+                key: key.to_owned(),
+                paths,
+                read: seen.clone(),
+                seen,
+                failed: None,
+                reload,
+            });
+        }
+        Ok(current)
+    }
+
+    /// Grows whenever something was read again.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Has all files read at once, changed or not.
+    pub fn ask(&self) {
+        self.asked.notify_one();
+    }
+
+    /// Tells in the broker's status what is wrong with `key`, or that nothing is.
+    pub(crate) fn complain(&self, key: &str, complaint: Option<String>) {
+        let mut complaints = self.complaints.lock();
+        match complaint {
+            Some(complaint) => complaints.insert(key.to_owned(), format!("{key}: {complaint}")),
+            None => complaints.remove(key),
+        };
+        if complaints.is_empty() {
+            return self.troubles.end(Affected::Access);
+        }
+        let all: Vec<_> = complaints.values().map(String::as_str).collect();
+        self.troubles.report(Trouble::new(Affected::Access, all.join("; ")));
+    }
+
+    /// Watches until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        let every = if self.watched.lock().is_empty() { Duration::MAX } else { LOOK_EVERY };
+        loop {
+            let is_asked = timeout(every, self.asked.notified()).await.is_ok();
+            let reloads = Arc::clone(&self);
+            if tokio::task::spawn_blocking(move || reloads.look(is_asked)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Reads what has changed, or everything if that `is_asked` for. Blocks.
+    fn look(&self, is_asked: bool) {
+        for watched in self.watched.lock().iter_mut() {
+            let before = std::mem::replace(&mut watched.seen, stamps(&watched.paths));
+            watched.failed = watched.failed.map(|looks| looks + 1);
+            let is_due = watched.seen != watched.read || watched.failed >= Some(RETRY_LOOKS);
+            if is_asked || is_due && watched.seen == before {
+                self.reload(watched);
+            }
+        }
+        if is_asked {
+            tracing::info!(
+                "checked all certificate, user and ACL files for changes; the config file is read only at \
+                 startup"
+            );
+        }
+    }
+
+    fn reload(&self, watched: &mut Watched) {
+        watched.read.clone_from(&watched.seen);
+        let (key, outcome) = (watched.key.as_str(), (watched.reload)());
+        watched.failed = outcome.is_err().then_some(0);
+        match &outcome {
+            Ok(()) => {
+                self.generation.fetch_add(1, Ordering::AcqRel);
+                tracing::info!(key, "files reloaded");
+            }
+            Err(error) => {
+                tracing::error!(key, %error, "cannot load the changed files; keeping the previous version")
+            }
+        }
+        self.metrics.doors().count_reload(outcome.is_ok());
+        self.complain(
+            key,
+            outcome.err().map(|error| format!("reload failed, so the previous files remain in use: {error}")),
+        );
+    }
+}
+
+impl fmt::Debug for Reloads {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Reloads")
+    }
+}
+
+fn stamps(paths: &[PathBuf]) -> Stamps {
+    let stamp = |file: std::fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+    paths.iter().map(|path| std::fs::metadata(path).ok().map(stamp)).collect()
+}

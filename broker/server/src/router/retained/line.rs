@@ -1,0 +1,217 @@
+//! Publishes that wait for a shared log of retained messages. A retained message is routed when it is there, so whoever
+//! subscribes finds it either in the log or is found by it. What its publisher sends meanwhile waits behind it.
+
+use super::super::countdown::{Countdown, PublishDone};
+use super::super::publish::{Publication, Waiting};
+use super::copy::SharedLog;
+use super::{Publisher, RouteCache, Router};
+use crate::mailbox::WriteBatch;
+use crate::metrics::DropReason;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
+use tidemill_core::message::Message;
+use tidemill_core::packet::ReasonCode;
+use tidemill_core::partition::Offset;
+use tidemill_core::retained::copy::OVERTAKEN_MS;
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_runtime::clock::unix_ms;
+use tidemill_store::AppendError;
+use tokio::sync::{Notify, watch};
+
+/// From so many messages or bytes on, those who would add more are not read.
+const MESSAGES_MAX: usize = 16_384;
+const BYTES_MAX: usize = 32 << 20;
+/// Messages that are routed before their receivers are written to.
+const TURN_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Line {
+    waiting: Mutex<Entries>,
+    /// The last place that was routed.
+    routed: watch::Sender<u64>,
+    moved: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Entries {
+    all: VecDeque<Entry>,
+    bytes: usize,
+    last_place: u64,
+}
+
+struct Entry {
+    message: Arc<Message>,
+    publisher: Publisher,
+    stored: Option<IncomingPublish>,
+    countdown: Option<Arc<Countdown>>,
+    /// Its version, if it has one. Not set while it is being appended.
+    outcome: Arc<OnceLock<Result<Option<Offset>, AppendError>>>,
+}
+
+impl Entry {
+    fn version(&self) -> Option<Offset> {
+        *self.outcome.get()?.as_ref().ok()?
+    }
+}
+
+impl Line {
+    /// Whether the message at this place still waits.
+    pub(super) fn has(&self, place: u64) -> bool {
+        place > *self.routed.borrow()
+    }
+
+    /// Completes when half of a full line is routed.
+    pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
+        let waiting = self.waiting.lock();
+        let is_full = waiting.all.len() >= MESSAGES_MAX || waiting.bytes >= BYTES_MAX;
+        is_full.then(|| self.passed(waiting.last_place - waiting.all.len() as u64 / 2))
+    }
+
+    fn passed(&self, place: u64) -> BoxFuture<'static, ()> {
+        let mut routed = self.routed.subscribe();
+        async move { drop(routed.wait_for(|routed| *routed >= place).await) }.boxed()
+    }
+
+    fn take_ready(&self) -> Vec<Entry> {
+        let mut waiting = self.waiting.lock();
+        let count =
+            waiting.all.iter().take(TURN_MAX).take_while(|entry| entry.outcome.get().is_some()).count();
+        let ready: Vec<_> = waiting.all.drain(..count).collect();
+        waiting.bytes -= ready.iter().map(|entry| entry.message.held_bytes()).sum::<usize>();
+        ready
+    }
+}
+
+impl Router {
+    /// Takes a publish that has to wait for the log. False if it does not have to.
+    pub(in crate::router) fn line_up(
+        &self,
+        message: &Arc<Message>,
+        cache: &mut RouteCache,
+        done: PublishDone<'_>,
+        batch: &mut WriteBatch,
+    ) -> bool {
+        let Some((retained, shared)) = self.shared_retained() else { return false };
+        if !message.retain && !shared.line.has(cache.place_in_line) {
+            cache.place_in_line = 0;
+            return false;
+        }
+        let stored = done.stored().copied();
+        let is_appended = message.retain && !stored.is_some_and(|stored| stored.found.is_retained);
+        // The copy takes whatever the log has, so it may be beyond the bound.
+        let fits = !is_appended || message.payload.is_empty() || {
+            let store = retained.store.read();
+            store.bytes_with(message) <= retained.bytes_max.max(store.bytes())
+        };
+        if !fits {
+            self.metrics.count_drop(DropReason::RetainedFull);
+            if let Some((mailbox, ticket)) = done.ticket().filter(|(mailbox, _)| mailbox.version().is_v5()) {
+                mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);
+                return true;
+            }
+        }
+        let (outcome, moved) = (Arc::new(OnceLock::new()), Arc::clone(&shared.line.moved));
+        let entry = Entry {
+            message: Arc::clone(message),
+            publisher: cache.publisher,
+            stored,
+            countdown: Countdown::begin(done, self),
+            outcome: Arc::clone(&outcome),
+        };
+        let end = move |result| {
+            outcome.get_or_init(|| result);
+            moved.notify_one();
+        };
+        // Held during the append, so that the line has the order of the log.
+        let mut waiting = shared.line.waiting.lock();
+        waiting.bytes += message.held_bytes();
+        waiting.last_place += 1;
+        waiting.all.push_back(entry);
+        cache.place_in_line = waiting.last_place;
+        if !is_appended {
+            end(Ok(None));
+            return true;
+        }
+        // No message is better than an outdated one.
+        let change = if fits {
+            Arc::clone(message)
+        } else {
+            Arc::new(Message::clearing(message.topic.clone(), batch.now_ms()))
+        };
+        self.metrics.count_retained_store();
+        let record = |place| self.record(&change, stored.map(|stored| stored.attempt_id), place);
+        shared.append(record, Box::new(move |result| end(result.map(|offset| fits.then_some(offset)))));
+        true
+    }
+
+    /// Routes what the log has taken. Runs until it is dropped.
+    pub(super) async fn route_line(&self, shared: &SharedLog) {
+        let line = &shared.line;
+        loop {
+            let ready = line.take_ready();
+            if ready.is_empty() {
+                line.moved.notified().await;
+                continue;
+            }
+            let count = ready.len() as u64;
+            // Only the reader knows whether a change that took long still counts.
+            if self.is_in_cluster() && ready[0].message.publish_time_ms + OVERTAKEN_MS.start <= unix_ms() {
+                let last = ready.iter().filter_map(Entry::version).max();
+                if last.is_some_and(|last| !shared.has_read(last)) {
+                    self.catch_up_retained().await;
+                }
+            }
+            self.route_entries(ready, shared);
+            line.routed.send_modify(|routed| *routed += count);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn route_entries(&self, entries: Vec<Entry>, shared: &SharedLog) {
+        let (mut batch, mut cache) = (WriteBatch::begin(&self.metrics), RouteCache::new(Publisher::Other));
+        for Entry { message, publisher, stored, countdown, outcome } in entries {
+            let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
+                (Ok(Some(version)), _) if shared.is_overtaken(version) => {
+                    let error = AppendError::ProducerFailed {
+                        reason: "the publisher has since retained a newer message on the topic".into(),
+                    };
+                    countdown.inspect(|countdown| countdown.fail(&error));
+                    continue;
+                }
+                (Ok(version), _) => version,
+                (Err(error), Some(countdown)) => {
+                    countdown.fail(&error);
+                    continue;
+                }
+                (Err(error), None) => {
+                    tracing::warn!(topic = %message.topic, %error, "message delivered but not retained");
+                    None
+                }
+            };
+            if let Some(version) = version {
+                self.copy_ahead(&message, version);
+            }
+            if cache.publisher != publisher {
+                cache = RouteCache::new(publisher);
+            }
+            let waiting = countdown.map_or(Waiting::Done(PublishDone::Nobody), Waiting::Counted);
+            self.route(
+                Publication { message: &message, stored: stored.as_ref(), version },
+                &mut cache,
+                waiting,
+                &mut batch,
+            );
+        }
+        batch.finish();
+    }
+
+    /// Completes when all that a publisher has sent is routed; `None` if it is.
+    #[must_use]
+    pub fn routed(&self, cache: &RouteCache) -> Option<BoxFuture<'static, ()>> {
+        let line = &self.shared_retained()?.1.line;
+        line.has(cache.place_in_line).then(|| line.passed(cache.place_in_line))
+    }
+}

@@ -1,0 +1,238 @@
+//! Connects the owner and the cluster, which do not know router and registry, to them.
+
+use super::gap_closer::GapCloser;
+use super::queues;
+use crate::assembly::DataPath;
+use bytestring::ByteString;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidemill_cluster::node::ClusterNode;
+use tidemill_cluster::peer::table::LinkTable;
+use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker};
+use tidemill_core::attach::group::{GroupPath, HostMembers};
+use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
+use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
+use tidemill_core::message::Message;
+use tidemill_core::owner::wills::WillPublished;
+use tidemill_core::packet::Will;
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::routes::{LiveChanges, LiveRoute};
+use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::topic::{SharedFilter, TopicFilter};
+use tidemill_owner::parts::Surroundings;
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::metrics::Metrics;
+use tidemill_server::registry::Registry;
+use tidemill_server::router::{Publisher, RouteCache, Router};
+use tidemill_store::AppendError;
+
+/// Router and registry, as the cluster uses them.
+pub(super) struct ClusterBridge {
+    router: Arc<Router>,
+    registry: Arc<Registry>,
+    metrics: Metrics,
+    gaps: Arc<GapCloser>,
+    /// Cached matches of the topics that each peer forwarded lately. The messages of one peer arrive one after the
+    /// other.
+    caches: Mutex<BTreeMap<MemberId, Arc<Mutex<RouteCache>>>>,
+}
+
+impl ClusterBridge {
+    pub(super) fn new(data_path: &DataPath, gaps: Arc<GapCloser>) -> Self {
+        Self {
+            router: Arc::clone(&data_path.router),
+            registry: Arc::clone(&data_path.registry),
+            metrics: data_path.metrics.clone(),
+            gaps,
+            caches: Mutex::default(),
+        }
+    }
+
+    fn cache(&self, peer: &MemberId) -> Arc<Mutex<RouteCache>> {
+        let mut caches = self.caches.lock();
+        let cache = caches
+            .entry(peer.clone())
+            .or_insert_with(|| Arc::new(Mutex::new(RouteCache::new(Publisher::Other))));
+        Arc::clone(cache)
+    }
+}
+
+impl LocalBroker for ClusterBridge {
+    fn change_live_routes(&self, peer: &MemberId, changes: &LiveChanges) {
+        self.router.change_live_routes(peer, changes);
+    }
+
+    fn set_live_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
+        self.router.set_live_routes(peer, routes.iter().cloned().collect());
+    }
+
+    fn change_partition_routes(&self, partition: Partition, added: &[TopicFilter], removed: &[TopicFilter]) {
+        self.router.apply_durable(partition, added, removed);
+    }
+
+    fn set_partition_routes(&self, partition: Partition, filters: &[TopicFilter]) {
+        self.router.set_partition_routes(partition, filters.iter().cloned().collect());
+    }
+
+    fn forget_partition_routes(&self, partition: Partition) {
+        self.router.forget_partition_routes(partition);
+    }
+
+    fn deliver_forwarded(&self, peer: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>) {
+        let cache = self.cache(peer);
+        let mut cache = cache.lock();
+        let mut batch = WriteBatch::begin(&self.metrics);
+        for Forwarded { record, groups, .. } in messages {
+            self.router.deliver_forwarded(record, groups, &mut cache, &mut batch);
+        }
+        batch.finish_with_round();
+        // A full mailbox has closed its client, so the message counts as taken either way.
+        if let Some(taken) = taken {
+            taken();
+        }
+    }
+
+    fn handle_lost_forwards(&self, peer: &MemberId) {
+        let receivers = self.router.reliable_receivers(&self.router.announced_live());
+        self.gaps.add(&receivers);
+        let closed = receivers.len();
+        tracing::warn!(
+            member = %peer,
+            closed,
+            "messages from a peer may have been lost; disconnecting clean sessions with QoS 1 or 2 \
+             subscriptions"
+        );
+    }
+
+    fn handle_late_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
+        let receivers = self.router.reliable_receivers(routes);
+        self.gaps.add(&receivers);
+        let closed = receivers.len();
+        if closed > 0 {
+            tracing::warn!(
+                member = %peer,
+                closed,
+                "a peer received new subscriptions too late; disconnected the affected clean sessions"
+            );
+        }
+    }
+
+    fn attaching(&self, group: PartitionGroup) -> Vec<ByteString> {
+        self.registry.attaching(group)
+    }
+
+    fn attachments(&self, group: PartitionGroup) -> Vec<Attachment> {
+        self.registry.attachments(group)
+    }
+
+    fn members(&self, group: PartitionGroup) -> HostMembers {
+        self.registry.members(group)
+    }
+
+    fn rejoined(&self, group: PartitionGroup, told: &HostMembers) {
+        self.registry.rejoined(group, told);
+    }
+
+    fn reattached(
+        &self,
+        group: PartitionGroup,
+        attachment: &Attachment,
+        result: Result<ConnectionEpoch, OwnerError>,
+    ) {
+        self.registry.reattached(group, attachment, result);
+    }
+
+    fn deliver(&self, deliver: Deliver) {
+        self.registry.deliver(deliver);
+    }
+
+    fn release(&self, release: Release) {
+        self.registry.release(release);
+    }
+
+    fn take_over(&self, client_id: &str, connection: ConnectionEpoch) -> BoxFuture<'static, ()> {
+        self.registry.take_over(client_id, connection)
+    }
+}
+
+/// What the owner asks the rest of the broker.
+pub(super) struct BrokerSurroundings {
+    coordination: Arc<dyn Coordination>,
+    data_path: DataPath,
+    links: Arc<LinkTable>,
+}
+
+impl BrokerSurroundings {
+    pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
+        Self { coordination, data_path, links: Arc::clone(node.links()) }
+    }
+}
+
+impl Surroundings for BrokerSurroundings {
+    fn now_ms(&self) -> u64 {
+        tidemill_runtime::clock::unix_ms()
+    }
+
+    fn awaited_members(&self) -> Vec<MemberId> {
+        let view = self.coordination.view();
+        let view = view.borrow();
+        let peers = view.members.values().filter(|info| info.member != view.own);
+        if view.members.len() > 1 { peers.map(|info| info.member.id.clone()).collect() } else { Vec::new() }
+    }
+
+    fn is_dead(&self, host: Incarnation) -> bool {
+        self.coordination.view().borrow().members.values().all(|info| info.member.incarnation != host)
+    }
+
+    fn is_linked(&self, host: &Member) -> bool {
+        *host == self.data_path.own || self.links.to(host).is_some()
+    }
+
+    fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
+        self.coordination.raise_epoch(group, epoch);
+    }
+
+    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
+        self.data_path.gate.allows_will(client_id, will)
+    }
+
+    fn publish_will(
+        &self,
+        will: Message,
+        attempt: Option<IncomingPublish>,
+    ) -> BoxFuture<'static, WillPublished> {
+        let client_id = will.publisher.clone();
+        let published = queues::publish(
+            &self.data_path.router,
+            &Arc::new(will),
+            attempt.as_ref(),
+            &mut RouteCache::new(Publisher::Other),
+        );
+        Box::pin(async move {
+            match published.await {
+                Ok(Ok(())) => WillPublished::Over,
+                Ok(Err(error @ AppendError::Refused { .. })) => {
+                    tracing::warn!(%client_id, %error, "the message log rejected a will message");
+                    WillPublished::Over
+                }
+                Ok(Err(AppendError::ProducerFailed { .. } | AppendError::Closed)) | Err(_) => {
+                    WillPublished::Unknown
+                }
+            }
+        })
+    }
+
+    fn set_group_path(&self, target: SharedFilter, path: GroupPath) {
+        self.data_path.router.set_group_path(target, path);
+    }
+
+    fn may_get_retained(&self, filter: &TopicFilter) -> bool {
+        self.data_path.router.may_get_retained(filter)
+    }
+
+    fn fenced(&self, group: PartitionGroup) {
+        self.coordination.group_lost(group);
+    }
+}

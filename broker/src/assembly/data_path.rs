@@ -1,0 +1,184 @@
+//! The parts between a client's socket and the log, and what is built around them.
+
+use super::StartError;
+use crate::admin::groups::GroupDirectory;
+use crate::admin::partitions::PartitionDirectory;
+use crate::admin::sessions::SessionDirectory;
+use crate::admin::{IsReachable, ListTroubles, WaitingFor};
+use futures::future::BoxFuture;
+use std::fmt;
+use std::sync::Arc;
+use tidemill_cluster_api::OwnerSide;
+use tidemill_cluster_api::{ClusterView, Forwarder, RouteExchange, Validity};
+use tidemill_contract::config::{Config, Coordination};
+use tidemill_core::member::Member;
+use tidemill_runtime::format::FormatGate;
+use tidemill_runtime::health::Troubles;
+use tidemill_server::access::Gate;
+use tidemill_server::connection::{ServiceParts, Services};
+use tidemill_server::metrics::Metrics;
+use tidemill_server::registry::Registry;
+use tidemill_server::reload::Reloads;
+use tidemill_server::router::Router;
+use tidemill_server::sys::PeerFigures;
+use tidemill_store::Log;
+use tidemill_store::logs::Logs;
+use tidemill_store::retained::{LoadError, RetainedStorage};
+use tidemill_streams::owner::monitor::Board;
+use tidemill_streams::service::{StreamParts, Streams};
+
+use tidemill_core::partition::Partitioning;
+use tokio::sync::watch;
+
+/// What a broker is built on.
+#[derive(Clone)]
+pub struct Foundation {
+    pub own: Member,
+    pub partitioning: Partitioning,
+    pub validity: Arc<Validity>,
+    pub format: FormatGate,
+    /// They close with the broker.
+    pub logs: Arc<dyn Logs>,
+    /// The log of the cluster.
+    pub log: Arc<dyn Log>,
+    /// Where retained messages are stored; `None` if they end with the broker.
+    pub retained: Option<RetainedStorage>,
+}
+
+/// The parts that owner and peers work with.
+#[derive(Clone, Debug)]
+pub struct DataPath {
+    pub own: Member,
+    pub validity: Arc<Validity>,
+    pub format: FormatGate,
+    pub partitioning: Partitioning,
+    pub router: Arc<Router>,
+    /// Also the [`HostSide`](tidemill_cluster_api::HostSide) of this broker.
+    pub registry: Arc<Registry>,
+
+    pub metrics: Metrics,
+    pub gate: Arc<Gate>,
+    pub reloads: Arc<Reloads>,
+    pub streams: Arc<Streams>,
+    /// What the status tells, beside the troubles of the log.
+    pub troubles: Arc<Troubles>,
+}
+
+/// What is built around the data path.
+pub struct Wiring {
+    /// The owners of all sessions.
+    pub owner: Arc<dyn OwnerSide>,
+    /// `None` for a broker that has no peers.
+    pub peers: Option<PeerWiring>,
+    pub view: watch::Receiver<Arc<ClusterView>>,
+    /// What readiness still waits for, besides listeners, validity and routes of partitions. Called for each `/readyz`.
+    pub waiting_for: Arc<WaitingFor>,
+    pub is_reachable: Arc<IsReachable>,
+    pub troubles: Arc<ListTroubles>,
+    /// The persistent sessions of the cluster, for the admin API.
+    pub sessions: Arc<dyn SessionDirectory>,
+    /// The shared subscriptions of the cluster, for the admin API.
+    pub groups: Arc<dyn GroupDirectory>,
+    /// For `$SYS`; `None` for a broker that has no peers.
+    pub peer_figures: Option<Arc<dyn PeerFigures>>,
+    /// The partitions that this broker owns, for the admin API.
+    pub partitions: Arc<dyn PartitionDirectory>,
+    /// Completes when this broker goes by the cluster's time. Has its own time limit.
+    pub knows_time: BoxFuture<'static, ()>,
+    /// Gives back groups and membership when the broker stops. Has its own time limit.
+    pub leave: BoxFuture<'static, ()>,
+    /// Completes with the reason when the process must exit: the membership ended, an owner or a link panicked.
+    pub failed: BoxFuture<'static, String>,
+}
+
+/// How the router reaches the other brokers.
+pub struct PeerWiring {
+    pub exchange: Arc<dyn RouteExchange>,
+    pub forwarder: Arc<dyn Forwarder>,
+}
+
+impl DataPath {
+    /// Builds router, registry and gate on `foundation`.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::File`] if users or rules cannot be read.
+    pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
+        let Foundation { own, partitioning, validity, format, log, logs, retained: _ } = foundation;
+        let metrics = Metrics::new()?;
+        let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
+        let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
+
+        let troubles = Arc::default();
+        let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
+        let gate = Gate::open(config, &reloads, &metrics)?;
+        let board = Arc::new(Board::new(metrics.registry(), Arc::clone(&troubles))?);
+        let parts = StreamParts {
+            own: own.clone(),
+            validity: Arc::clone(&validity),
+            router: Arc::clone(&router),
+            logs,
+            board,
+        };
+        let streams = Streams::open(config, parts, &reloads)?;
+        Ok(Self {
+            own,
+            validity,
+            format,
+            partitioning,
+            router,
+            registry,
+            metrics,
+            gate,
+            reloads,
+            streams,
+            troubles,
+        })
+    }
+
+    /// Prepares the router, with the streams and the stored retained messages. Must complete before anything is published.
+    pub(super) async fn prepare(
+        &self,
+        config: &Config,
+        retained: Option<RetainedStorage>,
+    ) -> Result<(), LoadError> {
+        if config.coordination == Coordination::Kubernetes {
+            self.router.join_cluster(config.shared_subscriptions.clone(), Services::mailbox_limits(config));
+        }
+        self.streams.prepare().await;
+        self.router.serve_retained(config.limits.retained_bytes, retained).await
+    }
+
+    /// Connects router and registry to owner and peers. After this, clients may connect.
+    pub(super) fn connect(&self, config: &Config, wiring: &Wiring) -> Arc<Services> {
+        if let Some(PeerWiring { exchange, forwarder }) = &wiring.peers {
+            self.router.connect(Arc::clone(exchange), Arc::clone(forwarder));
+        }
+        self.registry.connect(Arc::clone(&wiring.owner));
+        Services::new(
+            config,
+            ServiceParts {
+                own: self.own.clone(),
+                validity: Arc::clone(&self.validity),
+                router: Arc::clone(&self.router),
+                registry: Arc::clone(&self.registry),
+
+                owner: Arc::clone(&wiring.owner),
+                streams: Arc::clone(&self.streams),
+                gate: Arc::clone(&self.gate),
+            },
+        )
+    }
+}
+
+impl fmt::Debug for Foundation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Foundation").field("own", &self.own).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Wiring {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Wiring").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,1 @@
+//! The filter of `TIDEMILL_LOG`.

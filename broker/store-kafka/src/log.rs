@@ -1,0 +1,143 @@
+//! One log in Kafka: a topic that this broker and others append to.
+
+use super::KafkaSettings;
+use super::clients::SharedClients;
+use super::consumers::{Consumers, Reading};
+use super::index::KafkaIndex;
+use super::producer::Appender;
+use super::source::Source;
+use super::topic_check::TopicCheck;
+use futures::future::BoxFuture;
+use rdkafka::error::KafkaResult;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_kafka::Isolation;
+use tidemill_runtime::health::Trouble;
+use tidemill_store::{AppendDone, Bounds, BuildRecord, Log, LogReader, ReadError};
+use tokio::sync::watch;
+use tracing::warn;
+
+/// How long Kafka holds a fetch that finds nothing. It does not delay data.
+const FETCH_WAIT: Duration = Duration::from_millis(500);
+
+/// An append is done when all in-sync replicas have it. The producer never gives up: while Kafka is away appends wait.
+pub(super) struct KafkaLog {
+    appender: Appender,
+    source: Arc<Source>,
+    /// What is trimmed with the log.
+    index: Option<Arc<KafkaIndex>>,
+    topics: Arc<TopicCheck>,
+}
+
+impl KafkaLog {
+    /// Starts to serve `topic`. Nothing is acknowledged before `topics` has passed.
+    pub(super) fn start(
+        settings: &Arc<KafkaSettings>,
+        topic: String,
+        clients: Arc<SharedClients>,
+        topics: Arc<TopicCheck>,
+    ) -> KafkaResult<Self> {
+        let appender = Appender::start(Arc::clone(settings), topic.clone(), clients.metrics().clone())?;
+        // It is written without transactions.
+        let reading =
+            Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait: FETCH_WAIT };
+        let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
+        Ok(Self { appender, source, index: None, topics })
+    }
+
+    /// Serves the topic of `consumers` from [`Self::release`] on. Until then appends wait and reads fail.
+    pub(super) fn unchecked(
+        settings: &Arc<KafkaSettings>,
+        consumers: Consumers,
+        clients: Arc<SharedClients>,
+    ) -> KafkaResult<Self> {
+        let appender =
+            Appender::dormant(Arc::clone(settings), consumers.topic().to_owned(), clients.metrics().clone())?;
+        let source = Arc::new(Source::unchecked(settings, clients, consumers, appender.closings()));
+        Ok(Self { appender, source, index: None, topics: Arc::new(TopicCheck::passed()) })
+    }
+
+    /// The topic is as it must be.
+    pub(super) fn release(&self) {
+        self.appender.release();
+        self.source.release();
+    }
+
+    /// Closes without waiting for Kafka: what it has not confirmed is answered `Closed`.
+    pub(super) async fn abandon(&self) {
+        self.appender.abandon();
+        self.close().await;
+    }
+
+    /// Trims `index` with the log.
+    pub(super) fn with_index(self, index: Arc<KafkaIndex>) -> Self {
+        Self { index: Some(index), ..self }
+    }
+
+    /// Replaces the clients. Readers and appends go on where they are.
+    pub(super) fn renew(&self) {
+        self.appender.renew();
+        self.source.renew();
+    }
+
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        self.appender.troubles().into_iter().chain(self.source.troubles.all()).collect()
+    }
+
+    /// Fails the appends that wait.
+    pub(super) fn give_up(&self, reason: &str) {
+        self.appender.give_up(reason);
+    }
+
+    /// True when the log is closed for good.
+    pub(super) fn closings(&self) -> watch::Receiver<bool> {
+        self.appender.closings()
+    }
+
+    /// Takes no more appends, and completes when what was taken is answered.
+    pub(super) fn close(&self) -> BoxFuture<'static, ()> {
+        self.appender.close();
+        let mut closings = self.closings();
+        Box::pin(async move {
+            // An error means that the appender is gone, which is closed too.
+            let _ = closings.wait_for(|closed| *closed).await;
+        })
+    }
+}
+
+impl Log for KafkaLog {
+    fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
+        self.appender.append(partition, build, self.topics.hold(done));
+    }
+
+    fn is_congested(&self) -> bool {
+        self.appender.congestion().is_congested()
+    }
+
+    fn relieved(&self) -> BoxFuture<'static, ()> {
+        self.appender.congestion().relieved()
+    }
+
+    fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
+        Box::new(self.source.reader(partition, from))
+    }
+
+    fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>> {
+        let source = Arc::clone(&self.source);
+        Box::pin(async move { source.bounds(partition).await })
+    }
+
+    fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+        let (source, index) = (Arc::clone(&self.source), self.index.clone());
+        Box::pin(async move {
+            source.trim(partition, floor).await?;
+            if let Some(index) = index
+                && let Err(error) = index.trim(partition, floor).await
+            {
+                warn!(partition = partition.0, %error, "cannot trim the queue index; retrying at the next trim");
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,358 @@
+//! Appends to the log in the order of the calls, through one idempotent producer at a time.
+//!
+//! Every append stays here, in order per partition, until Kafka has confirmed it; the producer gets copies. So a producer
+//! that fails, or stands still while Kafka would go on, is replaced by the pump thread, and the next one appends again what
+//! was not confirmed, as the same bytes. A record can thereby be in the log twice, and the second copy behind newer records.
+//! But no record is there without all records before it of the same partition: owners can drop what they have read by its
+//! sequence number.
+
+mod dormancy;
+mod findings;
+mod inquiry;
+mod pipeline;
+mod pump;
+mod queue;
+mod signals;
+mod watch;
+
+use super::KafkaSettings;
+use super::metrics::KafkaMetrics;
+use bytes::Bytes;
+use findings::Findings;
+use parking_lot::Mutex;
+use pipeline::Pipeline;
+use pump::Pump;
+use queue::{Append, Queue};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use signals::{Phase, Signals};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+use std::time::Instant;
+use tidemill_core::partition::Partition;
+use tidemill_core::topic::TopicName;
+use tidemill_kafka::{
+    GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics, missing_right,
+};
+use tidemill_runtime::health::Trouble;
+use tidemill_store::congestion::Congestion;
+use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
+use watch::Patience;
+
+/// Appends to one topic.
+pub(super) struct Appender {
+    shared: Arc<Shared>,
+    closed: tokio::sync::watch::Receiver<bool>,
+    pump: Option<JoinHandle<()>>,
+}
+
+/// What callers, the pump and the reports of the client share.
+struct Shared {
+    settings: Arc<KafkaSettings>,
+    topic: String,
+    /// The topic is that of the retained messages.
+    has_keys: bool,
+    /// One for each partition. Locked while a record is built and sent, which keeps the partition's order. Locked before the
+    /// signals.
+    lanes: Vec<Mutex<Lane>>,
+    signals: Signals,
+    congestion: Congestion,
+    pipeline: Pipeline,
+    findings: Mutex<Findings>,
+    metrics: KafkaMetrics,
+    /// Larger records are refused.
+    record_bytes_max: AtomicUsize,
+    /// A dormant appender may start its producer.
+    is_released: AtomicBool,
+}
+
+struct Lane {
+    queue: Queue,
+    /// What records name as their producer. Replacements of the client go on with the sequence. After appends were given up
+    /// the next number begins, so that no owner misses them.
+    producer: u32,
+    /// Where in the queue that producer began.
+    producer_from: u64,
+    /// `None` while the client is replaced. It owns its reports, which own all lanes: the pump takes it away at the end.
+    client: Option<Arc<Client>>,
+}
+
+/// One producer.
+struct Client {
+    number: u32,
+    producer: GaplessProducer<Reports>,
+    end: ProducerEnd,
+}
+
+struct Reports {
+    number: u32,
+    shared: Arc<Shared>,
+}
+
+impl Appender {
+    /// Starts the first producer. Kafka need not be there.
+    pub(super) fn start(
+        settings: Arc<KafkaSettings>,
+        topic: String,
+        metrics: KafkaMetrics,
+    ) -> KafkaResult<Self> {
+        Self::with_patience(settings, topic, metrics, Patience::USUAL)
+    }
+
+    fn with_patience(
+        settings: Arc<KafkaSettings>,
+        topic: String,
+        metrics: KafkaMetrics,
+        patience: Patience,
+    ) -> KafkaResult<Self> {
+        let shared = Self::share(settings, topic, metrics);
+        let client = Client::start(&shared, 1)?;
+        Self::pump(shared, Some(client), patience)
+    }
+
+    /// Has no producer, and none of its threads, until it is released and has an append.
+    pub(super) fn dormant(
+        settings: Arc<KafkaSettings>,
+        topic: String,
+        metrics: KafkaMetrics,
+    ) -> KafkaResult<Self> {
+        Self::pump(Self::share(settings, topic, metrics), None, Patience::USUAL)
+    }
+
+    fn share(settings: Arc<KafkaSettings>, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
+        let lane =
+            |_| Mutex::new(Lane { queue: Queue::default(), producer: 1, producer_from: 0, client: None });
+        Arc::new(Shared {
+            has_keys: topic == settings.topics.retained(),
+            topic,
+            lanes: settings.partitioning.partitions().map(lane).collect(),
+            signals: Signals::new(),
+            congestion: Congestion::new(),
+            pipeline: Pipeline::default(),
+            findings: Mutex::default(),
+            metrics,
+            record_bytes_max: AtomicUsize::new(settings.record_bytes_max()),
+            is_released: AtomicBool::new(false),
+            settings,
+        })
+    }
+
+    fn pump(shared: Arc<Shared>, client: Option<Arc<Client>>, patience: Patience) -> KafkaResult<Self> {
+        let (closing, closed) = tokio::sync::watch::channel(false);
+        let pumped = Arc::clone(&shared);
+        let run = move || {
+            if let Some(client) = client.or_else(|| dormancy::wait_for_need(&pumped, &closing)) {
+                Pump::new(pumped, client, patience, closing).run();
+            }
+        };
+        let pump = std::thread::Builder::new()
+            .name("tidemill-pump".to_owned())
+            .spawn(run)
+            .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
+        Ok(Self { shared, closed, pump: Some(pump) })
+    }
+
+    pub(super) fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
+        self.shared.append(partition, build, done);
+    }
+
+    /// Lets a dormant appender append: its topic is as it must be.
+    pub(super) fn release(&self) {
+        self.shared.is_released.store(true, Ordering::Release);
+        self.shared.signals.poke();
+    }
+
+    pub(super) fn congestion(&self) -> &Congestion {
+        &self.shared.congestion
+    }
+
+    /// Answers all appends that wait with [`AppendError::ProducerFailed`], so that their publishers try again elsewhere.
+    pub(super) fn give_up(&self, reason: &str) {
+        self.shared.signals.give_up(reason);
+    }
+
+    /// What to report while appends wait; see [`Congestion::trouble`].
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        let waiting = self.shared.congestion.trouble();
+        waiting.map_or_else(Vec::new, |waiting| self.shared.findings.lock().complete(waiting))
+    }
+
+    /// Replaces the producer by one that reads certificates and passwords again. No append fails by it.
+    pub(super) fn renew(&self) {
+        self.shared.signals.renew();
+    }
+
+    /// Takes no more appends; what was taken is answered within a bound.
+    pub(super) fn close(&self) {
+        self.shared.signals.advance(Phase::Closing);
+    }
+
+    /// Closes without waiting for Kafka.
+    pub(super) fn abandon(&self) {
+        self.shared.signals.advance(Phase::Abandoned);
+    }
+
+    /// Tells when everything is answered and the log is closed.
+    pub(super) fn closings(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.closed.clone()
+    }
+}
+
+impl Drop for Appender {
+    fn drop(&mut self) {
+        self.shared.signals.advance(Phase::Ended);
+        if let Some(pump) = self.pump.take()
+            && pump.thread().id() != std::thread::current().id()
+        {
+            pump.join().expect("the pump does not panic");
+        }
+    }
+}
+
+impl Client {
+    fn start(shared: &Arc<Shared>, number: u32) -> KafkaResult<Arc<Self>> {
+        let reports = Reports { number, shared: Arc::clone(shared) };
+        let settings = &shared.settings;
+        let (producer, end) =
+            GaplessProducer::start(&settings.client, "log", settings.message_bytes_max(), reports)?;
+        Ok(Arc::new(Self { number, producer, end }))
+    }
+}
+
+impl Shared {
+    fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
+        let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
+        let Some(lane) = self.lanes.get(usize::from(partition.0)) else {
+            return self.signals.answer(done, refused(0, "the partition does not exist".to_owned()));
+        };
+        let mut lane = lane.lock();
+        if !self.signals.is_open() {
+            return self.signals.answer(done, AppendError::Closed);
+        }
+        let sequence = lane.queue.next() - lane.producer_from;
+        let record = build(Sequence { producer: lane.producer, sequence });
+        let bytes = record.len();
+        let bytes_max = self.record_bytes_max.load(Ordering::Relaxed);
+        if bytes + self.key_of(&record).map_or(0, |(key, _)| key.as_str().len()) > bytes_max {
+            return self.signals.answer(done, refused(bytes, format!("larger than {bytes_max} bytes")));
+        }
+        self.congestion.add(bytes);
+        lane.queue.push(Append { record, done });
+        self.hand_over(partition, &mut lane);
+        if sequence == 0 {
+            // The pump may be dormant.
+            self.signals.poke();
+        }
+    }
+
+    /// Takes out all that waits, and answers it with `error`.
+    fn refuse_waiting(&self, error: &AppendError) {
+        let waiting: Vec<_> = self.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
+        waiting.into_iter().for_each(|append| self.answer(append, Err(error.clone())));
+    }
+
+    fn key_of(&self, record: &Bytes) -> Option<(TopicName, bool)> {
+        self.has_keys.then(|| super::retained::key_of(record))?
+    }
+
+    /// Gives the client what it may have.
+    fn hand_over(&self, partition: Partition, lane: &mut Lane) {
+        let Lane { queue, client: Some(client), .. } = lane else { return };
+        let id = i32::from(partition.0);
+        let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, record| {
+            match self.key_of(record) {
+                None => client.producer.send(&self.topic, id, sequence as usize, record),
+                Some((key, deletes)) => client.producer.send_keyed(
+                    &self.topic,
+                    id,
+                    sequence as usize,
+                    key.as_str(),
+                    record,
+                    deletes,
+                ),
+            }
+        });
+        self.pipeline.note_partition(partition, queue.is_with_client());
+        if let Err(error) = handed {
+            self.signals.fail(client.number, &error.to_string());
+            // No later record may overtake this one.
+            lane.client = None;
+        }
+    }
+
+    fn answer(&self, append: Append, outcome: Result<u64, AppendError>) {
+        self.congestion.remove(1, append.record.len());
+        (append.done)(outcome);
+    }
+}
+
+impl Reports {
+    fn lane(&self, partition: i32) -> Option<(Partition, &Mutex<Lane>)> {
+        let partition = Partition(u16::try_from(partition).ok()?);
+        Some((partition, self.shared.lanes.get(usize::from(partition.0))?))
+    }
+}
+
+impl RecordReports for Reports {
+    fn stored(&self, partition: i32, id: usize, offset: i64) {
+        let Some((partition, lane)) = self.lane(partition) else { return };
+        let mut lane = lane.lock();
+        let offset = lane.queue.locate(offset);
+        if let Some(append) = lane.queue.take(id as u64) {
+            self.shared.hand_over(partition, &mut lane);
+            drop(lane);
+            self.shared.answer(append, Ok(offset));
+        }
+    }
+
+    fn given_up(&self, partition: i32, id: usize, error: &KafkaError) {
+        let Some((partition, lane)) = self.lane(partition) else { return };
+        let mut lane = lane.lock();
+        let is_too_large = error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge);
+        // A smaller record may only have shared a request that was too large.
+        let refused =
+            lane.queue.bytes(id as u64).filter(|bytes| is_too_large && *bytes > SHARED_REQUEST_BYTES_MAX);
+        if let Some(bytes) = refused
+            && let Some(append) = lane.queue.take(id as u64)
+        {
+            drop(lane);
+            // Each one that Kafka refuses costs a producer.
+            self.shared.record_bytes_max.fetch_min(bytes - 1, Ordering::Relaxed);
+            let reason = format!("the record exceeds max.message.bytes of topic {}", self.shared.topic);
+            self.shared.answer(append, Err(AppendError::Refused { partition: partition.0, bytes, reason }));
+            return;
+        }
+        if lane.client.as_ref().is_some_and(|client| client.number == self.number) {
+            lane.client = None;
+        }
+        drop(lane);
+        self.failed(&error.to_string());
+    }
+
+    fn failed(&self, reason: &str) {
+        let missing = missing_right(reason, "Write", &self.shared.topic);
+        self.shared.signals.fail(self.number, missing.as_deref().unwrap_or(reason));
+    }
+
+    fn look(&self, statistics: &Statistics<'_>) {
+        let requests = statistics.requests();
+        self.shared.metrics.count(&requests);
+        self.shared.pipeline.note_connections(requests.connections);
+        let mut findings = self.shared.findings.lock();
+        if !findings.standstills.is_empty() && !self.shared.signals.is_retired(self.number) {
+            findings.leaderless = statistics.leaderless();
+        }
+    }
+}
+
+impl Lane {
+    /// Takes out all that waits, for good.
+    fn give_up(&mut self) -> Vec<Append> {
+        self.producer += 1;
+        self.producer_from = self.queue.next();
+        self.queue.drain().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,41 @@
+//! The pump thread before it has a producer.
+
+use super::signals::Phase;
+use super::{Client, Shared};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tidemill_store::AppendError;
+use tokio::sync::watch::Sender;
+
+/// Pause between two looks that nobody asked for.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Starts the first producer when an append waits and may go to the topic. `None` if the handle is gone before.
+pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Option<Arc<Client>> {
+    let mut phase = Phase::Open;
+    while phase != Phase::Ended {
+        let work = shared.signals.next_work(phase, PAUSE);
+        phase = work.phase;
+        for (done, error) in work.answers {
+            done(Err(error));
+        }
+        if let Some(reason) = work.given_up {
+            shared.refuse_waiting(&AppendError::ProducerFailed { reason });
+        }
+        if phase <= Phase::Closing
+            && shared.is_released.load(Ordering::Acquire)
+            && !shared.congestion.is_empty()
+        {
+            match Client::start(shared, 1) {
+                Ok(client) => return Some(client),
+                Err(error) => shared.findings.lock().failure = Some((Instant::now(), error.to_string())),
+            }
+        }
+        if phase != Phase::Open {
+            shared.refuse_waiting(&AppendError::Closed);
+            closed.send_replace(true);
+        }
+    }
+    None
+}

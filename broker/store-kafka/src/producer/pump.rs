@@ -1,0 +1,248 @@
+//! The pump thread: replaces producers, answers appends that are refused, and closes the log.
+
+use super::inquiry::Inquiry;
+use super::signals::{Cause, Phase};
+use super::watch::{Pace, Patience, Standstill, Watch};
+use super::{Client, Shared};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tidemill_core::partition::Partition;
+use tidemill_kafka::ProducerEnd;
+use tidemill_store::AppendError;
+use tokio::sync::watch::Sender;
+
+/// How long a closing log waits for what was taken.
+const CLOSE_MAX: Duration = Duration::from_secs(10);
+/// Pause between two looks at what is on its way.
+const REPORTS_PAUSE: Duration = Duration::from_millis(5);
+/// How long a renewed producer has to finish what is on its way. What it does not finish is appended twice.
+const RENEWAL_MAX: Duration = Duration::from_secs(2);
+/// The same for one that failed or is stuck, for the partitions that still go on.
+const FAREWELL_MAX: Duration = Duration::from_millis(100);
+/// Pauses between producers that fail. What Kafka refuses for now, for want of a permission, say, is tried so often.
+const FAILURE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
+/// Pauses between producers that stand still. If the next one does not go on either, it is not the client's fault.
+const STANDSTILL_PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
+/// Most former producers whose threads have not ended. Beyond, the next one has to wait.
+const FORMER_MAX: usize = 4;
+/// How long a size that Kafka refused is refused without asking it.
+const SIZE_MEMORY: Duration = Duration::from_secs(300);
+
+pub(super) struct Pump {
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    former: Vec<ProducerEnd>,
+    /// Why the producer has to be replaced as soon as the pace allows it.
+    cause: Option<Cause>,
+    failures: Pace,
+    standstills: Pace,
+    watch: Watch,
+    inquiry: Option<Inquiry>,
+    /// Between two looks at the partitions.
+    tick: Duration,
+    size_forgotten: Option<Instant>,
+    close_ends: Option<Instant>,
+    closed: Sender<bool>,
+}
+
+impl Pump {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        client: Arc<Client>,
+        patience: Patience,
+        closed: Sender<bool>,
+    ) -> Self {
+        let watch = Watch::new(patience, shared.lanes.len());
+        Self {
+            shared,
+            client,
+            former: Vec::new(),
+            cause: None,
+            failures: Pace::new(FAILURE_PAUSES[0], FAILURE_PAUSES[1]),
+            standstills: Pace::new(STANDSTILL_PAUSES[0], STANDSTILL_PAUSES[1]),
+            watch,
+            inquiry: None,
+            tick: patience.standstill / 5,
+            size_forgotten: None,
+            close_ends: None,
+            closed,
+        }
+    }
+
+    /// Runs until the handle is gone.
+    pub(super) fn run(mut self) {
+        self.attach();
+        let mut phase = Phase::Open;
+        while phase != Phase::Ended {
+            let is_closing = phase != Phase::Open && !*self.closed.borrow();
+            let work =
+                self.shared.signals.next_work(phase, if is_closing { REPORTS_PAUSE } else { self.tick });
+            phase = work.phase;
+            for (done, error) in work.answers {
+                done(Err(error));
+            }
+            if *self.closed.borrow() {
+                continue;
+            }
+            let now = Instant::now();
+            if phase != Phase::Ended {
+                if let Some(reason) = work.given_up {
+                    self.give_up(now, &reason);
+                }
+                self.note_cause(work.cause, now);
+                self.look(now);
+                self.forget_size(now);
+            }
+            if phase != Phase::Open {
+                let ends = *self.close_ends.get_or_insert(now + CLOSE_MAX);
+                if phase >= Phase::Abandoned || self.shared.congestion.is_empty() || now >= ends {
+                    self.close();
+                }
+            }
+        }
+    }
+
+    fn note_cause(&mut self, cause: Option<Cause>, now: Instant) {
+        if let Some(Cause::Failed { reason }) = &cause {
+            tracing::error!(
+                topic = self.shared.topic,
+                producer = self.client.number,
+                reason,
+                "Kafka producer failed; a new producer will resend unacknowledged records"
+            );
+            self.shared.findings.lock().failure = Some((now, reason.clone()));
+        }
+        self.cause = cause.or(self.cause.take());
+    }
+
+    /// Looks after partitions that stand still, and replaces the producer if it has to be.
+    fn look(&mut self, now: Instant) {
+        self.watch.look(now, self.shared.lanes.iter().map(|lane| lane.lock().queue.oldest()));
+        if let Some(inquiry) = self.inquiry.take_if(|inquiry| inquiry.is_answered()) {
+            let asked = inquiry.asked.clone();
+            self.watch.answered(now, &asked, &inquiry.taking());
+        }
+        let standstills = self.watch.standstills(now);
+        self.shared.findings.lock().note(&standstills);
+        let farewell = match &self.cause {
+            Some(Cause::Renewed) => RENEWAL_MAX,
+            Some(Cause::Failed { .. }) => FAREWELL_MAX,
+            None => return self.look_for_standstill(now, &standstills),
+        };
+        if self.failures.is_due(now) {
+            self.failures.replaced(now);
+            self.replace(now, farewell);
+        }
+    }
+
+    fn look_for_standstill(&mut self, now: Instant, standstills: &[Standstill]) {
+        let leaderless = self.shared.findings.lock().leaderless.clone();
+        if let Some((partition, waited)) = self.watch.stuck(now, &leaderless)
+            && self.standstills.is_due(now)
+        {
+            tracing::warn!(
+                topic = self.shared.topic,
+                partition = partition.0,
+                waited_secs = waited.as_secs(),
+                producer = self.client.number,
+                "Kafka producer stalled although Kafka is accepting writes; recreating it"
+            );
+            self.standstills.replaced(now);
+            self.replace(now, FAREWELL_MAX);
+        } else if self.inquiry.is_none() {
+            let suspects = standstills.iter().filter(|standstill| !standstill.is_taking);
+            let suspects: Vec<_> = suspects.map(|standstill| standstill.partition).collect();
+            if !suspects.is_empty() {
+                let (settings, topic) = (Arc::clone(&self.shared.settings), self.shared.topic.clone());
+                self.inquiry = Inquiry::begin(settings, topic, suspects);
+            }
+        }
+    }
+
+    /// Lets the next producer append what the last one has not stored within `farewell`.
+    fn replace(&mut self, now: Instant, farewell: Duration) {
+        self.former.retain(|former| !former.has_come());
+        if self.former.len() >= FORMER_MAX {
+            tracing::error!(
+                former = self.former.len(),
+                "cannot recreate the Kafka producer: previous producers have not shut down"
+            );
+            return;
+        }
+        let next = match Client::start(&self.shared, self.client.number + 1) {
+            Ok(next) => next,
+            Err(error) => {
+                // The last one goes on if it can. It is tried again after the next pause.
+                tracing::error!(%error, "cannot recreate the Kafka producer");
+                return;
+            }
+        };
+        self.shared.signals.retire(self.client.number);
+        self.detach(farewell);
+        let last = std::mem::replace(&mut self.client, next);
+        self.former.push(last.end.clone());
+        // Before the next one gets anything: the last one still sends what it has.
+        drop(last);
+        self.shared.metrics.producers_replaced.inc();
+        self.attach();
+        self.cause = None;
+        self.watch.restart(now);
+        self.shared.findings.lock().leaderless.clear();
+    }
+
+    /// Gives all partitions to the client.
+    fn attach(&self) {
+        for (partition, lane) in (0..).map(Partition).zip(&self.shared.lanes) {
+            let mut lane = lane.lock();
+            lane.client = Some(Arc::clone(&self.client));
+            self.shared.hand_over(partition, &mut lane);
+        }
+    }
+
+    /// Takes all partitions away from the client, and what it does not store within `farewell`.
+    fn detach(&self, farewell: Duration) {
+        let lanes = &self.shared.lanes;
+        lanes.iter().for_each(|lane| lane.lock().client = None);
+        let ends = Instant::now() + farewell;
+        while Instant::now() < ends && lanes.iter().any(|lane| lane.lock().queue.is_with_client()) {
+            std::thread::sleep(REPORTS_PAUSE);
+        }
+        lanes.iter().for_each(|lane| lane.lock().queue.take_back());
+    }
+
+    /// After a while a size that was refused is tried again: somebody may have changed the topic.
+    fn forget_size(&mut self, now: Instant) {
+        let configured = self.shared.settings.record_bytes_max();
+        if self.shared.record_bytes_max.load(Ordering::Relaxed) == configured {
+            return;
+        }
+        if now >= *self.size_forgotten.get_or_insert(now + SIZE_MEMORY) {
+            self.size_forgotten = None;
+            self.shared.record_bytes_max.store(configured, Ordering::Relaxed);
+        }
+    }
+
+    /// Gives up what waits, and goes on with another producer. What has left this broker may still be stored.
+    fn give_up(&mut self, now: Instant, reason: &str) {
+        let waiting: Vec<_> = self.shared.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
+        tracing::warn!(
+            topic = self.shared.topic,
+            reason,
+            appends = waiting.len(),
+            "abandoning pending appends"
+        );
+        self.replace(now, Duration::ZERO);
+        for append in waiting {
+            self.shared.answer(append, Err(AppendError::ProducerFailed { reason: reason.to_owned() }));
+        }
+    }
+
+    /// Gives up what is not confirmed.
+    fn close(&self) {
+        self.shared.signals.retire(self.client.number);
+        self.detach(Duration::ZERO);
+        self.shared.refuse_waiting(&AppendError::Closed);
+        self.closed.send_replace(true);
+    }
+}

@@ -1,0 +1,245 @@
+//! What was appended to one partition and is not confirmed, in order.
+
+use super::pipeline::Room;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::time::Instant;
+use tidemill_core::partition::Offset;
+use tidemill_kafka::{LINGER, UNCONFIRMED_RECORDS_MAX};
+use tidemill_store::AppendDone;
+
+/// Most records and bytes of one partition that the client has at a time. It keeps copies.
+const HANDED_RECORDS_MAX: usize = 4_096;
+const HANDED_BYTES_MAX: usize = 2 << 20;
+
+/// An append that Kafka has not confirmed.
+pub(super) struct Append {
+    pub(super) record: Bytes,
+    pub(super) done: AppendDone,
+}
+
+/// The appends of one partition. Their sequence numbers have no gap.
+#[derive(Default)]
+pub(super) struct Queue {
+    /// `None`: answered before an earlier one.
+    appends: VecDeque<Option<Append>>,
+    /// Sequence number of the first.
+    first: u64,
+    /// The client has this many, counted from the first.
+    handed: usize,
+    handed_bytes: usize,
+    /// Until when the client adds records to the request that it prepares.
+    collects_until: Option<Instant>,
+    /// The lowest offset that the next one can get, as far as Kafka told.
+    next_offset: Offset,
+}
+
+impl Queue {
+    /// The sequence number of the next append.
+    pub(super) fn next(&self) -> u64 {
+        self.first + self.appends.len() as u64
+    }
+
+    /// The sequence number of the oldest append that waits.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        (!self.appends.is_empty()).then_some(self.first)
+    }
+
+    pub(super) fn push(&mut self, append: Append) {
+        self.appends.push_back(Some(append));
+    }
+
+    /// Passes sequence number and record of the next ones to `send`, as long as the client may have more of them. What
+    /// it could not send before Kafka has answered stays here, while it has `room`.
+    ///
+    /// # Errors
+    ///
+    /// That of `send`; the record is passed again next time.
+    pub(super) fn hand_over<E>(
+        &mut self,
+        room: Room,
+        now: impl FnOnce() -> Instant,
+        mut send: impl FnMut(u64, &Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if room == Room::Left
+            && self.handed < self.appends.len()
+            && let now = now()
+            && self.collects_until.is_none_or(|until| now >= until)
+        {
+            if self.handed >= UNCONFIRMED_RECORDS_MAX {
+                return Ok(());
+            }
+            self.collects_until = Some(now + LINGER);
+        }
+        while self.handed < HANDED_RECORDS_MAX
+            && self.handed_bytes < HANDED_BYTES_MAX
+            && let Some(append) = self.appends.get(self.handed)
+        {
+            if let Some(append) = append {
+                send(self.first + self.handed as u64, &append.record)?;
+                self.handed_bytes += append.record.len();
+            }
+            self.handed += 1;
+        }
+        Ok(())
+    }
+
+    /// Whether the client has any of them.
+    pub(super) fn is_with_client(&self) -> bool {
+        self.handed_bytes > 0
+    }
+
+    /// The client is gone: the next one gets all that is not answered.
+    pub(super) fn take_back(&mut self) {
+        self.handed = 0;
+        self.handed_bytes = 0;
+    }
+
+    /// Length of the record, while it waits.
+    pub(super) fn bytes(&self, sequence: u64) -> Option<usize> {
+        let place = usize::try_from(sequence.checked_sub(self.first)?).ok()?;
+        self.appends.get(place)?.as_ref().map(|append| append.record.len())
+    }
+
+    /// Takes an append out to answer it. `None` if that has happened: a record can be reported by two clients.
+    pub(super) fn take(&mut self, sequence: u64) -> Option<Append> {
+        let place = usize::try_from(sequence.checked_sub(self.first)?).ok()?;
+        let append = self.appends.get_mut(place)?.take()?;
+        if place < self.handed {
+            self.handed_bytes -= append.record.len();
+        }
+        while let Some(None) = self.appends.front() {
+            self.appends.pop_front();
+            self.first += 1;
+            self.handed = self.handed.saturating_sub(1);
+        }
+        Some(append)
+    }
+
+    /// The offset of a record that was stored, or the lowest that it can have if Kafka tells none (a negative one).
+    pub(super) fn locate(&mut self, offset: i64) -> Offset {
+        let offset = Offset::try_from(offset).unwrap_or(self.next_offset);
+        self.next_offset = self.next_offset.max(offset + 1);
+        offset
+    }
+
+    /// Takes all of them out, for good.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Append> {
+        self.first = self.next();
+        self.take_back();
+        std::mem::take(&mut self.appends).into_iter().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::convert::Infallible;
+
+    fn append() -> Append {
+        Append { record: Bytes::from_static(b"x"), done: Box::new(|_| {}) }
+    }
+
+    fn queue(records: u64) -> Queue {
+        let mut queue = Queue::default();
+        for _ in 0..records {
+            queue.push(append());
+        }
+        queue
+    }
+
+    fn handed(queue: &mut Queue) -> Vec<u64> {
+        handed_at(queue, Instant::now())
+    }
+
+    fn handed_at(queue: &mut Queue, now: Instant) -> Vec<u64> {
+        let mut handed = Vec::new();
+        let taken: Result<(), Infallible> = queue.hand_over(
+            Room::Left,
+            || now,
+            |sequence, _| {
+                handed.push(sequence);
+                Ok(())
+            },
+        );
+        taken.unwrap();
+        handed
+    }
+
+    #[test]
+    fn the_next_client_gets_what_the_last_one_did_not_store() {
+        let mut queue = queue(4);
+        assert_eq!(handed(&mut queue), [0, 1, 2, 3]);
+        queue.take(0).unwrap();
+        queue.take(2).unwrap();
+
+        queue.take_back();
+
+        assert_eq!(handed(&mut queue), [1, 3]);
+        assert!(queue.take(0).is_none() && queue.take(2).is_none(), "nothing is answered twice");
+        assert_eq!((queue.oldest(), queue.next()), (Some(1), 4));
+    }
+
+    #[test]
+    fn a_late_report_of_the_last_client_spares_the_next_one_the_record() {
+        let mut queue = queue(3);
+        handed(&mut queue);
+        queue.take_back();
+
+        queue.take(0).unwrap();
+        queue.take(1).unwrap();
+
+        assert_eq!(handed(&mut queue), [2]);
+        queue.take(2).unwrap();
+        assert!(!queue.is_with_client());
+        assert_eq!((queue.oldest(), queue.next()), (None, 3));
+    }
+
+    #[test]
+    fn a_record_that_the_client_did_not_take_is_offered_again() {
+        let mut queue = queue(3);
+
+        let refused = queue.hand_over(
+            Room::Full,
+            Instant::now,
+            |sequence, _| if sequence == 1 { Err(()) } else { Ok(()) },
+        );
+
+        assert_eq!(refused, Err(()));
+        assert_eq!(handed(&mut queue), [1, 2]);
+    }
+
+    #[test]
+    fn the_client_has_a_bounded_part() {
+        let mut queue = queue(HANDED_RECORDS_MAX as u64 + 2);
+        let now = Instant::now();
+        assert_eq!(handed_at(&mut queue, now).len(), HANDED_RECORDS_MAX);
+
+        queue.take(0).unwrap();
+
+        assert_eq!(handed_at(&mut queue, now), [HANDED_RECORDS_MAX as u64]);
+    }
+
+    #[test]
+    fn records_that_miss_a_request_wait_here_until_the_client_can_send_again() {
+        let (mut queue, now) = (queue(5), Instant::now());
+        handed_at(&mut queue, now);
+        queue.push(append());
+        assert_eq!(handed_at(&mut queue, now + LINGER / 2), [5]);
+
+        queue.push(append());
+        queue.push(append());
+        queue.take(0).unwrap();
+        assert!(handed_at(&mut queue, now + LINGER).is_empty());
+
+        queue.take(1).unwrap();
+        assert_eq!(handed_at(&mut queue, now + LINGER), [6, 7]);
+    }
+
+    #[test]
+    fn an_offset_that_kafka_does_not_tell_is_told_as_the_lowest_possible() {
+        let mut queue = queue(0);
+
+        assert_eq!([7, -1, 9].map(|offset| queue.locate(offset)), [7, 8, 9]);
+    }
+}

@@ -1,0 +1,128 @@
+//! What callers and clients tell the pump thread.
+
+use parking_lot::{Condvar, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tidemill_store::{AppendDone, AppendError};
+
+/// Whether appends are taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Open,
+    /// No; what was taken may still be committed.
+    Closing,
+    /// No, and nobody waits for what was taken.
+    Abandoned,
+    /// The handle is gone.
+    Ended,
+}
+
+/// Why the producer is replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// It stores nothing any more.
+    Failed { reason: String },
+    /// Its settings have changed.
+    Renewed,
+}
+
+pub(super) struct Signals {
+    is_open: AtomicBool,
+    state: Mutex<State>,
+    wake: Condvar,
+}
+
+struct State {
+    phase: Phase,
+    cause: Option<Cause>,
+    /// The newest producer that failed or was replaced.
+    retired: u32,
+    answers: Vec<(AppendDone, AppendError)>,
+    given_up: Option<String>,
+}
+
+/// What the pump does next.
+pub(super) struct Work {
+    pub(super) phase: Phase,
+    pub(super) cause: Option<Cause>,
+    pub(super) answers: Vec<(AppendDone, AppendError)>,
+    /// Why all that waits is given up, if it is.
+    pub(super) given_up: Option<String>,
+}
+
+impl Signals {
+    pub(super) fn new() -> Self {
+        let state =
+            State { phase: Phase::Open, cause: None, retired: 0, answers: Vec::new(), given_up: None };
+        Self { is_open: AtomicBool::new(true), state: Mutex::new(state), wake: Condvar::new() }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    pub(super) fn advance(&self, phase: Phase) {
+        self.is_open.store(false, Ordering::Release);
+        let mut state = self.state.lock();
+        state.phase = state.phase.max(phase);
+        self.wake.notify_one();
+    }
+
+    /// Lets the pump call `done`, because callers must not be answered from within `append`.
+    pub(super) fn answer(&self, done: AppendDone, error: AppendError) {
+        self.state.lock().answers.push((done, error));
+        self.wake.notify_one();
+    }
+
+    /// Producer `number` failed. Only the first failure counts, and none after it was replaced.
+    pub(super) fn fail(&self, number: u32, reason: &str) {
+        let mut state = self.state.lock();
+        if state.retired < number {
+            state.retired = number;
+            state.cause = Some(Cause::Failed { reason: reason.to_owned() });
+            self.wake.notify_one();
+        }
+    }
+
+    /// Ends the present wait of the pump, if it waits.
+    pub(super) fn poke(&self) {
+        self.wake.notify_one();
+    }
+
+    pub(super) fn renew(&self) {
+        let mut state = self.state.lock();
+        state.cause.get_or_insert(Cause::Renewed);
+        self.wake.notify_one();
+    }
+
+    /// Lets the pump give up all appends that wait.
+    pub(super) fn give_up(&self, reason: &str) {
+        self.state.lock().given_up = Some(reason.to_owned());
+        self.wake.notify_one();
+    }
+
+    /// What producer `number` reports from now on is no failure.
+    pub(super) fn retire(&self, number: u32) {
+        let mut state = self.state.lock();
+        state.retired = state.retired.max(number);
+    }
+
+    pub(super) fn is_retired(&self, number: u32) -> bool {
+        self.state.lock().retired >= number
+    }
+
+    /// Waits for work, at most for `limit`. `seen` is the phase that the pump has already dealt with.
+    pub(super) fn next_work(&self, seen: Phase, limit: Duration) -> Work {
+        let mut state = self.state.lock();
+        let is_idle = state.answers.is_empty() && state.cause.is_none() && state.given_up.is_none();
+        if is_idle && state.phase == seen {
+            self.wake.wait_for(&mut state, limit);
+        }
+        Work {
+            phase: state.phase,
+            cause: state.cause.take(),
+            answers: std::mem::take(&mut state.answers),
+            given_up: state.given_up.take(),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A topic as its readers see it: where its partitions begin and end, and what is in them.
+
+use super::KafkaSettings;
+use super::clients::SharedClients;
+use super::consumers::{Consumers, Reading};
+use super::metrics::KafkaMetrics;
+use super::reader::KafkaReader;
+use super::reader_slots::Seats;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_kafka::{missing_right, watermarks};
+use tidemill_runtime::health::Troubles;
+use tidemill_store::{Bounds, ReadError};
+use tokio::sync::{Semaphore, watch};
+
+/// Readers that ask at the same time whether Kafka has more than their consumer brings. While Kafka does not answer, each
+/// holds a thread for some seconds.
+const LOOKS_MAX: usize = 4;
+/// How long a reader that gets nothing waits before it asks.
+const LOOK_PAUSE: Duration = Duration::from_secs(2);
+/// The least time for each partition between two such questions of its reader: they cost next to nothing, but all partitions
+/// may be silent at the same time.
+const LOOK_SHARE: Duration = Duration::from_millis(20);
+/// How long a read waits for a topic that may just be being created.
+const RELEASE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) struct Source {
+    topic: String,
+    is_released: watch::Sender<bool>,
+    clients: Arc<SharedClients>,
+    pub(super) seats: Seats,
+    pub(super) looks: Semaphore,
+    look_pause: Duration,
+    /// Partitions that cannot be read now.
+    pub(super) troubles: Troubles,
+    /// True when the log is closed for good.
+    closed: watch::Receiver<bool>,
+}
+
+impl Source {
+    pub(super) fn new(
+        settings: &Arc<KafkaSettings>,
+        clients: Arc<SharedClients>,
+        reading: Reading,
+        closed: watch::Receiver<bool>,
+    ) -> Self {
+        Self::of(settings, clients, Consumers::new(Arc::clone(settings), reading), closed)
+    }
+
+    /// For a topic that cannot be read before [`Self::release`].
+    pub(super) fn unchecked(
+        settings: &KafkaSettings,
+        clients: Arc<SharedClients>,
+        consumers: Consumers,
+        closed: watch::Receiver<bool>,
+    ) -> Self {
+        Self { is_released: watch::Sender::new(false), ..Self::of(settings, clients, consumers, closed) }
+    }
+
+    fn of(
+        settings: &KafkaSettings,
+        clients: Arc<SharedClients>,
+        consumers: Consumers,
+        closed: watch::Receiver<bool>,
+    ) -> Self {
+        Self {
+            topic: consumers.topic().to_owned(),
+            is_released: watch::Sender::new(true),
+            clients,
+            seats: Seats::new(consumers),
+            looks: Semaphore::new(LOOKS_MAX),
+            look_pause: LOOK_PAUSE.max(LOOK_SHARE * u32::from(settings.partitioning.partition_count())),
+            troubles: Troubles::default(),
+            closed,
+        }
+    }
+
+    pub(super) fn release(&self) {
+        self.is_released.send_replace(true);
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    pub(super) fn metrics(&self) -> &KafkaMetrics {
+        self.clients.metrics()
+    }
+
+    /// How long a reader that gets nothing waits before it asks whether there is more.
+    pub(super) fn look_pause(&self) -> Duration {
+        self.look_pause
+    }
+
+    pub(super) fn closed(&self) -> watch::Receiver<bool> {
+        self.closed.clone()
+    }
+
+    pub(super) fn reader(self: &Arc<Self>, partition: Partition, from: Offset) -> KafkaReader {
+        KafkaReader::new(Arc::clone(self), partition, from)
+    }
+
+    /// Replaces the consumers, for example because certificates have changed. Readers lose nothing and do not fail.
+    pub(super) fn renew(&self) {
+        self.seats.renew();
+    }
+
+    /// First offset and high watermark, asked from the leader.
+    pub(super) async fn bounds(&self, partition: Partition) -> Result<Bounds, ReadError> {
+        let unavailable = |reason: String| ReadError::Unavailable { partition: partition.0, reason };
+        if *self.closed.borrow() {
+            return Err(ReadError::Closed);
+        }
+        let mut released = self.is_released.subscribe();
+        if tokio::time::timeout(RELEASE_MAX, released.wait_for(|released| *released)).await.is_err() {
+            return Err(unavailable(format!("topic {} is not ready in Kafka", self.topic)));
+        }
+        let (probe, topic) = (self.clients.probe(), self.topic.clone());
+        let asking = tokio::task::spawn_blocking(move || watermarks(&probe, &topic, partition.0.into()));
+        let (start, end) =
+            asking.await.map_err(|_| ReadError::Closed)?.map_err(|error| unavailable(error.to_string()))?;
+        match (u64::try_from(start), u64::try_from(end)) {
+            (Ok(start), Ok(end)) => Ok(Bounds { start, end }),
+            _ => Err(unavailable("Kafka did not return valid start and end offsets".to_owned())),
+        }
+    }
+
+    /// Deletes the records below `floor`, which must not be beyond the end.
+    pub(super) async fn trim(&self, partition: Partition, floor: Offset) -> Result<(), ReadError> {
+        let Bounds { start, end } = self.bounds(partition).await?;
+        if floor > end {
+            return Err(ReadError::OutOfRange { partition: partition.0, offset: floor, start, end });
+        }
+        if floor <= start {
+            return Ok(());
+        }
+        // In a topic that was made again these would be records that nobody has read.
+        let confirmed = self.clients.confirm_topics().await;
+        confirmed
+            .map_err(|error| ReadError::Unavailable { partition: partition.0, reason: error.to_string() })?;
+        let floor = i64::try_from(floor).unwrap_or(i64::MAX);
+        let deleted = self.clients.admin().delete_records(&self.topic, partition.0.into(), floor).await;
+        deleted.map_err(|error| {
+            let reason = error.to_string();
+            let missing = missing_right(&reason, "Delete", &self.topic);
+            ReadError::Unavailable { partition: partition.0, reason: missing.unwrap_or(reason) }
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! The state in a compacted topic. One transactional id per partition group: whoever initialises it fences all former
+//! owners in Kafka itself.
+
+mod group_topic;
+mod load;
+mod marker;
+mod owner;
+mod stamp;
+mod succession;
+mod tail;
+
+use super::KafkaSettings;
+use super::clients::SharedClients;
+use super::index::KafkaIndex;
+use super::topic_check::TopicCheck;
+use futures::future::BoxFuture;
+use group_topic::{Claim, GroupTopic};
+use load::{Loaded, load};
+use owner::{Owner, PendingCommit};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_runtime::health::{Trouble, Troubles};
+use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
+use tokio::sync::{mpsc, oneshot};
+
+/// How often a group is claimed when others fence the claim. A former owner can do that until it finds the new one's marker.
+const CLAIMS_MAX: usize = 5;
+/// Pause before the next of them.
+const CLAIM_PAUSE: Duration = Duration::from_millis(200);
+
+/// How long Kafka's clients are waited for.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    /// A client that makes no progress for so long is replaced. It can have lost a partition for good when Kafka was frozen.
+    standstill: Duration,
+    /// After so long no further attempt is made for a commit.
+    commit: Duration,
+}
+
+const LIMITS: Limits = Limits { standstill: Duration::from_secs(5), commit: Duration::from_secs(15) };
+
+/// What all groups of a storage share.
+pub(super) struct StateTopic {
+    settings: Arc<KafkaSettings>,
+    limits: Limits,
+    clients: Arc<SharedClients>,
+    index: Arc<KafkaIndex>,
+    check: Arc<TopicCheck>,
+    renewals: AtomicU64,
+    troubles: Troubles,
+}
+
+impl StateTopic {
+    pub(super) fn new(
+        settings: Arc<KafkaSettings>,
+        clients: Arc<SharedClients>,
+        index: Arc<KafkaIndex>,
+        check: Arc<TopicCheck>,
+    ) -> Self {
+        Self {
+            settings,
+            limits: LIMITS,
+            clients,
+            index,
+            check,
+            renewals: AtomicU64::new(0),
+            troubles: Troubles::default(),
+        }
+    }
+
+    /// Has every producer replaced before its next commit, by one that reads certificates and passwords again.
+    pub(super) fn renew(&self) {
+        self.renewals.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn renewals(&self) -> u64 {
+        self.renewals.load(Ordering::Relaxed)
+    }
+
+    /// The groups whose state cannot be stored at present.
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        self.troubles.all()
+    }
+
+    /// Fences, then loads. The order is what makes the load complete.
+    pub(super) fn open(
+        self: &Arc<Self>,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+    ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>> {
+        let state = Arc::clone(self);
+        Box::pin(async move {
+            let log = state.clients.confirm_topics().await;
+            let log =
+                log.map_err(|error| OpenError::Unavailable { group: group.0, reason: error.to_string() })?;
+            let topic = GroupTopic::new(state, group, partitions, log);
+            let ended = |_| OpenError::Unavailable {
+                group: group.0,
+                reason: "the broker is shutting down".to_owned(),
+            };
+            tokio::task::spawn_blocking(move || open(topic)).await.map_err(ended)?
+        })
+    }
+}
+
+fn open(topic: GroupTopic) -> Result<OpenedGroup, OpenError> {
+    let group = topic.group().0;
+    let index = Arc::clone(&topic.state().index);
+    let (Loaded { entries, stored_ms, of_other_log, .. }, owner) = take_over(topic)?;
+    let (commits, taken) = mpsc::channel(1);
+    std::thread::Builder::new()
+        .name(format!("tidemill-pg-{group}"))
+        .spawn(move || owner.run(taken))
+        .map_err(|error| OpenError::Unavailable { group, reason: error.to_string() })?;
+    Ok(OpenedGroup { entries, stored_ms, of_other_log, writer: Box::new(Writer { index, commits }) })
+}
+
+fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {
+    let group = topic.group().0;
+    let renewals = topic.state().renewals();
+    let claim = first_claim(&topic)?;
+    // Nobody else adds blocks from here on.
+    topic.state().index.forget(claim.partitions());
+    let started = Instant::now();
+    let mut loaded = load(&topic, &claim)
+        .map_err(|reason| OpenError::Unavailable { group, reason: format!("loading failed: {reason}") })?;
+    let seconds = started.elapsed().as_secs_f64();
+    let metrics = topic.state().clients.metrics();
+    metrics.state_records.inc_by(loaded.records);
+    metrics.state_load.observe(seconds);
+    tracing::debug!(group, records = loaded.records, keys = loaded.entries.len(), seconds, "state loaded");
+    let places = std::mem::take(&mut loaded.places);
+    Ok((loaded, Owner::new(topic, places, claim.producer, renewals)))
+}
+
+fn first_claim(topic: &GroupTopic) -> Result<Claim, OpenError> {
+    let group = topic.group().0;
+    for _ in 0..CLAIMS_MAX {
+        match topic.claim(|_| None) {
+            Ok(claim) => return Ok(claim),
+            Err(error) if is_fenced(&error) => std::thread::sleep(CLAIM_PAUSE),
+            Err(error) => {
+                let reason = format!("fencing failed: {}", topic.why_not_written(&error));
+                return Err(OpenError::Unavailable { group, reason });
+            }
+        }
+    }
+    Err(OpenError::Fenced { group })
+}
+
+/// Whether `error` says that the transactional id has another producer, or that Kafka has given up a transaction.
+fn is_fenced(error: &KafkaError) -> bool {
+    matches!(
+        error.rdkafka_error_code(),
+        Some(
+            RDKafkaErrorCode::Fenced
+                | RDKafkaErrorCode::ProducerFenced
+                | RDKafkaErrorCode::InvalidProducerEpoch
+        )
+    )
+}
+
+struct Writer {
+    index: Arc<KafkaIndex>,
+    /// To the thread of this owner, which ends with the writer.
+    commits: mpsc::Sender<PendingCommit>,
+}
+
+impl StateWriter for Writer {
+    fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
+        Box::pin(async move {
+            let Commit { writes, index } = commit;
+            if let Err(error) = self.index.clear(&index).await {
+                tracing::warn!(%error, "cannot yet delete the queue index of a message log that lost records");
+                return CommitOutcome::Unknown;
+            }
+            let blocks = self.index.encode(&index).await;
+            let (reply, replied) = oneshot::channel();
+            if self.commits.send(PendingCommit { writes, blocks, reply }).await.is_err() {
+                return CommitOutcome::Unknown;
+            }
+            let outcome = replied.await.unwrap_or(CommitOutcome::Unknown);
+            if outcome == CommitOutcome::Committed {
+                self.index.handle_committed(index);
+            }
+            outcome
+        })
+    }
+}

@@ -1,0 +1,213 @@
+//! The part of the state topic that belongs to one partition group, and the claim to it.
+
+use super::StateTopic;
+use super::marker::{self, Nonce};
+use super::stamp::{Stamp, stamped_key};
+use crate::consumer_group;
+use bytes::Bytes;
+use rdkafka::consumer::Consumer as _;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::BaseRecord;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::topics::TopicId;
+use tidemill_core::format::StorageFormat;
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_kafka::{
+    Consumer, Fetch, Isolation, ReaderOptions, Stored, TransactionalProducer, assigned_consumer,
+    missing_right, watermarks,
+};
+
+/// Bound of one attempt to fence.
+const FENCE_MAX: Duration = Duration::from_secs(10);
+/// How long Kafka holds a fetch that finds nothing.
+const FETCH_WAIT: Duration = Duration::from_millis(20);
+
+pub(super) struct GroupTopic {
+    state: Arc<StateTopic>,
+    name: String,
+    group: PartitionGroup,
+    /// Each with the key of its stamped record.
+    partitions: BTreeMap<Partition, Bytes>,
+    log: Option<TopicId>,
+}
+
+/// A producer that has fenced all others of its group, and what shows it in each partition.
+pub(super) struct Claim {
+    pub(super) producer: TransactionalProducer,
+    markers: BTreeMap<Partition, Vec<u8>>,
+    /// Where the markers are.
+    pub(super) stored: Stored,
+}
+
+impl Claim {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> {
+        self.markers.keys().copied()
+    }
+
+    pub(super) fn marker(&self, partition: Partition) -> Option<&[u8]> {
+        self.markers.get(&partition).map(Vec::as_slice)
+    }
+}
+
+impl GroupTopic {
+    pub(super) fn new(
+        state: Arc<StateTopic>,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+        log: Option<TopicId>,
+    ) -> Self {
+        let name = state.settings.topics.state();
+        let partitions =
+            partitions.into_iter().map(|partition| (partition, stamped_key(partition))).collect();
+        Self { state, name, group, partitions, log }
+    }
+
+    /// What this owner writes.
+    pub(super) fn stamp(&self) -> Stamp {
+        let settings = &self.state.settings;
+        Stamp {
+            format: settings.format.current().number(),
+            partitions: settings.partitioning.partition_count(),
+            log: self.log.clone(),
+        }
+    }
+
+    /// Continues in the storage format of a stored state. Ends the broker if this release does not support it.
+    pub(super) fn adopt_format(&self, stamp: &Stamp) -> Result<(), String> {
+        if let Some(format) = StorageFormat::from_number(stamp.format) {
+            self.state.settings.format.raise(format);
+            return Ok(());
+        }
+        let reason = format!(
+            "{} has storage format {}, and this release supports up to {}: run a newer release",
+            self.name,
+            stamp.format,
+            StorageFormat::LATEST
+        );
+        self.state.check.refuse(reason.clone());
+        Err(reason)
+    }
+
+    /// Ends the broker if a state with this stamp was written for another number of partitions: sessions would be looked for
+    /// in the wrong ones. Releases that write no stamp use all that the topic has.
+    pub(super) fn check_partitions(&self, stamp: Option<&Stamp>) -> Result<(), String> {
+        let (name, configured) = (&self.name, usize::from(self.stamp().partitions));
+        let stored = match stamp {
+            Some(stamp) => stamp.partitions.into(),
+            None => {
+                let metadata =
+                    self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.standstill);
+                let metadata = metadata.map_err(|error| error.to_string())?;
+                let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
+                topic
+                    .ok_or_else(|| format!("topic {name} is missing from the Kafka metadata"))?
+                    .partitions()
+                    .len()
+            }
+        };
+        if stored == configured {
+            return Ok(());
+        }
+        let reason = format!(
+            "{name} was written for {stored} partitions instead of {configured}, and kafka.partitions \
+             cannot be changed"
+        );
+        self.state.check.refuse(reason.clone());
+        Err(reason)
+    }
+
+    pub(super) fn state(&self) -> &StateTopic {
+        &self.state
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn group(&self) -> PartitionGroup {
+        self.group
+    }
+
+    /// Fences every other producer of the group, then writes a marker to each partition: everything that others committed
+    /// is before it, and nothing of theirs ever comes behind it. `since` tells where an owner that has the group already
+    /// wrote its first one.
+    pub(super) fn claim(&self, since: impl Fn(Partition) -> Option<i64>) -> KafkaResult<Claim> {
+        let settings = &self.state.settings;
+        let transactional_id = settings.topics.transactional_id(self.group.0);
+        let bytes_max = settings.message_bytes_max();
+        let producer = TransactionalProducer::start(&settings.client, "state", bytes_max, &transactional_id)?;
+        if let Some(partition) = self.partitions.keys().next() {
+            producer.meet_leader(&self.name, partition.0.into());
+        }
+        producer.fence(FENCE_MAX)?;
+        let nonce = Nonce::random();
+        let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));
+        let markers: BTreeMap<_, _> = self.partitions.keys().map(marker).collect();
+        let records = markers.iter().map(|(partition, key)| self.record(*partition, key, None));
+        let stored = producer.write(records, self.state.limits.standstill)?;
+        producer.commit(self.state.limits.standstill)?;
+        Ok(Claim { producer, markers, stored })
+    }
+
+    pub(super) fn record<'a>(
+        &'a self,
+        partition: Partition,
+        key: &'a [u8],
+        value: Option<&'a [u8]>,
+    ) -> BaseRecord<'a, [u8], [u8]> {
+        let mut record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
+        if self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
+            record = record.headers(self.stamp().headers());
+        }
+        match value {
+            Some(value) => record.payload(value),
+            None => record,
+        }
+    }
+
+    /// The error, or the right that the user lacks.
+    pub(super) fn why_not_written(&self, error: &KafkaError) -> String {
+        let reason = error.to_string();
+        missing_right(&reason, "Write", &self.name).unwrap_or(reason)
+    }
+
+    /// A client that reads what was committed.
+    pub(super) fn start_reader(&self) -> KafkaResult<Arc<Consumer>> {
+        let settings = &self.state.settings;
+        let options = ReaderOptions {
+            role: "state-reader",
+            group: &consumer_group(&settings.topics.log()),
+            isolation: Isolation::Committed,
+            message_bytes_max: settings.message_bytes_max(),
+            fetch_wait: FETCH_WAIT,
+            fetch: Fetch::Much,
+        };
+        Ok(Arc::new(assigned_consumer(&settings.client, options)?))
+    }
+
+    /// What to do about a transaction that hides the state, if there is one.
+    pub(super) fn open_transaction(&self) -> Option<String> {
+        let reader = self.start_reader().ok()?;
+        let probe = self.state.clients.probe();
+        self.partitions.keys().find_map(|partition| {
+            let (_, end) = watermarks(&probe, &self.name, partition.0.into()).ok()?;
+            let (_, stable) = watermarks(&reader, &self.name, partition.0.into()).ok()?;
+            let (name, partition) = (&self.name, partition.0);
+            let connection = self.state.settings.client.connection_of_tools();
+            (stable < end).then(|| {
+                format!(
+                    "; an open transaction blocks partition {partition} of {name} at offset {stable} of \
+                     {end}: if this persists, find it with kafka-transactions.sh {connection} \
+                     find-hanging, then run the abort command"
+                )
+            })
+        })
+    }
+}
+
+/// Closes a client that reads. That takes 100 ms, which nobody need wait for.
+pub(super) fn close(reader: Arc<Consumer>) {
+    std::thread::spawn(move || drop(reader));
+}

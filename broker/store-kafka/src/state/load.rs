@@ -1,0 +1,172 @@
+//! Reads the state of a group after its former owners were fenced.
+
+use super::group_topic::{Claim, GroupTopic, close};
+use super::stamp::{Stamp, stamped_key};
+use super::succession::Place;
+use super::tail::Tail;
+use bytes::Bytes;
+use rdkafka::Offset as KafkaOffset;
+use rdkafka::error::KafkaResult;
+use rdkafka::message::{BorrowedMessage, Message as _};
+use std::collections::{BTreeMap, HashMap};
+use std::num::NonZero;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidemill_core::partition::Partition;
+use tidemill_kafka::{Consumer, missing_right};
+use tidemill_store::state::StateEntry;
+
+/// A load may take as long as it needs, but not without a record for so long.
+const STANDSTILL_MAX: Duration = Duration::from_secs(30);
+/// Pause before another client goes on.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Most threads that read for one load.
+const THREADS_MAX: usize = 4;
+
+/// The state of a group.
+pub(super) struct Loaded {
+    pub(super) entries: Vec<StateEntry>,
+    /// As of [`OpenedGroup::stored_ms`](tidemill_store::state::OpenedGroup::stored_ms).
+    pub(super) stored_ms: BTreeMap<Partition, u64>,
+    /// As of [`OpenedGroup::of_other_log`](tidemill_store::state::OpenedGroup::of_other_log).
+    pub(super) of_other_log: Vec<Partition>,
+    pub(super) places: BTreeMap<Partition, Place>,
+    /// Records that were read.
+    pub(super) records: u64,
+}
+
+/// What was read of one partition.
+struct Part {
+    partition: Partition,
+    /// Where the next client goes on.
+    next: KafkaOffset,
+    records: u64,
+    /// Clients choose parts of the keys, so the map is seeded. Values are replaced in place: most records change a key that
+    /// is there.
+    values: HashMap<Vec<u8>, Vec<u8>>,
+    /// When the newest value was stored.
+    stored_ms: u64,
+    stamped_key: Bytes,
+    /// That of the last record with this key.
+    stamp: Option<Stamp>,
+    /// Where the marker of the new owner was found.
+    marker_at: Option<i64>,
+}
+
+/// Returns the last value of every key, up to the markers of `claim`, or the reason why it cannot. A client that fails or
+/// gets nothing is replaced by one that goes on in the same place.
+pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> {
+    let mut parts: Vec<Part> = claim.partitions().map(Part::new).collect();
+    let mut records = 0;
+    let mut progress = Instant::now();
+    let mut standstill = topic.state().limits.standstill;
+    while let Err(error) = read(topic, claim, &mut parts, standstill) {
+        if let Some(missing) = missing_right(&error.to_string(), "Read", topic.name()) {
+            return Err(missing);
+        }
+        let read = parts.iter().map(|part| part.records).sum();
+        if read > records {
+            (records, progress) = (read, Instant::now());
+        } else if progress.elapsed() > STANDSTILL_MAX {
+            return Err(format!("{error}{}", topic.open_transaction().unwrap_or_default()));
+        }
+        // On a slow link a new client may need longer for its first record.
+        standstill = STANDSTILL_MAX.min(2 * standstill);
+        tracing::debug!(%error, group = topic.group().0, records, "continuing to load the state with a new Kafka client");
+        std::thread::sleep(RETRY_PAUSE);
+    }
+    let mut of_other_log = Vec::new();
+    for part in parts.iter().filter(|part| part.values.contains_key(&part.stamped_key[..])) {
+        part.stamp.as_ref().map_or(Ok(()), |stamp| topic.adopt_format(stamp))?;
+        topic.check_partitions(part.stamp.as_ref())?;
+        if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(&topic.stamp())) {
+            of_other_log.push(part.partition);
+        }
+    }
+    let records = parts.iter().map(|part| part.records).sum();
+    let places = parts.iter().filter_map(|part| Some((part.partition, Place::opened_at(part.marker_at?))));
+    let places = places.collect();
+    let stored_ms = parts.iter().map(|part| (part.partition, part.stored_ms)).collect();
+    let entries = parts.into_iter().flat_map(Part::into_entries).collect();
+    Ok(Loaded { entries, stored_ms, of_other_log, places, records })
+}
+
+/// Reads all parts to their ends with one client.
+fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], standstill: Duration) -> KafkaResult<()> {
+    let consumer = topic.start_reader()?;
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let each = parts.len().div_ceil(threads).max(1);
+    let read = std::thread::scope(|scope| {
+        let read = |parts: &mut [Part]| {
+            parts.iter_mut().try_for_each(|part| part.read(topic, &consumer, claim, standstill))
+        };
+        let running: Vec<_> = parts.chunks_mut(each).map(|parts| scope.spawn(move || read(parts))).collect();
+        let ended =
+            running.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        ended.fold(Ok(()), Result::and)
+    });
+    close(consumer);
+    read
+}
+
+impl Part {
+    fn new(partition: Partition) -> Self {
+        Self {
+            partition,
+            next: KafkaOffset::Beginning,
+            records: 0,
+            values: HashMap::new(),
+            stored_ms: 0,
+            stamped_key: stamped_key(partition),
+            stamp: None,
+            marker_at: None,
+        }
+    }
+
+    fn read(
+        &mut self,
+        topic: &GroupTopic,
+        consumer: &Arc<Consumer>,
+        claim: &Claim,
+        standstill: Duration,
+    ) -> KafkaResult<()> {
+        let (None, Some(marker)) = (self.marker_at, claim.marker(self.partition)) else { return Ok(()) };
+        let tail = Tail::attach(consumer, topic.name(), self.partition, self.next, standstill)?;
+        self.marker_at = Some(tail.read_to_marker(marker, |record| self.take(record))?);
+        Ok(())
+    }
+
+    fn take(&mut self, record: &BorrowedMessage<'_>) {
+        self.next = KafkaOffset::Offset(record.offset() + 1);
+        self.records += 1;
+        let key = record.key().unwrap_or_default();
+        if key == self.stamped_key {
+            self.stamp = Stamp::of(record);
+        }
+        // Markers of owners have no value.
+        let stored_ms = record.payload().and_then(|_| record.timestamp().to_millis());
+        let stored_ms = stored_ms.and_then(|at| u64::try_from(at).ok()).unwrap_or_default();
+        self.stored_ms = self.stored_ms.max(stored_ms);
+        match (record.payload(), self.values.get_mut(key)) {
+            (Some(new), Some(value)) => {
+                value.clear();
+                value.extend_from_slice(new);
+            }
+            (Some(new), None) => {
+                self.values.insert(key.to_vec(), new.to_vec());
+            }
+            (None, Some(_)) => {
+                self.values.remove(key);
+            }
+            (None, None) => {}
+        }
+    }
+
+    fn into_entries(self) -> impl Iterator<Item = StateEntry> {
+        let partition = self.partition;
+        let entry =
+            move |(key, value)| StateEntry { partition, key: Bytes::from(key), value: Bytes::from(value) };
+        self.values.into_iter().map(entry)
+    }
+}

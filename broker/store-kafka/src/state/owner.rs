@@ -1,0 +1,183 @@
+//! The thread that commits the state of one partition group: one transaction for each commit.
+//!
+//! After any error the producer is replaced. That settles what became of the last transaction, whatever the fault was: a
+//! client that has lost a partition for good, an answer that never came, a transaction that took Kafka too long.
+
+use super::group_topic::GroupTopic;
+use super::succession::{Failure, Place, check_behind, claim_again};
+use crate::index::Pause;
+use bytes::Bytes;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::BaseRecord;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tidemill_core::partition::Partition;
+use tidemill_kafka::{Stored, TransactionalProducer};
+use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_store::state::{CommitOutcome, StateWrite};
+use tokio::sync::{mpsc, oneshot};
+use tracing::{info, warn};
+
+/// Pause before a failed attempt is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A commit that an owner asks for.
+pub(super) struct PendingCommit {
+    pub(super) writes: Vec<StateWrite>,
+    /// Records of the index, each with its partition.
+    pub(super) blocks: Vec<(Partition, Bytes)>,
+    pub(super) reply: oneshot::Sender<CommitOutcome>,
+}
+
+pub(super) struct Owner {
+    topic: GroupTopic,
+    places: BTreeMap<Partition, Place>,
+    /// `None` after an error.
+    producer: Option<TransactionalProducer>,
+    /// The [`StateTopic::renewals`](super::StateTopic::renewals) that the producer was made after.
+    renewals: u64,
+    /// What the last producer wrote without learning the outcome.
+    unsettled: Vec<StateWrite>,
+    failing_since: Option<Instant>,
+    /// Whether blocks of the index are written, too.
+    index_pause: Pause,
+    is_over: bool,
+}
+
+impl Owner {
+    /// Takes a producer that has fenced all former ones, and was made after so many `renewals`.
+    pub(super) fn new(
+        topic: GroupTopic,
+        places: BTreeMap<Partition, Place>,
+        producer: TransactionalProducer,
+        renewals: u64,
+    ) -> Self {
+        Self {
+            topic,
+            places,
+            producer: Some(producer),
+            renewals,
+            unsettled: Vec::new(),
+            failing_since: None,
+            index_pause: Pause::default(),
+            is_over: false,
+        }
+    }
+
+    /// Serves commits until the writer is dropped.
+    pub(super) fn run(mut self, mut commits: mpsc::Receiver<PendingCommit>) {
+        while let Some(PendingCommit { writes, blocks, reply }) = commits.blocking_recv() {
+            let outcome = self.commit(&writes, &blocks);
+            // An owner that stopped waiting counts it as unknown.
+            let _ = reply.send(outcome);
+        }
+        self.note_end();
+    }
+
+    fn commit(&mut self, writes: &[StateWrite], blocks: &[(Partition, Bytes)]) -> CommitOutcome {
+        if self.is_over {
+            return CommitOutcome::Fenced;
+        }
+        let started = Instant::now();
+        loop {
+            match self.attempt(writes, blocks) {
+                Ok(()) => {
+                    self.note_end();
+                    return CommitOutcome::Committed;
+                }
+                Err(Failure::Succeeded | Failure::Lost) => {
+                    self.is_over = true;
+                    self.note_end();
+                    return CommitOutcome::Fenced;
+                }
+                Err(Failure::Kafka(error)) => self.note_failure(&error),
+            }
+            if started.elapsed() > self.topic.state().limits.commit {
+                return CommitOutcome::Unknown;
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn note_failure(&mut self, error: &KafkaError) {
+        let group = self.topic.group();
+        let reason = format!("cannot write the partition group state: {}", self.topic.why_not_written(error));
+        self.topic.state().troubles.report(Trouble::new(Affected::Group(group), reason));
+        if self.failing_since.is_none() {
+            self.failing_since = Some(Instant::now());
+            warn!(group = group.0, %error, "cannot write the state; retrying with a new producer");
+        }
+    }
+
+    fn note_end(&mut self) {
+        if let Some(since) = self.failing_since.take() {
+            let group = self.topic.group();
+            self.topic.state().troubles.end(Affected::Group(group));
+            info!(group = group.0, seconds = since.elapsed().as_secs_f32(), "state writes resumed");
+        }
+    }
+
+    fn attempt(&mut self, writes: &[StateWrite], blocks: &[(Partition, Bytes)]) -> Result<(), Failure> {
+        let blocks = if self.index_pause.is_over(Instant::now()) { blocks } else { &[] };
+        if writes.is_empty() && blocks.is_empty() {
+            return Ok(());
+        }
+        let producer = self.take_producer()?;
+        let records =
+            writes.iter().map(|write| self.topic.record(write.partition, &write.key, write.value.as_deref()));
+        let index = &self.topic.state().index;
+        let records = records.chain(blocks.iter().map(|block| index.record(block)));
+        match self.transact(&producer, records) {
+            Ok(stored) => {
+                for (partition, place) in &mut self.places {
+                    if let Some(offsets) = stored.offsets(self.topic.name(), partition.0.into()) {
+                        place.known_to = *offsets.end();
+                    }
+                }
+                self.producer = Some(producer);
+                if !blocks.is_empty() {
+                    self.index_pause.end();
+                }
+                Ok(())
+            }
+            Err(error) => {
+                self.unsettled = writes.to_vec();
+                if !blocks.is_empty() {
+                    self.index_pause.begin(Instant::now());
+                }
+                Err(error)
+            }
+        }
+    }
+
+    fn transact<'a>(
+        &self,
+        producer: &TransactionalProducer,
+        records: impl Iterator<Item = BaseRecord<'a, [u8], [u8]>>,
+    ) -> Result<Stored, Failure> {
+        let patience = self.topic.state().limits.standstill;
+        let stored = producer.write(records, patience)?;
+        if stored.is_incomplete {
+            // Without its offsets a producer that is made later could not tell these records from those of another owner.
+            return Err(KafkaError::MessageProduction(RDKafkaErrorCode::DuplicateSequenceNumber).into());
+        }
+        check_behind(&self.topic, &self.places, &stored)?;
+        producer.commit(patience)?;
+        Ok(stored)
+    }
+
+    /// The producer, or a new one after an error and when credentials have changed.
+    fn take_producer(&mut self) -> Result<TransactionalProducer, Failure> {
+        let renewals = self.topic.state().renewals();
+        if let Some(producer) = self.producer.take().filter(|_| self.renewals == renewals) {
+            return Ok(producer);
+        }
+        let producer = claim_again(&self.topic, &mut self.places, &self.unsettled)?;
+        self.unsettled.clear();
+        self.renewals = renewals;
+        Ok(producer)
+    }
+}
+
+#[cfg(test)]
+mod tests;

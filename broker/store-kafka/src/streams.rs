@@ -1,0 +1,168 @@
+//! The logs of streams. They share one pool of consumers, which is not that of the sessions. Each has its own producer,
+//! from its first append on: a producer fails as a whole, and one stream's topic must not stop the others.
+
+use super::KafkaSettings;
+use super::clients::SharedClients;
+use super::consumers::{Consumers, Reading};
+use super::log::KafkaLog;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::topics::{Topic, TopicId, compare_topics, stream_topic};
+use tidemill_kafka::{Isolation, TopicCreation, TopicsError, ensure_topics};
+use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_store::logs::{LogId, OpenLogError, StreamName};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// How long Kafka holds a fetch that finds nothing. Short, because a reader that begins or has paused waits for the fetch
+/// of idle streams in its consumer.
+const FETCH_WAIT: Duration = Duration::from_millis(50);
+/// Pause between two looks at a topic that is not served yet.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
+/// The same at one that is.
+const WATCH_PAUSE: Duration = Duration::from_secs(5);
+/// Topics that are looked at together; the others wait. Each look holds a thread.
+const LOOKS_MAX: usize = 4;
+
+/// Starts the logs of streams, and looks after their topics.
+pub(super) struct StreamTopics {
+    kafka: Arc<Access>,
+    consumers: Consumers,
+    watches: Mutex<BTreeMap<StreamName, Watch>>,
+}
+
+struct Access {
+    settings: Arc<KafkaSettings>,
+    clients: Arc<SharedClients>,
+    creation: TopicCreation,
+    looks: Semaphore,
+}
+
+struct Watch {
+    troubles: Arc<Troubles>,
+    /// Ends when the log is closed.
+    task: JoinSet<()>,
+}
+
+/// What Kafka says of a topic.
+struct Look {
+    id: Option<TopicId>,
+    /// Why it is not as it must be, or why that is unknown.
+    problem: Option<String>,
+}
+
+impl StreamTopics {
+    pub(super) fn new(
+        settings: Arc<KafkaSettings>,
+        clients: Arc<SharedClients>,
+        creation: TopicCreation,
+    ) -> Self {
+        // Each stream puts its own topic in.
+        let topic = String::new();
+        let reading = Reading {
+            topic,
+            role: "stream-reader",
+            isolation: Isolation::Uncommitted,
+            fetch_wait: FETCH_WAIT,
+        };
+        let consumers = Consumers::new(Arc::clone(&settings), reading);
+        let kafka = Arc::new(Access { settings, clients, creation, looks: Semaphore::new(LOOKS_MAX) });
+        Self { kafka, consumers, watches: Mutex::default() }
+    }
+
+    /// Starts the log, which is served as soon as its topic is found to be right.
+    pub(super) fn start(&self, name: &StreamName, partitions: u16) -> Result<Arc<KafkaLog>, OpenLogError> {
+        let partitioning = name.partitioning(partitions)?;
+        let settings = Arc::new(KafkaSettings { partitioning, ..KafkaSettings::clone(&self.kafka.settings) });
+        let topic = stream_topic(&settings.topics, name.as_str(), settings.topic_numbers());
+        let consumers = self.consumers.of_topic(topic.name.clone());
+        let log = KafkaLog::unchecked(&settings, consumers, Arc::clone(&self.kafka.clients));
+        let log = Arc::new(log.map_err(|error| unavailable(name, error))?);
+        let mut watch = Watch { troubles: Arc::default(), task: JoinSet::new() };
+        watch.task.spawn(Arc::clone(&self.kafka).watch(topic, Arc::clone(&log), Arc::clone(&watch.troubles)));
+        self.watches.lock().insert(name.clone(), watch);
+        Ok(log)
+    }
+
+    /// Deletes the topic of a stream whose log is closed, unless somebody else manages the topics.
+    pub(super) async fn delete(&self, name: &StreamName) -> Result<(), OpenLogError> {
+        let watch = self.watches.lock().remove(name);
+        if self.kafka.creation == TopicCreation::Check {
+            return Ok(());
+        }
+        if let Some(watch) = watch {
+            // It may just be creating the topic.
+            watch.task.join_all().await;
+        }
+        let topic = self.kafka.settings.topics.stream(name.as_str());
+        self.kafka.clients.admin().delete(&topic).await.map_err(|error| unavailable(name, error))
+    }
+
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        let watches = self.watches.lock();
+        watches
+            .iter()
+            .flat_map(|(name, watch)| watch.troubles.all().into_iter().map(|trouble| name.trouble(trouble)))
+            .collect()
+    }
+}
+
+fn unavailable(name: &StreamName, error: impl std::error::Error + Send + Sync + 'static) -> OpenLogError {
+    OpenLogError::Unavailable { log: LogId::Stream(name.clone()), cause: error.into() }
+}
+
+impl Access {
+    /// Releases `log` when `topic` is right, then reports what somebody does to the topic.
+    async fn watch(self: Arc<Self>, topic: Topic, log: Arc<KafkaLog>, troubles: Arc<Troubles>) {
+        let mut closings = log.closings();
+        let (mut creation, mut pause, mut served_id) = (self.creation, CHECK_PAUSE, None);
+        loop {
+            let Look { id, problem } = self.look(&topic, creation).await;
+            if served_id.is_some() && id.is_some() && served_id != id {
+                // Its offsets begin anew: readers would pass over records, and a trim would delete unread ones.
+                let reason = format!(
+                    "{} was deleted and recreated; restart the brokers, then accept the data loss of the stream",
+                    topic.name
+                );
+                troubles.report(Trouble::new(Affected::Topics, reason));
+                return log.abandon().await;
+            }
+            if let Some(problem) = problem {
+                troubles.report(Trouble::new(Affected::Topics, problem));
+            } else {
+                troubles.end(Affected::Topics);
+                log.release();
+                // A topic that goes away from now on had messages, and an empty one would hide that.
+                (creation, pause, served_id) = (TopicCreation::Check, WATCH_PAUSE, id);
+            }
+            if timeout(pause, closings.wait_for(|closed| *closed)).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    async fn look(&self, topic: &Topic, mut creation: TopicCreation) -> Look {
+        let _turn = self.looks.acquire().await;
+        let KafkaSettings { client, topics, .. } = &*self.settings;
+        let unknown = |problem| Look { id: None, problem: Some(problem) };
+        loop {
+            let observed = match self.clients.admin().describe(from_ref(&topic.name)).await {
+                Ok(observed) => observed,
+                Err(error) => return unknown(error.to_string()),
+            };
+            let problem = TopicsError::check(client, &compare_topics(from_ref(topic), &observed)).err();
+            if problem.is_none() || creation == TopicCreation::Check {
+                let id = observed.into_values().next().and_then(|observed| observed.id);
+                return Look { id, problem: problem.map(|error| error.to_string()) };
+            }
+            if let Err(error) = ensure_topics(client, topics, from_ref(topic), creation).await {
+                return unknown(error.to_string());
+            }
+            creation = TopicCreation::Check;
+        }
+    }
+}

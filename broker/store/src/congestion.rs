@@ -1,0 +1,165 @@
+//! Back-pressure: says when too many appends wait, and since when none was answered.
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::time::Instant;
+use tidemill_runtime::health::{Affected, Trouble};
+use tokio::sync::watch;
+
+/// Waiting appends above which a log is congested.
+pub const RECORDS_HIGH: usize = 16_384;
+/// Waiting bytes above which a log is congested.
+pub const BYTES_HIGH: usize = 32 << 20;
+
+/// Counts what is waiting. Congested above a high mark or while stalled, relieved below half of it.
+pub struct Congestion {
+    load: Mutex<Load>,
+    congested: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct Load {
+    records: usize,
+    bytes: usize,
+    /// When the first of the waiting appends came, or the last one before them was answered.
+    waits_since: Option<Instant>,
+    stalled: bool,
+    congested: bool,
+}
+
+impl Load {
+    /// Compares the load with the marks; returns whether the log has just become congested or relieved.
+    fn judge(&mut self) -> bool {
+        let above = |share: usize| {
+            self.records > RECORDS_HIGH / share || self.bytes > BYTES_HIGH / share || self.stalled
+        };
+        let congested = if self.congested { above(2) } else { above(1) };
+        let changed = congested != self.congested;
+        self.congested = congested;
+        changed
+    }
+}
+
+impl Congestion {
+    pub fn new() -> Self {
+        Self { load: Mutex::default(), congested: watch::Sender::new(false) }
+    }
+
+    /// One more append of `bytes` waits.
+    pub fn add(&self, bytes: usize) {
+        self.change(|load| {
+            load.records += 1;
+            load.bytes += bytes;
+            load.waits_since.get_or_insert_with(Instant::now);
+        });
+    }
+
+    /// `records` appends of `bytes` together were answered.
+    pub fn remove(&self, records: usize, bytes: usize) {
+        self.change(|load| {
+            debug_assert!(load.records >= records && load.bytes >= bytes, "nothing is answered twice");
+            load.records = load.records.saturating_sub(records);
+            load.bytes = load.bytes.saturating_sub(bytes);
+            load.waits_since = (load.records > 0).then(Instant::now);
+        });
+    }
+
+    /// The storage takes nothing for now (disk full): congested whatever the load.
+    pub fn stall(&self) {
+        self.change(|load| load.stalled = true);
+    }
+
+    /// The storage takes records again.
+    pub fn unstall(&self) {
+        self.change(|load| load.stalled = false);
+    }
+
+    pub fn is_congested(&self) -> bool {
+        self.load.lock().congested
+    }
+
+    /// Whether every append was answered.
+    pub fn is_empty(&self) -> bool {
+        self.load.lock().records == 0
+    }
+
+    /// What to report while appends wait. Under load some always do; it is a trouble if `since` is long ago.
+    pub fn trouble(&self) -> Option<Trouble> {
+        let load = self.load.lock();
+        let reason =
+            if load.stalled { "the disk is full" } else { "pending appends are not being committed" };
+        let since = load.waits_since?;
+        Some(Trouble { affected: Affected::Appends, since, reason: reason.to_owned() })
+    }
+
+    /// Completes when nothing is congested, also when the log has ended.
+    pub fn relieved(&self) -> BoxFuture<'static, ()> {
+        let mut congested = self.congested.subscribe();
+        Box::pin(async move {
+            // An error means that the log is gone. The caller goes on, and its next append is answered `Closed`.
+            let _ = congested.wait_for(|congested| !congested).await;
+        })
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Load)) {
+        let mut load = self.load.lock();
+        change(&mut load);
+        if load.judge() {
+            // Sent under the lock, so that receivers see two changes in their order.
+            self.congested.send_replace(load.congested);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn a_log_is_congested_above_the_high_mark_until_half_of_it() {
+        let congestion = Congestion::new();
+        for _ in 0..RECORDS_HIGH {
+            congestion.add(1);
+        }
+        assert!(!congestion.is_congested());
+
+        congestion.add(1);
+        assert!(congestion.is_congested());
+        let relieved = congestion.relieved();
+        congestion.remove(RECORDS_HIGH / 2, RECORDS_HIGH / 2);
+        assert!(congestion.is_congested(), "half a mark of distance");
+        congestion.remove(1, 1);
+
+        assert!(!congestion.is_congested());
+        assert!(relieved.now_or_never().is_some());
+    }
+
+    #[test]
+    fn appends_wait_since_the_last_one_was_answered_and_not_when_all_are() {
+        let congestion = Congestion::new();
+        assert_eq!(congestion.trouble(), None);
+
+        congestion.add(1);
+        congestion.add(1);
+        let first = congestion.trouble().unwrap();
+        assert_eq!(congestion.trouble(), Some(first.clone()), "nothing was answered");
+        congestion.remove(1, 1);
+        let second = congestion.trouble().unwrap();
+        congestion.remove(1, 1);
+
+        assert!(second.since > first.since);
+        assert_eq!(congestion.trouble(), None);
+    }
+
+    #[test]
+    fn a_stalled_log_is_congested_without_load() {
+        let congestion = Congestion::new();
+
+        congestion.stall();
+        assert!(congestion.is_congested());
+        congestion.unstall();
+
+        assert!(!congestion.is_congested());
+    }
+}

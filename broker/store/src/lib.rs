@@ -1,0 +1,230 @@
+//! The log: ordered, durable, partitioned records, and beside it the mutable state and the retained messages. One
+//! contract, three implementations (memory, embedded, Kafka), one conformance suite. Implementations do not know each
+//! other and treat records, state entries and messages as opaque bytes.
+
+pub mod congestion;
+pub mod intake;
+pub mod logs;
+pub mod queue_index;
+pub mod retained;
+pub mod seek;
+pub mod state;
+
+#[cfg(any(test, feature = "test-util"))]
+pub mod conformance;
+#[cfg(any(test, feature = "test-util"))]
+pub mod memory;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tidemill_core::member::Member;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::record::Origin;
+
+/// Append ended without a commit. There is no "unknown": the implementation repeats until it knows.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AppendError {
+    /// This record can never be stored: it is too large for the log, or its partition is refused. The publisher is closed
+    /// with 0x97; others go on.
+    #[error("record of {bytes} bytes rejected by partition {partition}: {reason}")]
+    Refused { partition: u16, bytes: usize, reason: String },
+    /// The log cannot tell whether it will be stored. Every connection with unacknowledged durable publishes is closed; the
+    /// log starts a new producer number by itself.
+    #[error("producer failed: {reason}")]
+    ProducerFailed { reason: String },
+    /// The log is closed for good: the broker is stopping, or its storage failed (see [`logs::Logs::failed`]).
+    #[error("message log is closed")]
+    Closed,
+}
+
+/// Called exactly once, from a thread of the log, when the append is committed or will never be. It must not block, and
+/// must not own the log: the log could then be dropped by its own thread. The offset is the lowest possible one if the log
+/// was not told it.
+pub type AppendDone = Box<dyn FnOnce(Result<Offset, AppendError>) + Send>;
+
+/// Builds the bytes of a record once its place in the sequence of this producer and partition is known. It runs inside
+/// `append`, under the partition's order: keep it short.
+pub type BuildRecord<'a> = &'a mut dyn FnMut(Sequence) -> Bytes;
+
+/// Place of a record among the appends of one producer to one partition; goes into the record's origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sequence {
+    /// Producer number of this incarnation: 1 at start, +1 after each [`AppendError::ProducerFailed`].
+    pub producer: u32,
+    /// 0, 1, 2, … without gaps within this producer and partition.
+    pub sequence: u64,
+}
+
+/// One record as read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredRecord {
+    /// Where it is. Increasing within a partition; gaps are legal.
+    pub offset: Offset,
+    /// What was appended.
+    pub bytes: Bytes,
+    /// When the log took it, milliseconds since the Unix epoch, as the log says (Kafka: `LogAppendTime`).
+    pub append_time_ms: u64,
+}
+
+/// What a reader yields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReadEvent {
+    /// Records in offset order, at least one, at most [`READ_RECORDS_MAX`] and about [`READ_BYTES_MAX`].
+    Records(Vec<StoredRecord>),
+    /// Everything below this offset was yielded, and it was the end when asked. Yielded once each time the reader
+    /// reaches the end; the next call waits for a record.
+    End(Offset),
+}
+
+/// Most records in one [`ReadEvent::Records`].
+pub const READ_RECORDS_MAX: usize = 1_024;
+/// Bytes after which [`ReadEvent::Records`] takes no further record (one record may be larger).
+pub const READ_BYTES_MAX: usize = 1 << 20;
+
+/// How far [`Log::leap`] moves the end: more records than a segment has, which is the most that a power cut takes.
+pub const LEAP: Offset = 1 << 26;
+
+/// Reading failed. Nothing is skipped: the reader stands where it stood.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// The position is below the start or above the end of the log: records were lost, or this is another log. The
+    /// reader must not be repositioned silently: count the loss and decide.
+    #[error("offset {offset} of partition {partition} is outside {start}..{end}")]
+    OutOfRange {
+        partition: u16,
+        /// Where the reader stood.
+        offset: Offset,
+        /// First offset that is there.
+        start: Offset,
+        /// One past the last offset that is there.
+        end: Offset,
+    },
+    /// The log cannot be read now; calling again can succeed.
+    #[error("partition {partition} cannot be read: {reason}")]
+    Unavailable { partition: u16, reason: String },
+    /// The stored bytes are damaged at this place.
+    #[error("partition {partition} is corrupt at offset {offset}: {reason}")]
+    Damaged { partition: u16, offset: Offset, reason: String },
+    /// The log is closed for good.
+    #[error("message log is closed")]
+    Closed,
+}
+
+/// Reads one partition forward from a position.
+pub trait LogReader: Send {
+    /// The next records, or the end. Waits at the end until a record is committed. Cancel-safe: a dropped call loses
+    /// nothing, the next call continues where the last completed one ended. After an error the position is unchanged.
+    fn next(&mut self) -> BoxFuture<'_, Result<ReadEvent, ReadError>>;
+
+    /// Like [`Self::next`], for a caller that needs only the records at the offsets `wanted` (at least one, increasing, none
+    /// below the reader's position). No wanted record below the last one yielded is left out; others may be among them. The
+    /// next call goes on behind the last one yielded.
+    fn next_of<'a>(&'a mut self, wanted: &'a [Offset]) -> BoxFuture<'a, Result<ReadEvent, ReadError>> {
+        debug_assert!(!wanted.is_empty(), "the caller wants something");
+        self.next()
+    }
+}
+
+/// First and one-past-last offset of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds {
+    /// Nothing below is there.
+    pub start: Offset,
+    /// The next append gets this offset or a higher one.
+    pub end: Offset,
+}
+
+/// Who says that acknowledged records are lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// The log itself, if its settings allow that.
+    Foreseen,
+    /// An administrator.
+    Accepted,
+}
+
+/// Ordered, durable, partitioned records.
+///
+/// Order: two appends to one partition from one thread get offsets in the order of the calls. Durability: an append is
+/// done when it would survive what the implementation promises (Kafka: acks=all; embedded: fdatasync; memory: nothing).
+pub trait Log: Send + Sync + 'static {
+    /// Appends one record to `partition`; answers through `done`, first offset or fatal, after the commit. Never waits:
+    /// what it cannot send yet it keeps in order, bounded by the callers' windows; see [`Log::is_congested`].
+    fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone);
+
+    /// Whether other brokers read the records. Then each record has to name the broker that wrote it.
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    /// Whether too many appends wait (back-pressure). Connections stop reading publishes from their sockets while it is
+    /// true and look again after [`Log::relieved`].
+    fn is_congested(&self) -> bool;
+
+    /// Completes when the log is no longer congested (at once if it is not).
+    fn relieved(&self) -> BoxFuture<'static, ()>;
+
+    /// A reader of `partition` that starts at the first record at or after `from`.
+    fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader>;
+
+    /// Start and end of `partition`, asked from the log, not from a cache: the end is at or beyond every append that
+    /// was done before the call, by any broker.
+    fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>>;
+
+    /// Lets the log delete everything below `floor`. A floor below an earlier one changes nothing. The caller passes only a
+    /// floor that is committed in the state.
+    fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>>;
+
+    /// Moves the end of `partition` up to `until`, an offset that the state knows of, because the records between were lost.
+    /// Their offsets are never used again, and readers skip them. Without a loss nothing changes.
+    ///
+    /// # Errors
+    ///
+    /// `OutOfRange` if the loss is not [`Loss::Accepted`], and this log never loses what was acknowledged: then it is another
+    /// log than the one that the state belongs to, or was tampered with, and the partition must not be served. Always if the
+    /// end of this log moves only with records, as in Kafka.
+    fn give_up(
+        &self,
+        partition: Partition,
+        until: Offset,
+        _loss: Loss,
+    ) -> BoxFuture<'static, Result<(), ReadError>> {
+        let bounds = self.bounds(partition);
+        Box::pin(async move {
+            let Bounds { start, end } = bounds.await?;
+            if until <= end {
+                return Ok(());
+            }
+            Err(ReadError::OutOfRange { partition: partition.0, offset: until, start, end })
+        })
+    }
+
+    /// If a power cut may have taken the tail of `partition`, moves its end far beyond both the present end and `known_end`, so
+    /// that no offset is used again that a reader has seen. The state is synced first. Called before [`Log::admit`].
+    /// A further call changes nothing, nor does any to a log that never loses what was acknowledged.
+    fn leap(&self, _partition: Partition, _known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Completes when all that is committed in the state would survive a power cut; at once if every commit does.
+    fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Lets appends to `partition` be committed. A log that only one broker uses may hold them back from its start until the
+    /// owner has found that log and state fit together.
+    fn admit(&self, _partition: Partition) {}
+
+    /// Answers every further append to `partition` with [`AppendError::Refused`] and `reason`, until the process ends. Called
+    /// when log and state do not fit together or are damaged: new records would hide what is missing. A log that other
+    /// brokers append to cannot do this and goes on.
+    fn refuse(&self, _partition: Partition, _reason: &str) {}
+}
+
+impl Sequence {
+    /// The origin of a record that `member` appends at this place.
+    #[must_use]
+    pub fn origin(self, member: &Member) -> Origin {
+        Origin { member: member.clone(), producer: self.producer, sequence: self.sequence }
+    }
+}

@@ -1,0 +1,228 @@
+//! Appends the messages that streams capture. Neither owner nor timestamp is in the way of an acknowledgement.
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidemill_core::member::Member;
+use tidemill_core::message::Message;
+use tidemill_core::packet::QoS;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::record::Record;
+use tidemill_core::stream::rules::KeyRule;
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_server::mailbox::monotonic_us;
+use tidemill_server::router::countdown::Countdown;
+use tidemill_server::router::tables::Entry;
+use tidemill_server::router::{RouteCache, Router};
+use tidemill_store::{AppendError, Log, Sequence};
+
+/// QoS 0 waits for a log that is only slower than its publishers, and passes one that has committed nothing for so long.
+const STALL: Duration = Duration::from_secs(1);
+
+/// Whether a stream takes messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Intake {
+    Open,
+    /// Or its log is not open.
+    Full,
+    /// Nobody waits for it any more.
+    Deleted,
+}
+
+#[derive(Debug)]
+pub struct CaptureParts {
+    pub name: String,
+    pub own: Member,
+    pub key: KeyRule,
+    pub partitions: u16,
+    pub appended: IntCounter,
+    pub not_captured: IntCounter,
+}
+
+/// Identifies the duplicates of a message.
+#[derive(Debug, Clone, Copy)]
+pub struct UniqueId {
+    pub id: u128,
+    /// A duplicate also has the same topic and payload. Needs storage format V2.
+    pub covers_content: bool,
+}
+
+/// The way into one stream.
+pub struct Capture {
+    pub log: OnceLock<Arc<dyn Log>>,
+    turn: AtomicU64,
+    tally: Arc<Tally>,
+}
+
+/// What the end of an append needs, which must not own the log.
+struct Tally {
+    parts: CaptureParts,
+    intake: Mutex<Intake>,
+    /// When it was first found congested after its last commit; 0 if not.
+    congested_us: AtomicU64,
+}
+
+impl Router {
+    /// Changes the filters of a stream. No message is missed that both `before` and `now` match.
+    pub fn set_captured(&self, capture: &Arc<Capture>, before: &[TopicFilter], now: &[TopicFilter]) {
+        self.has_streams.store(true, Ordering::Release);
+        for filter in now.iter().filter(|filter| !before.contains(filter)) {
+            self.tables.insert(filter, Entry::Stream(Arc::clone(capture)));
+        }
+        for filter in before.iter().filter(|filter| !now.contains(filter)) {
+            self.tables.remove(filter, &Entry::Stream(Arc::clone(capture)));
+        }
+    }
+
+    /// The streams that capture `topic`.
+    pub fn streams_of(&self, topic: &TopicName, cache: &mut RouteCache) -> Box<[Arc<Capture>]> {
+        cache.look_up(&self.tables, topic).streams.clone()
+    }
+
+    /// What a publish has to wait for, because a stream that captures it is full or congested.
+    pub fn stream_relief(
+        &self,
+        qos: QoS,
+        topic: impl FnOnce() -> Option<TopicName>,
+        cache: &mut RouteCache,
+    ) -> Option<BoxFuture<'static, ()>> {
+        if !self.has_streams.load(Ordering::Acquire) {
+            return None;
+        }
+        let matches = cache.look_up(&self.tables, &topic()?);
+        matches
+            .streams
+            .iter()
+            .filter(|stream| qos > QoS::AtMostOnce || !stream.is_stalled())
+            .find_map(|stream| stream.relief())
+    }
+}
+
+impl Capture {
+    #[must_use]
+    pub fn new(mut parts: CaptureParts) -> Arc<Self> {
+        // The random part of a timestamp is a hash of the record's origin. Sequence numbers are equal in all streams, so
+        // each stream needs its own incarnation.
+        parts.own.incarnation.0 ^= xxhash_rust::xxh3::xxh3_64(parts.name.as_bytes());
+        let (log, turn, congested_us) = Default::default();
+        Arc::new(Self {
+            log,
+            turn,
+            tally: Arc::new(Tally { parts, intake: Mutex::new(Intake::Full), congested_us }),
+        })
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.tally.parts.name
+    }
+
+    /// Completes when it is worth asking again; `None` if a message may be appended now.
+    pub fn relief(&self) -> Option<BoxFuture<'static, ()>> {
+        let relieved = match self.intake() {
+            Intake::Open => self.log.get().filter(|log| log.is_congested())?.relieved(),
+            Intake::Full => Box::pin(std::future::pending()),
+            Intake::Deleted => return None,
+        };
+        Some(Box::pin(async move { drop(tokio::time::timeout(STALL / 4, relieved).await) }))
+    }
+
+    fn is_stalled(&self) -> bool {
+        let is_for_long = || {
+            let now_us = monotonic_us();
+            let since_us = self
+                .tally
+                .congested_us
+                .compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed)
+                .err();
+            since_us.is_some_and(|since_us| Duration::from_micros(now_us.saturating_sub(since_us)) >= STALL)
+        };
+        self.intake() == Intake::Full
+            || (self.log.get().is_some_and(|log| log.is_congested()) && is_for_long())
+    }
+
+    /// Is one part of `countdown`.
+    pub(super) fn capture(
+        &self,
+        message: &Arc<Message>,
+        unique_id: Option<u128>,
+        countdown: Option<Arc<Countdown>>,
+    ) {
+        if message.qos == QoS::AtMostOnce && self.is_stalled() {
+            countdown.inspect(|countdown| countdown.release_elsewhere());
+            return self.tally.parts.not_captured.inc();
+        }
+        let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
+        self.append(message, unique_id, move |outcome| match (countdown, outcome) {
+            (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
+            (Some(countdown), Err(error)) => countdown.fail(&error),
+            (None, _) => {}
+        });
+    }
+
+    /// Returns the partition and the random part of the timestamp. `done` must not block; it gets no offset if the stream is
+    /// deleted first.
+    pub fn append(
+        &self,
+        message: &Arc<Message>,
+        unique_id: Option<UniqueId>,
+        done: impl FnOnce(Result<Option<Offset>, AppendError>) + Send + 'static,
+    ) -> (Partition, u64) {
+        let CaptureParts { own, key, partitions, .. } = &self.tally.parts;
+        let (retry, unique_id) =
+            (unique_id.is_some_and(|one| one.covers_content), unique_id.map(|one| one.id));
+        // A repeat has to meet the first in one partition.
+        let partition = key.partition(message, *partitions, || {
+            unique_id.unwrap_or_else(|| self.turn.fetch_add(1, Ordering::Relaxed).into())
+        });
+        let Some(log) = self.log.get() else {
+            done(Err(AppendError::ProducerFailed {
+                reason: format!("the log of stream {} is not open", self.name()),
+            }));
+            return (partition, 0);
+        };
+        let mut random = 0;
+        let build = &mut |place: Sequence| {
+            let record = Record { retry, origin: place.origin(own), unique_id, message: Arc::clone(message) };
+            random = Timestamp::random_of(&record.origin);
+            if log.is_shared() { record.encode() } else { record.encode_compact() }
+        };
+        let tally = Arc::clone(&self.tally);
+        log.append(partition, build, Box::new(move |outcome| done(tally.count(outcome))));
+        (partition, random)
+    }
+
+    #[must_use]
+    pub fn intake(&self) -> Intake {
+        *self.tally.intake.lock()
+    }
+
+    pub fn set_intake(&self, intake: Intake) {
+        *self.tally.intake.lock() = intake;
+    }
+}
+
+impl Tally {
+    fn count(&self, outcome: Result<Offset, AppendError>) -> Result<Option<Offset>, AppendError> {
+        match outcome {
+            Ok(_) => {
+                self.parts.appended.inc();
+                self.congested_us.store(0, Ordering::Relaxed);
+            }
+            Err(_) if *self.intake.lock() == Intake::Deleted => return Ok(None),
+            Err(_) => self.parts.not_captured.inc(),
+        }
+        outcome.map(Some)
+    }
+}
+
+impl fmt::Debug for Capture {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.tally.parts.name)
+    }
+}

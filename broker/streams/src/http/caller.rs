@@ -1,0 +1,106 @@
+//! The rights and the rate of whoever calls.
+
+use super::Failure;
+use axum::http::StatusCode;
+use std::convert::Infallible;
+use std::time::Duration;
+use tidemill_access::policy::{Act, Request};
+use tidemill_core::packet::QoS;
+use tidemill_core::session::pace::Pace;
+use tidemill_core::session::streams::STREAM_PREFIX;
+use tidemill_runtime::clock::calendar_ms;
+use tidemill_server::access::{Decision, Gate, Guard};
+use tidemill_server::connection::Services;
+use tidemill_server::mailbox::monotonic_us;
+
+/// A receive that waits ends at most this long after its right.
+const RIGHTS_EVERY: Duration = Duration::from_secs(1);
+
+/// By default it may do everything.
+#[derive(Debug, Default)]
+pub struct Caller {
+    pub guard: Option<Box<Guard>>,
+    pace: Pace,
+}
+
+impl Caller {
+    /// # Errors
+    ///
+    /// [`Failure`] if the login has expired or was withdrawn.
+    pub fn check_login(&mut self) -> Result<(), Failure> {
+        let end = self.guard.as_mut().and_then(|guard| guard.check_end(calendar_ms()));
+        end.map_or(Ok(()), |end| Err(Failure::new(StatusCode::UNAUTHORIZED, end)))
+    }
+
+    /// What its messages have in the place of a client id.
+    pub(super) fn publisher(&self) -> String {
+        let user = self.guard.as_ref().and_then(|guard| guard.session_user());
+        user.map_or_else(|| "http".to_owned(), |user| format!("http:{user}"))
+    }
+
+    pub(super) async fn check_publish(&mut self, gate: &Gate, topic: &str) -> Result<(), Failure> {
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        let request = Request { act: Act::Publish, topic, qos: QoS::AtLeastOnce, retain: false };
+        if guard.must_ask(request) {
+            guard.note_answer(request, gate.ask(guard.client(), request).await?);
+        }
+        guard.may_publish(request).then_some(()).ok_or_else(|| forbidden(request))
+    }
+
+    pub(super) async fn check_read(&mut self, gate: &Gate, stream: &str) -> Result<(), Failure> {
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        let topic = &format!("{STREAM_PREFIX}{stream}");
+        let request = Request { act: Act::Subscribe, topic, qos: QoS::AtLeastOnce, retain: false };
+        loop {
+            match guard.decide_stream(request) {
+                Decision::Allow => return Ok(()),
+                Decision::Deny => return Err(forbidden(request)),
+                Decision::Ask => guard.note_answer(request, gate.ask(guard.client(), request).await?),
+            }
+        }
+    }
+
+    /// Completes when the caller may not read any more what it could by the rules of `generation`.
+    pub(super) async fn watch_read(
+        &mut self,
+        gate: &Gate,
+        stream: &str,
+        mut generation: u64,
+    ) -> Result<Infallible, Failure> {
+        while self.guard.is_some() {
+            tokio::time::sleep(RIGHTS_EVERY).await;
+            self.check_login()?;
+            if std::mem::replace(&mut generation, gate.generation()) != generation {
+                self.check_read(gate, stream).await?;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Counts a send against the rates that hold for each connection.
+    pub(super) fn check_rate(
+        &mut self,
+        services: &Services,
+        messages: usize,
+        bytes: usize,
+    ) -> Result<(), Failure> {
+        let limits = &services.limits;
+        let cost_ns = Pace::cost_ns(messages, limits.publishes_per_second)
+            .max(Pace::cost_ns(bytes, limits.publish_bytes_per_second));
+        if self.pace.pass(cost_ns, monotonic_us()).is_none() {
+            return Ok(());
+        }
+        services.metrics.doors().delayed.with_label_values(&["rate"]).inc();
+        Err(Failure::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "limits.publishesPerSecond or limits.publishBytesPerSecond is reached",
+        ))
+    }
+}
+
+fn forbidden(request: Request<'_>) -> Failure {
+    Failure::new(
+        StatusCode::FORBIDDEN,
+        format!("not authorized to {} to {}", request.act.as_str(), request.topic),
+    )
+}

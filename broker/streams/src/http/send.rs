@@ -1,0 +1,232 @@
+//! `POST /v1/streams/NAME/messages`.
+
+use super::bodies::{AtMost, TOTAL_BYTES_MAX, parse, trimmed};
+use super::{Caller, Failure, StreamApi};
+use axum::Json;
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bytestring::ByteString;
+use ring::digest;
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::json;
+use std::fmt;
+use std::sync::Arc;
+use tidemill_contract::admin::UserProperty;
+use tidemill_contract::streams::Deliveries;
+use tidemill_core::message::Message;
+use tidemill_core::packet::{PublishProperties, QoS};
+use tidemill_core::stream::entry::{DELIVERIES_PROPERTY, Guarantee};
+use tidemill_core::topic::TopicName;
+use tidemill_runtime::clock::unix_ms;
+use tidemill_server::connection::Services;
+use tidemill_server::stream_service::{Outgoing, SEND_MAX};
+
+/// The largest body, unless one message may be larger than half of it.
+const BODY_BYTES: usize = 16 << 20;
+const PROPERTIES_MAX: usize = 64;
+/// What a PUBLISH takes at most beside its texts, and what each user property adds.
+const PACKET_BYTES: usize = 16;
+const PROPERTY_BYTES: usize = 5;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Batch {
+    messages: AtMost<Draft, SEND_MAX>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "a message")]
+struct Draft {
+    topic: String,
+    payload: Option<String>,
+    payload_base64: Option<String>,
+    deliveries: Option<Deliveries>,
+    content_type: Option<String>,
+    user_properties: Option<Pairs>,
+    idempotency_key: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Sent {
+    Timestamp(String),
+    Timestamps(Vec<String>),
+}
+
+/// What the messages of one request have in common.
+struct Envelope<'a> {
+    services: &'a Services,
+    stream: &'a str,
+    publisher: ByteString,
+    key: Option<HeaderValue>,
+    now_ms: u64,
+}
+
+pub(super) async fn answer(
+    api: &StreamApi,
+    stream: &str,
+    caller: &mut Caller,
+    request: Request,
+) -> Result<Response, Failure> {
+    let services = &*api.services;
+    if services.is_short_of_memory() {
+        return Err(Failure::unavailable("limits.memoryBytes is reached"));
+    }
+    let key = request.headers().get("idempotency-key").cloned();
+    let bytes_max = (2 * services.packet_bytes_max as usize).clamp(BODY_BYTES, TOTAL_BYTES_MAX);
+    // It keeps its room until the messages are stored.
+    let body = api.bodies.read(request, bytes_max).await?;
+    let (drafts, is_batch) = match trimmed(&body) {
+        [b'[', ..] => (parse::<AtMost<_, SEND_MAX>>(&body)?.0, true),
+        [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(br#""messages""#) => {
+            (parse::<Batch>(&body)?.messages.0, true)
+        }
+        _ => (vec![parse(&body)?], false),
+    };
+    if drafts.is_empty() {
+        return Err(Failure::invalid("messages: expected at least one"));
+    }
+
+    let envelope =
+        Envelope { services, stream, publisher: caller.publisher().into(), key, now_ms: unix_ms() };
+    let mut messages = Vec::with_capacity(drafts.len());
+    for (index, draft) in drafts.into_iter().enumerate() {
+        let locate =
+            |failure: Failure| if is_batch { failure.within(&format!("messages[{index}]")) } else { failure };
+        let unique_id = envelope.unique_id(&draft, index).map_err(locate)?;
+        let message = Arc::new(envelope.build_message(draft).map_err(locate)?);
+        caller.check_publish(&services.gate, message.topic.as_str()).await.map_err(locate)?;
+        messages.push(Outgoing { message, unique_id });
+    }
+    caller.check_rate(services, messages.len(), messages.iter().map(|one| one.message.bytes()).sum())?;
+
+    let Some(timestamps) = services.streams.send(stream, messages).await? else {
+        return Ok((StatusCode::ACCEPTED, Json(json!({}))).into_response());
+    };
+    let texts = timestamps.iter().map(ToString::to_string);
+    Ok(Json(if is_batch { Sent::Timestamps(texts.collect()) } else { Sent::Timestamp(texts.collect()) })
+        .into_response())
+}
+
+impl Envelope<'_> {
+    /// Nobody can find a key that makes another user's message a repeat.
+    fn unique_id(&self, draft: &Draft, index: usize) -> Result<Option<u128>, Failure> {
+        let (key, place) = match (&draft.idempotency_key, &self.key) {
+            (Some(own), _) => (own.as_bytes(), u64::MAX),
+            (None, Some(of_request)) => (of_request.as_bytes(), index as u64),
+            (None, None) => return Ok(None),
+        };
+        if !(1..=256).contains(&key.len()) {
+            return Err(Failure::invalid("an idempotency key must be 1 to 256 bytes long"));
+        }
+        let mut hash = digest::Context::new(&digest::SHA256);
+        hash.update(&place.to_le_bytes());
+        for part in [self.stream.as_bytes(), self.publisher.as_bytes(), key] {
+            hash.update(&(part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
+        Ok(hash.finish().as_ref().first_chunk().copied().map(u128::from_le_bytes))
+    }
+
+    fn build_message(&self, mut draft: Draft) -> Result<Message, Failure> {
+        let properties = draft.take_properties()?;
+        let topic = TopicName::parse(mqtt_text("topic", draft.topic)?).map_err(Failure::invalid)?;
+        if self.services.refuses_depth(topic.as_str()) {
+            return Err(Failure::invalid("topic has more levels than limits.topicLevels"));
+        }
+        let payload = match (draft.payload, draft.payload_base64) {
+            (Some(text), None) => text.into_bytes(),
+            (None, Some(coded)) => STANDARD_NO_PAD
+                .decode(coded.trim_end_matches('='))
+                .map_err(|error| Failure::invalid(error).within("payloadBase64"))?,
+            _ => return Err(Failure::invalid("expected either payload or payloadBase64")),
+        };
+        let frame_bytes = PACKET_BYTES + PROPERTY_BYTES * properties.user_properties.len();
+        let message = Message {
+            topic,
+            payload: payload.into(),
+            qos: QoS::AtLeastOnce,
+            retain: false,
+            properties: (properties != PublishProperties::default()).then(|| Box::new(properties)),
+            publisher: self.publisher.clone(),
+            publish_time_ms: self.now_ms,
+            skips_group_queues: false,
+        };
+        let (bytes, bytes_max) = (frame_bytes + message.bytes(), self.services.packet_bytes_max);
+        if bytes > bytes_max as usize {
+            let detail =
+                format!("the message of {bytes} bytes exceeds limits.maximumPacketBytes ({bytes_max})");
+            return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+        }
+        Ok(message)
+    }
+}
+
+impl Draft {
+    fn take_properties(&mut self) -> Result<PublishProperties, Failure> {
+        let Pairs(AtMost(mut pairs)) = self.user_properties.take().unwrap_or_default();
+        if let Some(deliveries) = self.deliveries {
+            let guarantee = match deliveries {
+                Deliveries::Times(times) => Guarantee::Times(times),
+                Deliveries::UntilAcked => Guarantee::UntilAcked,
+            };
+            pairs.retain(|(name, _)| name != DELIVERIES_PROPERTY);
+            pairs.push((DELIVERIES_PROPERTY.to_owned(), guarantee.to_string()));
+        }
+        let text = |text| mqtt_text("userProperties", text);
+        let pairs = pairs.into_iter().map(|(name, value)| Ok((text(name)?, text(value)?)));
+        Ok(PublishProperties {
+            content_type: self.content_type.take().map(|kind| mqtt_text("contentType", kind)).transpose()?,
+            user_properties: pairs.collect::<Result<_, Failure>>()?,
+            ..PublishProperties::default()
+        })
+    }
+}
+
+/// A subscriber may close its connection at any other text (MQTT 5.0 section 1.5.4).
+fn mqtt_text(field: &str, text: String) -> Result<ByteString, Failure> {
+    let is_unfit = |one: char| {
+        one.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&one) || u32::from(one) & 0xfffe == 0xfffe
+    };
+    if text.len() > usize::from(u16::MAX) || text.contains(is_unfit) {
+        return Err(Failure::invalid(
+            "expected at most 65535 bytes, without control characters or non-characters",
+        )
+        .within(field));
+    }
+    Ok(text.into())
+}
+
+/// User properties: an object, or a list as a receive has them.
+#[derive(Default)]
+struct Pairs(AtMost<(String, String), PROPERTIES_MAX>);
+
+impl<'de> Deserialize<'de> for Pairs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Pairs {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object with string values, or a list of {name, value}")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, entries: A) -> Result<Self, A::Error> {
+        let list = AtMost::<UserProperty, PROPERTIES_MAX>::default().visit_seq(entries)?;
+        Ok(Self(AtMost(list.0.into_iter().map(|one| (one.name, one.value)).collect())))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some(pair) = entries.next_entry()? {
+            self.0.push(pair)?;
+        }
+        Ok(self)
+    }
+}

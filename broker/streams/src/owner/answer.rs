@@ -1,0 +1,283 @@
+//! Answers the requests to a partition, in the task of whoever asks.
+
+use super::archiver;
+use super::fetch::FetchError;
+use super::loss::END_LOST;
+use super::monitor::Count;
+use super::served::Served;
+use bytestring::ByteString;
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::DeadLetterError;
+use tidemill_core::partition::Offset;
+use tidemill_core::stream::call::{Appended, Offer, Page, Query, Refusal, Reply, Request, Standing};
+use tidemill_core::stream::entry::{Place, Run};
+use tidemill_core::stream::partition::{Duties, Lack};
+use tidemill_core::stream::receipt::{Receipt, Verdict};
+use tidemill_core::stream::rules::build_dead_letter;
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_core::stream::token::{Position, Start};
+use tokio::time::{Instant, timeout, timeout_at};
+
+const ANSWER_WAIT: Duration = Duration::from_secs(15);
+const WATCH_WAIT: Duration = Duration::from_secs(10);
+/// Nothing is marked later than this, so that the commit has time before the asker gives up.
+const TAKE_WAIT: Duration = Duration::from_secs(10);
+/// Nor while a commit has taken longer than this.
+const COMMIT_AGE_MAX: Duration = Duration::from_secs(3);
+/// How long an answer waits for what would only make it better: the newest messages, further runs, dead letters.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// What one answer fetches.
+const FETCHES_MAX: usize = 128;
+const FETCHED_BYTES_MAX: usize = 32 << 20;
+
+/// Runs that one answer has fetched: the cache may have dropped them already.
+#[derive(Default)]
+struct Fetched {
+    runs: Vec<(Place, Arc<Run>)>,
+    bytes: usize,
+    fetches: usize,
+}
+
+impl Served {
+    pub(super) async fn answer(&self, request: &Request) -> Result<Reply, Refusal> {
+        self.in_time(self.handle(request)).await
+    }
+
+    /// Limits the time of `work`, and discards its result if this broker is no longer the owner.
+    pub(super) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        let answered = self.ended.run_until_cancelled(timeout(ANSWER_WAIT, Box::pin(work))).await;
+        let answered = answered.filter(|_| self.owner.parts.validity.is_valid()).ok_or(Refusal::NotOwner)?;
+        answered.unwrap_or_else(|_| Err(self.unavailable("the stream log or the state store timed out")))
+    }
+
+    async fn handle(&self, request: &Request) -> Result<Reply, Refusal> {
+        match request {
+            Request::Read(query) => return self.read(query).await.map(Reply::Page),
+            Request::Timestamps(records) => return self.timestamps(records).await.map(Reply::Timestamps),
+            Request::AcceptLoss => return Box::pin(self.accept_loss()).await.map(Reply::Changed),
+            Request::ConfirmRestore => return Ok(Reply::Changed(archiver::confirm_restore(self).await?)),
+            Request::Standing => {
+                drop(timeout(PATIENCE, self.catch_up()).await);
+                let trouble = self.owner.board.trouble(&self.address);
+                return Ok(Reply::Standing(Standing {
+                    trouble,
+                    ..self.with(|partition| partition.standing())
+                }));
+            }
+            Request::Settle { consumer, verdicts } => {
+                if self.with(|partition| verdicts.iter().any(|(id, _)| id.offset >= partition.folded())) {
+                    self.catch_up().await?;
+                }
+                let ignored = self.settle(consumer, verdicts);
+                self.commit().await;
+                return Ok(Reply::Ignored(ignored));
+            }
+            Request::Watch { version } => {
+                // A consumer that waits must not expire.
+                let expiry = Duration::from_millis(self.with(|partition| partition.rules.consumer_expiry_ms));
+                drop(
+                    timeout(
+                        WATCH_WAIT.min(expiry / 4),
+                        self.version.subscribe().wait_for(|now| now != version),
+                    )
+                    .await,
+                )
+            }
+            Request::Reclaim { consumer } => {
+                self.with(|partition| partition.reclaim(consumer));
+                self.wake();
+            }
+            Request::Forget { consumer } => {
+                if self.with(|partition| partition.forget(consumer)) {
+                    self.commit().await;
+                }
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    async fn read(&self, query: &Query) -> Result<Page, Refusal> {
+        let taken = timeout(TAKE_WAIT, self.take(query)).await;
+        let (page, duties) =
+            taken.map_err(|_| self.unavailable("the stream log or the archive timed out"))??;
+        if page.has_more && !page.offers.is_empty() {
+            self.fetcher.reading_at.send_replace(page.position.offset);
+        }
+        if let Some(taker) = &query.taker {
+            join_all(duties.dead.iter().map(|dead| self.bury(&taker.consumer, dead, &page))).await;
+        }
+        if duties.must_commit {
+            self.commit().await;
+        }
+        if page.offers.is_empty() && !page.has_more && self.with(|partition| partition.is_end_lost()) {
+            return Err(Refusal::Unavailable(self.with_remedy(END_LOST)));
+        }
+        Ok(page)
+    }
+
+    /// Drafts the answer until it lacks nothing, or is good enough. Nothing is marked before this returns.
+    async fn take(&self, query: &Query) -> Result<(Page, Duties), Refusal> {
+        self.with(|partition| partition.handle_skip(query));
+        let needs_end = self.with(|partition| partition.needs_end(query));
+        if needs_end {
+            self.catch_up().await?;
+        }
+        let (mut fetched, mut is_final, mut is_stale) =
+            (Fetched::default(), false, query.is_fresh && !needs_end);
+        let patient_until = Instant::now() + PATIENCE;
+        loop {
+            if query.taker.is_some() && self.commit_age() > COMMIT_AGE_MAX {
+                return Err(Refusal::Unavailable("cannot store the stream state; retry later".into()));
+            }
+            let version = *self.version.borrow();
+            let next =
+                self.with(|partition| match partition.draft(query, &|place| fetched.get(self, place)) {
+                    Ok(draft) => match draft.lacks.map(Place::At) {
+                        Some(place) if !is_final && draft.page.offers.is_empty() => Next::Needs(place),
+                        Some(place) if !is_final => Next::Wants(place),
+                        None if is_stale && !draft.page.has_more => Next::CatchUp,
+                        Some(_) | None => Next::Answer(Ok(partition.accept(draft))),
+                    },
+                    Err(Lack::Run(place)) => Next::Needs(place),
+                    Err(Lack::Refused(refusal)) => Next::Answer(Err(refusal)),
+                });
+            match next {
+                Next::Answer(answer) => {
+                    return answer.map(|(page, duties)| (Page { version, ..page }, duties));
+                }
+                Next::Needs(place) => fetched.add(self, place).await?,
+                Next::Wants(place) => {
+                    is_final = timeout_at(patient_until, fetched.add(self, place)).await != Ok(Ok(()))
+                }
+                Next::CatchUp => {
+                    is_stale = false;
+                    drop(timeout(PATIENCE, self.catch_up()).await);
+                }
+            }
+            is_final |= fetched.bytes >= FETCHED_BYTES_MAX
+                || fetched.fetches >= FETCHES_MAX
+                || Instant::now() >= patient_until;
+        }
+    }
+
+    /// Completes when everything is folded that was acknowledged before.
+    async fn catch_up(&self) -> Result<(), Refusal> {
+        let bounds = self.bounds().await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        self.folded_to(bounds.end).await;
+        Ok(())
+    }
+
+    async fn folded_to(&self, end: Offset) {
+        let mut version = self.version.subscribe();
+        while self.with(|partition| partition.folded() < end && !partition.is_end_lost())
+            && version.changed().await.is_ok()
+        {}
+    }
+
+    fn settle(&self, consumer: &ByteString, verdicts: &[(Receipt, Verdict)]) -> Vec<Receipt> {
+        let (ignored, was_blocked) =
+            self.with(|partition| (partition.settle(consumer, verdicts), partition.poll_blocked(consumer)));
+        if was_blocked
+            || verdicts.iter().any(|(_, verdict)| matches!(verdict, Verdict::Retry { .. } | Verdict::Release))
+        {
+            self.wake();
+        }
+        ignored
+    }
+
+    /// The message ends when its dead letter is durable. Otherwise a later receive meets it again.
+    async fn bury(&self, consumer: &ByteString, Offer { entry, attempt }: &Offer, page: &Page) {
+        let count = match build_dead_letter(&self.name, consumer, entry, *attempt, page.delivered_ms) {
+            Some(letter) => {
+                match timeout(PATIENCE, self.owner.parts.dead_letters.publish(Arc::new(letter))).await {
+                    Ok(Ok(())) => Count::DeadLetters,
+                    Ok(Err(DeadLetterError::Refused { .. })) => Count::Dropped,
+                    Ok(Err(DeadLetterError::Unavailable)) | Err(_) => return,
+                }
+            }
+            None => Count::Dropped,
+        };
+        self.count(count);
+        tracing::warn!(stream = self.name, %consumer, timestamp = %entry.timestamp, "message reached maxAttempts");
+        let id = Receipt {
+            partition: self.address.partition,
+            offset: entry.offset,
+            attempt: *attempt,
+            identity: page.position.identity,
+        };
+        self.settle(consumer, &[(id, Verdict::Ack)]);
+    }
+
+    async fn timestamps(&self, records: &[Appended]) -> Result<Vec<Timestamp>, Refusal> {
+        let shift = self.with(|partition| partition.shift());
+        let shifted = |record: &Appended| Appended { offset: record.offset.saturating_add(shift), ..*record };
+        let records: Vec<_> = records.iter().map(shifted).collect();
+        self.folded_to(records.iter().map(|record| record.offset.saturating_add(1)).max().unwrap_or(0)).await;
+        let mut fetched = Fetched::default();
+        while fetched.fetches < FETCHES_MAX {
+            let runs = |place| fetched.get(self, place);
+            match self.with(|partition| {
+                records.iter().map(|record| partition.timestamp_of(record, &runs)).collect()
+            }) {
+                Ok(timestamps) => return Ok(timestamps),
+                Err(Lack::Run(place)) => fetched.add(self, place).await?,
+                Err(Lack::Refused(refusal)) => return Err(refusal),
+            }
+        }
+        Err(Refusal::Unavailable("retention has already deleted the messages".into()))
+    }
+
+    fn unavailable(&self, otherwise: &str) -> Refusal {
+        Refusal::Unavailable(self.owner.board.trouble(&self.address).unwrap_or_else(|| otherwise.into()))
+    }
+}
+
+/// What follows a draft.
+enum Next {
+    Answer(Result<(Page, Duties), Refusal>),
+    /// Without this run the answer is empty.
+    Needs(Place),
+    /// Without this run it is short.
+    Wants(Place),
+    CatchUp,
+}
+
+impl Fetched {
+    fn get(&self, served: &Served, place: Place) -> Option<Arc<Run>> {
+        let offset = if let Place::At(offset) = place { Some(offset) } else { None };
+        let own = self
+            .runs
+            .iter()
+            .find(|(asked, run)| offset.map_or(*asked == place, |offset| run.offsets.contains(&offset)));
+        own.map(|(_, run)| Arc::clone(run)).or_else(|| served.owner.cache.get(served.number, offset?))
+    }
+
+    async fn add(&mut self, served: &Served, place: Place) -> Result<(), Refusal> {
+        self.fetches += 1;
+        match served.fetcher.fetch(served, place).await {
+            Ok(run) => {
+                self.bytes += run.as_deref().map_or(0, Run::held_bytes);
+                self.runs.extend(run.map(|run| (place, run)));
+                Ok(())
+            }
+            Err(FetchError::Unavailable(reason)) => Err(Refusal::Unavailable(reason)),
+            Err(FetchError::Damaged { reason, behind, .. }) => {
+                // For a former owner it is the work of its successor.
+                served.commit().await;
+                served.fetcher.note_damage(served, &reason);
+                let position = Position {
+                    identity: served.with(|partition| partition.identity()),
+                    offset: behind,
+                    ms: 0,
+                };
+                let from = if let Place::At(offset) = place { offset } else { behind };
+                Err(Refusal::Damaged { reason, behind: Start::Behind { from, position } })
+            }
+        }
+    }
+}

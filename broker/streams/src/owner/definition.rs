@@ -1,0 +1,72 @@
+//! Streams as their owners get them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidemill_archive::Archive;
+use tidemill_contract::span::Span;
+use tidemill_contract::streams::{Deliveries, Stream, StreamKey};
+use tidemill_core::stream::entry::Guarantee;
+use tidemill_core::stream::rules::{ArchiveRules, KeyRule, Rules};
+use tidemill_store::Log;
+
+const ENTRIES_MAX: usize = 10_000;
+/// Twice what an entry of a consumer takes, because late acknowledgements may double their number.
+const ENTRY_BYTES: usize = 64;
+pub const CONSUMERS_MAX: usize = 10_000;
+const BLOCK_BYTES: u64 = 1 << 20;
+const SEGMENT_BYTES: u64 = 32 << 20;
+
+/// By their ids.
+pub type Definitions = BTreeMap<String, Defined>;
+
+#[derive(Clone)]
+pub struct Defined {
+    pub stream: Arc<Stream>,
+    pub archive: Option<Arc<Archive>>,
+    pub stage: Stage,
+}
+
+#[derive(Clone)]
+pub enum Stage {
+    Served(Arc<dyn Log>),
+    /// No member captures it any more.
+    Deleted,
+}
+
+#[must_use]
+pub fn key_rule(key: StreamKey) -> KeyRule {
+    match key {
+        StreamKey::Topic => KeyRule::Topic,
+        StreamKey::ClientId => KeyRule::Publisher,
+        StreamKey::Level(level) => KeyRule::Level(usize::from(level.get()) - 1),
+        StreamKey::None => KeyRule::None,
+    }
+}
+
+/// Each partition has its share of the limits in bytes.
+pub(super) fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
+    let share = |bytes: u64| bytes / u64::from(stream.partitions);
+    let kept = stream.kept();
+    let (hot_bytes, retention_bytes) = (share(stream.hot_bytes), share(kept.bytes.unwrap_or(u64::MAX)));
+    Rules {
+        key: key_rule(stream.key),
+        partitions: stream.partitions,
+        guarantee: match stream.deliveries {
+            Deliveries::Times(times) => Guarantee::Times(times),
+            Deliveries::UntilAcked => Guarantee::UntilAcked,
+        },
+        attempts_max: stream.max_attempts,
+        entries_max: ENTRIES_MAX.min(entry_bytes_max / ENTRY_BYTES),
+        consumers_max: CONSUMERS_MAX,
+        consumer_expiry_ms: stream.consumer_expiry.ms(),
+        retention_ms: kept.time.map_or(u64::MAX, Span::ms),
+        retention_bytes,
+        block_bytes: BLOCK_BYTES.min(hot_bytes.min(retention_bytes) / 8),
+        archive: stream.archive.as_ref().map(|_| ArchiveRules {
+            hot_ms: stream.hot_for.ms(),
+            hot_bytes,
+            every_ms: stream.purge_every.ms(),
+            segment_bytes: SEGMENT_BYTES,
+        }),
+    }
+}

@@ -1,0 +1,207 @@
+//! Reads the head of a partition's log, each record once.
+
+use super::block::logged;
+use super::loss::END_LOST;
+use super::monitor::{Count, Work};
+use super::served::Served;
+use std::time::Duration;
+use tidemill_core::binary::FormatError;
+use tidemill_core::partition::Offset;
+use tidemill_core::stream::partition::StreamPartition;
+use tidemill_store::{ReadError, ReadEvent, StoredRecord};
+use tokio::time::sleep;
+
+const RETRY: Duration = Duration::from_millis(500);
+/// A former leader in Kafka may tell an end that is too low, but not so often.
+const SHORT_LOOKS: usize = 6;
+
+/// What stops the reader at the head of the log.
+#[derive(Default)]
+pub(super) struct Head {
+    /// Why the next record cannot be read.
+    pub(super) corruption: Option<String>,
+    /// An administrator has given up the corrupt records below this offset.
+    pub(super) accepted_below: Offset,
+}
+
+/// Makes log and state fit together, and lets appends in. The identity is stored before anybody learns it.
+pub(super) async fn prepare(served: &Served) {
+    let number = served.address.partition;
+    let attempt = || async {
+        // A log that several brokers share has no tail to lose, and may be away.
+        if !served.log.is_shared() {
+            let end = served.bounds().await?.end;
+            served.with(|partition| partition.handle_cut(end));
+        }
+        served.commit().await;
+        // A leap would hide what is lost.
+        if served.with(|partition| partition.is_end_lost()) {
+            return Ok(());
+        }
+        let (folded, shift) = served.with(|partition| (partition.folded(), partition.shift()));
+        served.log.leap(number, folded - shift).await?;
+        if !served.log.is_shared() && served.bounds().await?.end < folded {
+            lose_end(served).await;
+        }
+        Ok::<_, ReadError>(())
+    };
+    loop {
+        let failure = attempt().await.err();
+        served.tell(Work::Load, failure.as_ref());
+        if failure.is_none() {
+            break;
+        }
+        sleep(RETRY).await;
+    }
+    if served.with(|partition| partition.is_end_lost()) {
+        served.log.refuse(number, &served.with_remedy(END_LOST));
+    } else {
+        served.log.admit(number);
+    }
+}
+
+pub(super) async fn run(served: &Served) {
+    while follow(served).await {
+        served.tell(Work::Fold, Some(served.with_remedy(END_LOST)));
+        let mut version = served.version.subscribe();
+        while served.with(|partition| partition.is_end_lost()) && version.changed().await.is_ok() {}
+        // It commits the acceptance, on which the next timestamps depend.
+        prepare(served).await;
+    }
+}
+
+/// Folds until the log has lost its end. False if it stops for good.
+async fn follow(served: &Served) -> bool {
+    let shift = served.with(|partition| partition.shift());
+    while !served.with(|partition| partition.is_end_lost()) {
+        match has_other_records(served).await {
+            Ok(false) => served.tell(Work::Fold, None::<&str>),
+            Ok(true) => {
+                lose_end(served).await;
+                break;
+            }
+            Err(reason) => {
+                served.tell(Work::Fold, Some(reason));
+                sleep(RETRY).await;
+                continue;
+            }
+        }
+        let mut reader =
+            served.log.reader(served.address.partition, served.with(|partition| partition.folded()) - shift);
+        // The log was checked just before the first event.
+        let mut is_fresh = true;
+        loop {
+            let (event, is_first) = (reader.next().await, std::mem::take(&mut is_fresh));
+            served.tell(Work::Fold, event.as_ref().err());
+            if event.is_ok() {
+                served.head.lock().corruption = None;
+            }
+            match event {
+                Ok(ReadEvent::Records(records)) => {
+                    if !is_first && may_follow_truncation(served, &records) {
+                        break;
+                    }
+                    if let Err(error) = fold(served, records) {
+                        served.tell(
+                            Work::Fold,
+                            Some(format!("a newer release has written to the stream: {error}")),
+                        );
+                        return false;
+                    }
+                }
+                Ok(ReadEvent::End(end)) if end + shift > served.with(|partition| partition.folded()) => {
+                    served.with(|partition| partition.handle_end(end + shift))
+                }
+                Ok(ReadEvent::End(_)) => continue,
+                Err(ReadError::OutOfRange { offset, start, .. }) => {
+                    break go_on(served, offset + shift, start + shift).await;
+                }
+                Err(ref error @ ReadError::Damaged { offset, .. }) => {
+                    break handle_corruption(served, offset + shift, error.to_string()).await;
+                }
+                Err(ReadError::Unavailable { .. } | ReadError::Closed) => {
+                    break sleep(RETRY).await;
+                }
+            }
+            served.wake();
+            tokio::task::yield_now().await;
+        }
+    }
+    true
+}
+
+/// Whether the log was cut off while nobody read it, and other brokers have filled it up again. The error is for people.
+async fn has_other_records(served: &Served) -> Result<bool, String> {
+    let Some(block) = served.with(|partition| partition.last_block()) else { return Ok(false) };
+    served.blocks.drop_readers();
+    match served.blocks.read(served, &block).await {
+        Ok(read) if read.is_replaced => Ok(true),
+        Ok(read) => {
+            if let Err(error) = read.into_whole()
+                && !served.log.is_shared()
+            {
+                served.fetcher.note_damage(served, &error.to_string());
+            }
+            Ok(false)
+        }
+        Err(error) => {
+            // The reader of the head deals with a log that is too short.
+            let is_short = served.bounds().await.is_ok_and(|bounds| bounds.end < block.end);
+            if is_short { Ok(false) } else { Err(error.to_string()) }
+        }
+    }
+}
+
+fn may_follow_truncation(served: &Served, records: &[StoredRecord]) -> bool {
+    let first = records.first().filter(|_| served.log.is_shared());
+    first.is_some_and(|first| served.with(|partition| partition.skips_a_sequence(first.bytes.clone())))
+}
+
+/// Waits, unless the loss of the corrupt record at `offset` is accepted.
+async fn handle_corruption(served: &Served, offset: Offset, reason: String) {
+    if offset >= served.head.lock().accepted_below {
+        served.tell(Work::Fold, Some(served.with_remedy(&reason)));
+        served.head.lock().corruption = Some(reason);
+        return sleep(RETRY).await;
+    }
+    served.with(|partition| {
+        partition.handle_end(offset + 1);
+        partition.accept_gap(offset..offset + 1, served.owner.now().unix_ms);
+    });
+    served.commit().await;
+}
+
+fn fold(served: &Served, records: Vec<StoredRecord>) -> Result<(), FormatError> {
+    served.with(|partition| {
+        let shift = partition.shift();
+        for record in records {
+            if !partition.handle_record(logged(record, shift))? {
+                served.count(Count::Dropped);
+            }
+        }
+        Ok(())
+    })
+}
+
+/// The log does not have `offset`.
+async fn go_on(served: &Served, offset: Offset, start: Offset) {
+    if offset < start {
+        // A former owner stops here. Going on would give messages a second timestamp.
+        served.commit().await;
+        tracing::error!(stream = served.name, offset, start, "stream records were deleted externally");
+        return served.with(|partition| partition.handle_trimmed(start));
+    }
+    for _ in 0..SHORT_LOOKS {
+        sleep(RETRY).await;
+        if !served.bounds().await.is_ok_and(|bounds| bounds.end < offset) {
+            return;
+        }
+    }
+    lose_end(served).await;
+}
+
+async fn lose_end(served: &Served) {
+    served.with(StreamPartition::lose_end);
+    served.wake();
+    served.commit().await;
+}

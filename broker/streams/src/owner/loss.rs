@@ -1,0 +1,210 @@
+//! Accepts the loss of messages: finds what log and archive lack, and records it as gaps.
+
+use super::archiver;
+use super::block::logged;
+use super::fetch::{FetchError, read_segment};
+use super::monitor::Work;
+use super::served::Served;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+use tidemill_core::partition::Offset;
+use tidemill_core::stream::call::Refusal;
+use tidemill_core::stream::entry::Place;
+use tidemill_core::stream::manifest::Block;
+use tidemill_store::{ReadError, ReadEvent};
+use tokio::time::timeout;
+
+pub(super) const END_LOST: &str =
+    "the stream log was truncated or recreated, and acknowledged messages are lost";
+/// For this long, blocks that no reader has found corrupt are searched too, newest first.
+const SEARCH_WAIT: Duration = Duration::from_secs(3);
+
+/// Lost offsets, and the time that none of their messages is newer than.
+type Gaps = Vec<(Range<Offset>, u64)>;
+
+impl Served {
+    pub(super) fn with_remedy(&self, reason: &str) -> String {
+        format!("{reason}; restore the data, or call POST /v1/streams/{}/accept-loss", self.name)
+    }
+
+    /// What the log is known to have lost.
+    pub(super) fn log_loss(&self) -> Option<String> {
+        if self.with(|partition| partition.is_end_lost()) {
+            return Some(END_LOST.into());
+        }
+        let corrupt = self.blocks.corrupt.lock().values().next().cloned();
+        corrupt.or_else(|| self.head.lock().corruption.clone())
+    }
+
+    /// False if nothing is lost.
+    pub(super) async fn accept_loss(&self) -> Result<bool, Refusal> {
+        let in_log = self.accept_log_loss().await?;
+        let gaps = self.find_archive_gaps().await?;
+        Ok(self.accept_gaps(gaps).await || in_log)
+    }
+
+    pub(super) async fn accept_log_loss(&self) -> Result<bool, Refusal> {
+        if !self.with(|partition| partition.is_v2()) {
+            return Err(Refusal::Unavailable("accepting data loss requires storage format V2".into()));
+        }
+        let _turn = self.accepting.lock().await;
+        let is_truncated = self.with(|partition| partition.is_end_lost());
+        if is_truncated {
+            let (lost_from, log_offset) = self.find_truncation().await?;
+            self.with(|partition| partition.accept_truncation(lost_from, log_offset));
+            tracing::warn!(
+                stream = self.name,
+                partition = self.address.partition.0,
+                lost_from,
+                "truncation accepted"
+            );
+            self.resume().await;
+        }
+        let is_stuck = self.head.lock().corruption.is_some();
+        if is_stuck {
+            let end = self.bounds().await.map_err(FetchError::from)?.end;
+            self.head.lock().accepted_below = end;
+        }
+        let (known, mut gaps) = (self.blocks.corrupt.lock().keys().copied().collect::<Vec<_>>(), Gaps::new());
+        for block in known.into_iter().filter_map(|first| self.block_below(first + 1)) {
+            gaps.extend(self.find_holes(&block).await?);
+        }
+        let search = async {
+            let mut below = Offset::MAX;
+            while let Some(block) = self.block_below(below) {
+                gaps.extend(self.find_holes(&block).await.unwrap_or_default());
+                below = block.first;
+            }
+        };
+        drop(timeout(SEARCH_WAIT, search).await);
+        let has_gaps = self.accept_gaps(gaps).await;
+        self.blocks.corrupt.lock().clear();
+        Ok(has_gaps || is_truncated || is_stuck)
+    }
+
+    async fn accept_gaps(&self, mut gaps: Gaps) -> bool {
+        gaps.dedup();
+        for (offsets, until_ms) in &gaps {
+            self.with(|partition| partition.accept_gap(offsets.clone(), *until_ms));
+            tracing::warn!(
+                stream = self.name,
+                partition = self.address.partition.0,
+                ?offsets,
+                "loss accepted"
+            );
+        }
+        if !gaps.is_empty() {
+            self.resume().await;
+        }
+        !gaps.is_empty()
+    }
+
+    async fn resume(&self) {
+        self.owner.cache.clear(self.number);
+        self.blocks.drop_readers();
+        self.tell(Work::Damage, None::<&str>);
+        self.wake();
+        self.commit().await;
+    }
+
+    fn block_below(&self, offset: Offset) -> Option<Block> {
+        self.with(|partition| partition.blocks_below(offset).next().cloned())
+    }
+
+    async fn find_holes(&self, block: &Block) -> Result<Gaps, FetchError> {
+        let read = self.blocks.read(self, block).await?;
+        let until_ms = |end| read.run.since(end).first().map_or(block.last, |entry| entry.timestamp).ms();
+        Ok(read.holes.iter().map(|hole| (hole.clone(), until_ms(hole.end))).collect())
+    }
+
+    /// The first lost offset of the stream, and the offset in the log of the first record that was never folded.
+    async fn find_truncation(&self) -> Result<(Offset, Offset), FetchError> {
+        self.blocks.drop_readers();
+        let bounds = self.log.bounds(self.address.partition).await?;
+        let mut below = Offset::MAX;
+        while let Some(block) = self.block_below(below) {
+            below = block.first;
+            let shift = self.with(|partition| partition.shift_at(block.first));
+            if block.first - shift >= bounds.end {
+                continue;
+            }
+            let read = self.blocks.read(self, &block).await?;
+            let end = self.with(|partition| partition.end_before_gaps(&block));
+            let cut = read.holes.last().filter(|hole| hole.end >= end).map_or(end, |hole| hole.start);
+            if cut > block.first && !self.log.is_shared() {
+                return Ok((cut, bounds.end));
+            } else if cut > block.first && !read.run.entries.is_empty() {
+                return Ok((cut, (cut - shift).min(bounds.end)));
+            }
+        }
+        let log_offset = if self.log.is_shared() {
+            self.first_unfolded(bounds.start..bounds.end).await?
+        } else {
+            bounds.end
+        };
+        Ok((0, log_offset))
+    }
+
+    /// The log has none of the blocks, but it may have archived records that were not trimmed yet.
+    async fn first_unfolded(&self, log_offsets: Range<Offset>) -> Result<Offset, FetchError> {
+        let last = self.with(|partition| partition.standing().last.unwrap_or_default());
+        let (any, mut reader) =
+            (Block { last, ..Block::default() }, self.log.reader(self.address.partition, log_offsets.start));
+        while let ReadEvent::Records(records) = reader.next().await? {
+            let mut records = records.into_iter().map(|record| logged(record, 0));
+            if let Some(new) =
+                self.with(|partition| records.find(|record| !partition.was_folded(&any, record)))
+            {
+                return Ok(new.offset);
+            }
+        }
+        Ok(log_offsets.end)
+    }
+
+    /// Checks the segments that the listing lacks, and those in which a reader has found damage.
+    async fn find_archive_gaps(&self) -> Result<Gaps, FetchError> {
+        let Some(archive) = self.archive() else { return Ok(Gaps::new()) };
+        let segments: Vec<_> = self.with(|partition| partition.readable_segments().copied().collect());
+        if segments.is_empty() {
+            return Ok(Gaps::new());
+        }
+        let listed: BTreeSet<_> =
+            archiver::list(self, &archive).await?.into_iter().map(|one| one.file).collect();
+        let (damaged, mut gaps) = (self.fetcher.damaged_segments.lock().clone(), Gaps::new());
+        for segment in segments {
+            let Range { start: mut offset, end } = segment.name.first..segment.name.end;
+            if !listed.contains(&segment.name.to_string()) {
+                gaps.push((offset..end, segment.last.ms()));
+                continue;
+            }
+            while damaged.contains(&segment.name.first) && offset < end {
+                offset = match read_segment(self, &segment, Place::At(offset)).await {
+                    Ok(run) => run.offsets.end,
+                    Err(FetchError::Damaged { behind, .. }) => {
+                        let is_new = self
+                            .with(|partition| partition.gap_at(offset))
+                            .is_none_or(|gap| gap.end < behind);
+                        gaps.extend(is_new.then(|| (offset..behind, segment.last.ms())));
+                        behind
+                    }
+                    Err(error @ FetchError::Unavailable(_)) => return Err(error),
+                };
+            }
+        }
+        self.fetcher.damaged_segments.lock().clear();
+        Ok(gaps)
+    }
+}
+
+impl From<ReadError> for FetchError {
+    fn from(error: ReadError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<FetchError> for Refusal {
+    fn from(error: FetchError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}

@@ -1,0 +1,270 @@
+//! What HTTP and MQTT call at any broker: it appends, asks the owners of a stream's partitions, and merges their answers.
+//! All futures work on any runtime, have their own time limits, and may be dropped.
+
+mod catalog_file;
+mod open_streams;
+mod owners;
+mod peers;
+mod receive;
+mod send;
+mod stream;
+
+pub use owners::Owners;
+
+use crate::owner::definition::Definitions;
+use crate::owner::monitor::Board;
+use catalog_file::CatalogFile;
+use futures::future::join_all;
+use open_streams::Shelf;
+use peers::Peers;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use stream::Asking;
+use tidemill_cluster_api::Validity;
+use tidemill_contract::config::Config;
+use tidemill_contract::streams::Stream;
+use tidemill_core::member::Member;
+use tidemill_core::partition::Partition;
+use tidemill_core::stream::call::{Refusal, Reply, Request};
+use tidemill_core::stream::key::Address;
+use tidemill_core::stream::receipt::{Receipt, Verdict};
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_server::reload::{FileError, Reloads};
+use tidemill_server::router::Router;
+use tidemill_server::stream_service::{Outgoing, Receive, Received, StreamError, StreamStatus};
+use tidemill_store::logs::Logs;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub struct StreamParts {
+    pub own: Member,
+    pub validity: Arc<Validity>,
+    pub router: Arc<Router>,
+    pub logs: Arc<dyn Logs>,
+    pub board: Arc<Board>,
+}
+
+/// The streams of the cluster, at one broker.
+pub struct Streams {
+    file: Arc<CatalogFile>,
+    shelf: Shelf,
+    peers: Peers,
+    owners: OnceLock<Arc<Owners>>,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each error is for the caller, and StreamError describes them")]
+impl Streams {
+    /// Reads the definitions.
+    pub fn open(config: &Config, parts: StreamParts, reloads: &Reloads) -> Result<Arc<Self>, FileError> {
+        let file = Arc::new(CatalogFile::open(config, reloads)?);
+        file.save_configured()?;
+        Ok(Arc::new(Self {
+            file,
+            shelf: Shelf::new(parts, &config.cluster.0),
+            peers: Peers::default(),
+            owners: OnceLock::new(),
+        }))
+    }
+
+    /// Reads the definitions as a start would, and changes nothing.
+    pub fn check(config: &Config, reloads: &Reloads) -> Result<(), FileError> {
+        CatalogFile::open(config, reloads).map(drop)
+    }
+
+    /// Must complete before anything is published.
+    pub async fn prepare(&self) {
+        let catalog = self.file.wanted.borrow().clone();
+        self.shelf.apply(&catalog, &Default::default()).await;
+    }
+
+    /// What the owner of their partitions works with.
+    #[must_use]
+    pub fn for_owner(&self) -> (Arc<Board>, watch::Receiver<Definitions>) {
+        (Arc::clone(&self.shelf.parts.board), self.shelf.definitions.subscribe())
+    }
+
+    /// The future follows the definitions and serves the peers until it is dropped.
+    pub fn connect(self: &Arc<Self>, owners: Owners) -> impl Future<Output = ()> + use<> {
+        let (streams, owners) = (Arc::clone(self), Arc::clone(self.owners.get_or_init(|| Arc::new(owners))));
+        async move {
+            let Self { file, shelf, peers, .. } = &*streams;
+            tokio::join!(
+                shelf.follow(file, peers, &owners),
+                peers.tell(shelf, &owners),
+                peers.answer(file, &owners)
+            );
+        }
+    }
+
+    /// Whether this broker has captured the streams of all its peers, now or at an earlier call.
+    #[must_use]
+    pub fn is_informed(&self) -> bool {
+        let revision = self.shelf.applied.borrow().revision;
+        self.owners.get().is_some_and(|owners| self.peers.have_told(owners, revision))
+    }
+
+    #[must_use]
+    pub fn definitions(&self) -> Vec<Stream> {
+        self.shelf.applied.borrow().streams.iter().map(|made| made.definition.clone()).collect()
+    }
+
+    #[must_use]
+    pub fn definition(&self, name: &str) -> Option<Stream> {
+        self.shelf.get(name).map(|stream| stream.made.definition.clone())
+    }
+
+    /// Completes when there is such a stream.
+    pub fn made(&self, name: String) -> impl Future<Output = ()> + use<> {
+        let mut applied = self.shelf.applied.subscribe();
+        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }
+    }
+
+    pub async fn status(&self, name: &str) -> Result<StreamStatus, StreamError> {
+        let asking = self.asking(name)?;
+        let (made, partitions) = (&asking.stream.made, asking.partition_statuses().await);
+        let capturing = asking.stream.capture.log.get().is_some()
+            && self.peers.all(asking.owners, |catalog| catalog.streams.contains(made));
+        Ok(StreamStatus {
+            definition: made.definition.clone(),
+            revision: self.shelf.applied.borrow().revision,
+            capturing,
+            partitions,
+        })
+    }
+
+    /// Makes or changes a stream; true if it is new.
+    pub async fn define(&self, stream: Stream) -> Result<bool, StreamError> {
+        self.change(stream.name.clone(), Some(stream)).await
+    }
+
+    /// Deletes a stream with its messages and its archive.
+    pub async fn delete(&self, name: &str) -> Result<(), StreamError> {
+        self.change(name.to_owned(), None).await.map(drop)
+    }
+
+    async fn change(&self, name: String, to: Option<Stream>) -> Result<bool, StreamError> {
+        let (file, stream) = (Arc::clone(&self.file), name.clone());
+        let changing = async {
+            let changed = tokio::task::spawn_blocking(move || file.change(name, to)).await.ok()?;
+            let revision = self.file.wanted.borrow().revision;
+            self.shelf.applied.subscribe().wait_for(|applied| applied.revision >= revision).await.ok()?;
+            Some(changed)
+        };
+        let changed = tokio::time::timeout(calls::WAIT_MAX, changing).await.ok().flatten();
+        changed.ok_or_else(|| StreamError::Unavailable {
+            stream,
+            reason: "the change has not taken effect yet".into(),
+        })?
+    }
+
+    /// Stores the messages and publishes them to subscribers. `None`: stored, but no owner told the timestamps in time.
+    pub async fn send(
+        &self,
+        name: &str,
+        messages: Vec<Outgoing>,
+    ) -> Result<Option<Vec<Timestamp>>, StreamError> {
+        send::send(&self.asking(name)?, &messages).await
+    }
+
+    /// Dropped while it waits, it has taken nothing; dropped while it takes, that counts as offered.
+    pub async fn receive(&self, name: &str, request: Receive) -> Result<Received, StreamError> {
+        self.receive_until(name, request, &CancellationToken::new()).await
+    }
+
+    /// `stop` ends the waiting, but nothing that is being taken.
+    pub async fn receive_until(
+        &self,
+        name: &str,
+        request: Receive,
+        stop: &CancellationToken,
+    ) -> Result<Received, StreamError> {
+        Box::pin(receive::receive(&self.asking(name)?, &request, stop)).await
+    }
+
+    /// Completes when it is stored. Returns the ids whose verdict did not count.
+    pub async fn settle(
+        &self,
+        name: &str,
+        consumer: &str,
+        verdicts: Vec<(Receipt, Verdict)>,
+    ) -> Result<Vec<Receipt>, StreamError> {
+        self.asking(name)?.settle(consumer, verdicts).await
+    }
+
+    /// All that the consumer has out is due at once.
+    pub async fn reclaim(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
+        self.asking(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await
+    }
+
+    /// Deletes the consumer, if it is there.
+    pub async fn forget(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
+        self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await
+    }
+
+    /// Whether the storage format V2 may be written and sent.
+    #[must_use]
+    pub fn is_v2(&self) -> bool {
+        self.owners.get().is_some_and(|owners| owners.local.is_v2())
+    }
+
+    /// Gives up the messages that log and archive have lost. False if nothing is lost.
+    pub async fn accept_loss(&self, name: &str) -> Result<bool, StreamError> {
+        self.repair(name, &Request::AcceptLoss).await
+    }
+
+    /// Has the files of the archive deleted that the state does not know. False if there are none.
+    pub async fn confirm_restore(&self, name: &str) -> Result<bool, StreamError> {
+        self.repair(name, &Request::ConfirmRestore).await
+    }
+
+    async fn repair(&self, name: &str, request: &Request) -> Result<bool, StreamError> {
+        let asking = self.asking(name)?;
+        if !self.is_v2() {
+            let reason =
+                "this request requires storage format V2; upgrade all brokers and unset allowRollback".into();
+            return Err(StreamError::Conflict { stream: name.to_owned(), reason });
+        }
+        let replies = join_all(asking.partitions().map(|partition| asking.ask(partition, request))).await;
+        let replies: Vec<_> =
+            replies.into_iter().collect::<Result<_, _>>().map_err(|refusal| asking.error(refusal))?;
+        Ok(replies.iter().any(|reply| matches!(reply, Reply::Changed(true))))
+    }
+
+    /// The partitions of the cluster at this broker in which the log of a stream has lost records, each with the reason.
+    #[must_use]
+    pub fn log_losses(&self) -> Vec<(Partition, String)> {
+        let Some(owners) = self.owners.get() else { return Vec::new() };
+        let describe = |(address, reason): (Address, String)| {
+            let text = format!("stream {}, partition {}: {reason}", address.stream, address.partition.0);
+            (address.home(owners.partitioning), text)
+        };
+        owners.local.log_losses().into_iter().map(describe).collect()
+    }
+
+    /// Accepts these losses for one partition of the cluster. False if nothing is lost; the error is for people.
+    pub async fn accept_log_losses(&self, home: Partition) -> Result<bool, String> {
+        let Some(owners) = self.owners.get() else { return Ok(false) };
+        owners.local.accept_log_losses(home).await.map_err(|refusal| {
+            if let Refusal::Unavailable(reason) = refusal {
+                reason
+            } else {
+                "the partition owner has changed".into()
+            }
+        })
+    }
+
+    fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {
+        let (stream, owners) = self
+            .shelf
+            .get(name)
+            .zip(self.owners.get())
+            .ok_or_else(|| StreamError::Unknown { stream: name.to_owned() })?;
+        Ok(Asking { stream, owners, parts: &self.shelf.parts })
+    }
+}
+
+impl fmt::Debug for Streams {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Streams")
+    }
+}

@@ -1,0 +1,218 @@
+//! One stream at any broker, and the requests to the owners of its partitions.
+
+use super::{Owners, StreamParts};
+use crate::capture::{Capture, CaptureParts, Intake};
+use crate::owner::definition::{CONSUMERS_MAX, key_rule};
+use crate::owner::monitor::Count;
+use bytestring::ByteString;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, join_all, try_join_all};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::streams::MadeStream;
+use tidemill_core::partition::Partition;
+use tidemill_core::stream::call::{Refusal, Reply, Request, Standing};
+use tidemill_core::stream::key::Address;
+use tidemill_core::stream::receipt::{Receipt, Verdict};
+use tidemill_core::stream::token::TokenError;
+use tidemill_core::topic::TopicFilter;
+use tidemill_server::stream_service::{PartitionStatus, StreamError};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a request waits for an owner, and the longest pause between its attempts.
+const OWNER_WAIT: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+const STATUS_WAIT: Duration = Duration::from_secs(5);
+/// Receives that wait at one broker, for each partition that the stream has.
+pub(super) const WAITING_MAX: usize = 10_000;
+
+type Change = Shared<BoxFuture<'static, ()>>;
+
+pub(super) struct OpenStream {
+    pub(super) made: MadeStream,
+    pub(super) id: ByteString,
+    pub(super) filters: Vec<TopicFilter>,
+    pub(super) capture: Arc<Capture>,
+    pub(super) waiting: Semaphore,
+    /// With the version that each waits to end. All receives share them.
+    changes: Mutex<BTreeMap<Partition, (u64, Change)>>,
+}
+
+impl OpenStream {
+    /// `before` is the same stream with its former definition.
+    pub(super) fn new(made: &MadeStream, before: Option<&Self>, parts: &StreamParts) -> Self {
+        let (definition, name) = (&made.definition, &made.definition.name);
+        parts.board.show(name);
+        let capture = before.map(|before| Arc::clone(&before.capture)).unwrap_or_else(|| {
+            Capture::new(CaptureParts {
+                name: name.clone(),
+                own: parts.own.clone(),
+                key: key_rule(definition.key),
+                partitions: definition.partitions,
+                appended: parts.board.counter(name, Count::Appended),
+                not_captured: parts.board.counter(name, Count::NotCaptured),
+            })
+        });
+        let filters = definition
+            .filters
+            .iter()
+            .map(|filter| TopicFilter::parse(filter).expect("the definition is checked"))
+            .collect();
+        let waiting = Semaphore::new(WAITING_MAX * usize::from(definition.partitions));
+        Self {
+            made: made.clone(),
+            id: made.id().into(),
+            filters,
+            capture,
+            waiting,
+            changes: Mutex::default(),
+        }
+    }
+}
+
+/// What one call works with.
+pub(super) struct Asking<'a> {
+    pub(super) stream: Arc<OpenStream>,
+    pub(super) owners: &'a Arc<Owners>,
+    pub(super) parts: &'a StreamParts,
+}
+
+impl Asking<'_> {
+    pub(super) fn name(&self) -> String {
+        self.stream.made.definition.name.clone()
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> + use<> {
+        (0..self.stream.made.definition.partitions).map(Partition)
+    }
+
+    fn address(&self, partition: Partition) -> Address {
+        Address { stream: self.stream.id.clone(), partition }
+    }
+
+    /// Waits for an owner, if need be.
+    pub(super) async fn ask(&self, partition: Partition, request: &Request) -> Result<Reply, Refusal> {
+        let (address, began) = (self.address(partition), Instant::now());
+        while began.elapsed() < OWNER_WAIT && self.stream.capture.intake() != Intake::Deleted {
+            match self.owners.ask(&address, request).await {
+                Err(Refusal::NotOwner) => sleep(began.elapsed().min(PAUSE_MAX)).await,
+                answer => return answer,
+            }
+        }
+        Err(Refusal::NotOwner)
+    }
+
+    pub(super) async fn ask_all(&self, request: &Request) -> Result<(), StreamError> {
+        try_join_all(self.partitions().map(|partition| self.ask(partition, request)))
+            .await
+            .map(drop)
+            .map_err(|refusal| self.error(refusal))
+    }
+
+    /// Completes when the partition may have something that it did not have at `version`.
+    pub(super) fn change(&self, partition: Partition, version: u64) -> Change {
+        let mut changes = self.stream.changes.lock();
+        let under_way = changes.get(&partition).filter(|(_, change)| change.peek().is_none());
+        if let Some((_, change)) = under_way.filter(|(watched, _)| *watched == version) {
+            return change.clone();
+        }
+        let (owners, address) = (Arc::clone(self.owners), self.address(partition));
+        // Its timers must not end with the thread of the first receive.
+        let watching =
+            self.owners.run(async move { owners.ask(&address, &Request::Watch { version }).await });
+        let change = watching.map(drop).boxed().shared();
+        if under_way.is_none_or(|(watched, _)| *watched < version) {
+            changes.insert(partition, (version, change.clone()));
+        }
+        change
+    }
+
+    pub(super) async fn settle(
+        &self,
+        consumer: &str,
+        verdicts: Vec<(Receipt, Verdict)>,
+    ) -> Result<Vec<Receipt>, StreamError> {
+        let (mut by_partition, mut ignored) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for (id, verdict) in verdicts {
+            if id.partition.0 < self.stream.made.definition.partitions {
+                by_partition.entry(id.partition).or_default().push((id, verdict));
+            } else {
+                ignored.push(id);
+            }
+        }
+        let asked = by_partition.into_iter().map(|(partition, verdicts)| async move {
+            self.ask(partition, &Request::Settle { consumer: consumer.into(), verdicts }).await
+        });
+        for reply in join_all(asked).await {
+            if let Reply::Ignored(ids) = reply.map_err(|refusal| self.error(refusal))? {
+                ignored.extend(ids);
+            }
+        }
+        Ok(ignored)
+    }
+
+    pub(super) async fn partition_statuses(&self) -> Vec<PartitionStatus> {
+        join_all(self.partitions().map(|partition| self.partition_status(partition))).await
+    }
+
+    async fn partition_status(&self, partition: Partition) -> PartitionStatus {
+        let answer = timeout(STATUS_WAIT, self.ask(partition, &Request::Standing))
+            .await
+            .unwrap_or(Err(Refusal::NotOwner));
+        let Standing {
+            hot_messages,
+            hot_bytes,
+            archived_messages,
+            archived_bytes,
+            segments,
+            consumers,
+            last,
+            trouble,
+        } = match answer {
+            Ok(Reply::Standing(standing)) => standing,
+            other => Standing {
+                trouble: other.err().map(|refusal| self.error(refusal).to_string()),
+                ..Standing::default()
+            },
+        };
+        PartitionStatus {
+            partition: partition.0,
+            owner: self.owners.of(&self.address(partition)).map(|owner| owner.id.to_string()),
+            hot_messages,
+            hot_bytes,
+            archived_messages,
+            archived_bytes,
+            segments,
+            consumers,
+            last_timestamp: last.map(|last| last.to_string()),
+            trouble,
+        }
+    }
+
+    pub(super) fn error(&self, refusal: Refusal) -> StreamError {
+        let stream = self.name();
+        match refusal {
+            _ if self.stream.capture.intake() == Intake::Deleted => StreamError::Unknown { stream },
+            Refusal::NotOwner => {
+                StreamError::Unavailable { stream, reason: "a partition has no active owner".into() }
+            }
+            Refusal::Unavailable(reason) | Refusal::Damaged { reason, .. } => {
+                StreamError::Unavailable { stream, reason }
+            }
+            Refusal::Foreign => self.invalid(TokenError::Foreign),
+            Refusal::TooManyConsumers => StreamError::TooMany {
+                stream,
+                reason: format!(
+                    "the limit of {CONSUMERS_MAX} consumers is reached; read without a consumer name"
+                ),
+            },
+        }
+    }
+
+    pub(super) fn invalid(&self, reason: impl ToString) -> StreamError {
+        StreamError::Invalid { stream: self.name(), reason: reason.to_string() }
+    }
+}
