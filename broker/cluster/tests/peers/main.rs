@@ -1,0 +1,10 @@
+//! Brokers linked over real TLS connections on loopback, with fakes for membership, router, registry and owner.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+mod directory;
+mod forwards;
+mod network;
+mod node;
+mod routes;
+mod security;
+mod surroundings;

@@ -1,0 +1,22 @@
+//! The owner's behaviour, tested on the log in memory, with hosts and peers played by the test.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod attach;
+mod change;
+mod delivery;
+mod exactly_once;
+mod expiry;
+mod idle;
+mod in_flight;
+mod limits;
+mod loss;
+mod lost_state;
+mod model;
+mod parts;
+mod replay;
+mod retained;
+mod subscribe;
+mod values;
+
+mod world;

@@ -1,0 +1,109 @@
+//! QoS 2 in both directions.
+
+use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
+use crate::message;
+use crate::worlds::cluster::Cluster;
+use tidemill_core::packet::{AckKind, QoS};
+
+#[derive(Clone, Copy, PartialEq)]
+enum FirstHost {
+    LivesAndAppendsLate,
+    DiesAndAppendsLate,
+    DiesAfterItsAppend,
+}
+
+/// The publisher, whose session is in `group`, gets no PUBREC from broker 2 and repeats at broker 1.
+async fn repeated_elsewhere(first_host: FirstHost, group: u16) {
+    let cluster = Cluster::start("").await;
+    let mut receivers = Vec::new();
+    for (node, connect) in [(0, clean(0, "live")), (1, clean(1, "live")), (0, session(1, "queued"))] {
+        receivers.push(subscriber(&cluster, node, connect, "t").await);
+    }
+    drop(subscriber(&cluster, 0, session(0, "away"), "t").await);
+    let log = &cluster.nodes[2].log;
+    if first_host == FirstHost::DiesAfterItsAppend {
+        log.die_after_commit()
+    } else {
+        log.hold_appends()
+    }
+    let mut first = at(&cluster, 2, session(group, "publisher")).await;
+    first.send(message("once", QoS::ExactlyOnce, false)).await;
+    until_counted(&cluster, 2, "tidemill_log_appends_total").await;
+    if first_host != FirstHost::LivesAndAppendsLate {
+        cluster.expire(2, 0).await;
+    }
+
+    let mut second = at(&cluster, 1, session(group, "publisher")).await;
+    publish(&mut second, message("once", QoS::ExactlyOnce, false)).await;
+    log.release_appends();
+    // The first attempt, the fence, and the second attempt if the first was late.
+    let records = if first_host == FirstHost::DiesAfterItsAppend { 2 } else { 3 };
+    until_length(&**log, 0, records).await;
+    until_length(&**log, 1, records).await;
+    publish(&mut second, message("end", QoS::ExactlyOnce, false)).await;
+
+    // Its next owner reads the log itself, and must know the fence.
+    cluster.give(0, 1).await;
+    receivers.push(at(&cluster, 0, session(0, "away")).await);
+    for receiver in &mut receivers {
+        assert_eq!(until_end(receiver).await, ["once"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_at_another_broker_comes_once_although_the_log_is_slow_and_nobody_dies() {
+    repeated_elsewhere(FirstHost::LivesAndAppendsLate, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_comes_once_whether_the_dead_host_has_appended_or_does_so_later_and_whoever_was_the_owner() {
+    for first_host in [FirstHost::DiesAfterItsAppend, FirstHost::DiesAndAppendsLate] {
+        repeated_elsewhere(first_host, 0).await;
+        repeated_elsewhere(first_host, 2).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_goes_on_while_the_group_of_its_publisher_moves_twice() {
+    let cluster = Cluster::start("").await;
+    let mut receiver = subscriber(&cluster, 1, session(1, "queued"), "t").await;
+    let mut publisher = at(&cluster, 2, session(0, "publisher")).await;
+    cluster.nodes[2].log.hold_appends();
+    publisher.send(message("once", QoS::ExactlyOnce, false)).await;
+    until_counted(&cluster, 2, "tidemill_log_appends_total").await;
+
+    cluster.give(0, 1).await;
+    cluster.nodes[2].log.release_appends();
+    assert_eq!(publisher.receive().await.first_byte, 0x50);
+    cluster.take(0).await;
+    publisher.ack(AckKind::PubRel, 1).await;
+    cluster.give(0, 0).await;
+
+    assert_eq!(publisher.receive().await.first_byte, 0x70);
+    publish(&mut publisher, message("end", QoS::ExactlyOnce, false)).await;
+    assert_eq!(until_end(&mut receiver).await, ["once"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pubrec_and_a_pubcomp_that_no_owner_has_heard_reach_the_next_one() {
+    let cluster = Cluster::start("").await;
+    let mut receiver = subscriber(&cluster, 2, session(0, "queued"), "t").await;
+    let mut publisher = at(&cluster, 1, clean(1, "publisher")).await;
+    publish(&mut publisher, message("once", QoS::ExactlyOnce, false)).await;
+    let id = receiver.receive().await.message().1.unwrap();
+
+    cluster.take(0).await;
+    receiver.ack(AckKind::PubRec, id).await;
+    assert_eq!(receiver.ping().await, []);
+    cluster.give(0, 1).await;
+    assert_eq!(receiver.receive().await.first_byte, 0x62);
+    cluster.take(0).await;
+    receiver.ack(AckKind::PubComp, id).await;
+    assert_eq!(receiver.ping().await, []);
+    cluster.give(0, 0).await;
+
+    publish(&mut publisher, message("end", QoS::ExactlyOnce, false)).await;
+    assert_eq!(payload(&receiver.receive().await), "end");
+    let mut resumed = at(&cluster, 1, session(0, "queued")).await;
+    assert_eq!(payload(&resumed.receive().await), "end", "no PUBREL comes first");
+}

@@ -1,0 +1,34 @@
+//! Tests of MQTT and of the admin API, with one broker or three in the test process.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[path = "../fixture/broker.rs"]
+mod broker;
+#[path = "../fixture/client.rs"]
+mod client;
+#[path = "../fixture/http.rs"]
+mod http;
+#[path = "../fixture/message.rs"]
+mod message;
+#[path = "../fixture/process.rs"]
+mod process;
+#[path = "../fixture/standalone.rs"]
+mod standalone;
+#[path = "../fixture/worlds.rs"]
+mod worlds;
+
+mod admin_openapi;
+mod admin_retained;
+mod admin_tls;
+mod cluster_mqtt;
+mod spec_connect;
+mod spec_malformed;
+mod spec_properties;
+mod spec_publish;
+mod spec_qos2;
+mod spec_retained;
+mod spec_shared;
+mod spec_subscribe;
+mod spec_sys;
+mod spec_will;
+mod standalone_bounds;
+mod standalone_limits;

@@ -1,0 +1,239 @@
+//! Tokens with their issuer, and a service that knows users and rights.
+
+use super::site::{Folder, lasting, login, user};
+use crate::client::{Received, will};
+use axum::extract::Request;
+use axum::http::StatusCode;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tidemill_core::packet::Connect;
+
+const HANGS: u16 = 599;
+
+/// Gives every request the same answer, and keeps the requests.
+pub(crate) struct Service {
+    pub(crate) url: String,
+    answer: Arc<Mutex<(u16, Value)>>,
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Service {
+    pub(crate) async fn start() -> Self {
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        let service =
+            Self { url, answer: Arc::new(Mutex::new((500, Value::Null))), requests: Arc::default() };
+        let (answer, requests) = (Arc::clone(&service.answer), Arc::clone(&service.requests));
+        let routes = axum::Router::new().fallback(|request: Request| async move {
+            let (head, body) = request.into_parts();
+            let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
+            requests.lock().push(format!(
+                "{} {:?} {}",
+                head.uri,
+                head.headers.get("x-key"),
+                str::from_utf8(&body).unwrap()
+            ));
+            let (status, body) = answer.lock().clone();
+            if status == HANGS {
+                std::future::pending::<()>().await;
+            }
+            (StatusCode::from_u16(status).unwrap(), body.to_string())
+        });
+        tokio::spawn(axum::serve(socket, routes).into_future());
+        service
+    }
+
+    pub(crate) fn says(&self, status: u16, body: Value) {
+        *self.answer.lock() = (status, body);
+    }
+
+    pub(crate) fn publishes_key(&self, seed: u8) {
+        let x = URL_SAFE_NO_PAD.encode(key(seed).public_key());
+        self.says(200, json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": x}]}));
+    }
+}
+
+fn key(seed: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
+}
+
+pub(crate) fn token(seed: u8, claims: &Value) -> String {
+    let signed =
+        [&json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(key(seed).sign(signed.as_bytes())))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_issuer_is_followed_through_outages_and_new_keys() {
+    let issuer = Service::start().await;
+    let site = Folder::with(&[]).serve(&format!("auth: {{jwt: {{jwksUrl: '{}'}}}}", issuer.url)).await;
+    let signed_by = |seed| site.answer(login("anna", &token(seed, &json!({}))));
+    assert_eq!(signed_by(1).await, 0x88);
+    site.until_shown("/v1/status", "auth.jwt.jwksUrl: the server returned HTTP status 500").await;
+
+    issuer.publishes_key(1);
+    assert_eq!(signed_by(1).await, 0);
+    issuer.says(200, json!("maintenance"));
+    assert_eq!([signed_by(2).await, signed_by(1).await], [0x88, 0]);
+    issuer.publishes_key(2);
+    assert_eq!([signed_by(2).await, signed_by(1).await], [0, 0x86]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_token_brings_its_rights_and_closes_its_connection_when_it_ends() {
+    let issuer = Service::start().await;
+    issuer.publishes_key(1);
+    let site = Folder::with(&[]).serve(&format!("auth: {{jwt: {{jwksUrl: '{}'}}}}", issuer.url)).await;
+    let holder = |claims| site.enter(login("root", &token(1, &claims)));
+
+    let mut anna = holder(json!({"sub": "anna", "acl": {"pub": ["up/${username}"]}})).await;
+    assert_eq!(
+        [anna.put("up/anna").await, anna.put("up/root").await, anna.ask_for("up/anna").await],
+        [0, 0x87, 0x87]
+    );
+    let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 6;
+    assert_eq!(holder(json!({"sub": "anna", "exp": soon})).await.farewell().await, 0x87);
+    site.line_with("has expired").await;
+    let _nameless = holder(json!({})).await;
+    assert_eq!(
+        site.answer(login("root", &token(1, &json!({"sub": "root"})))).await,
+        0x87,
+        "its session is not free"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_login_service_gets_the_template_and_is_used_again_after_it_failed_or_hung() {
+    let service = Service::start().await;
+    let call = format!(
+        "{{url: '{}/in/${{clientid}}', body: {{u: '${{username}}', p: '${{password}}'}}}}",
+        service.url
+    );
+    let config = format!("auth: {{http: {{login: {call}, headerFiles: {{x-key: key}}, timeoutSecs: 4}}}}");
+    let site = Folder::with(&[("key", "sesame\n")]).serve(&config).await;
+    for (status, result, code) in [
+        (500, "allow", 0x88),
+        (200, "deny", 0x87),
+        (200, "ignore", 0x86),
+        (401, "", 0x86),
+        (200, "perhaps", 0x88),
+        (HANGS, "", 0x88),
+        (204, "", 0),
+    ] {
+        service.says(status, json!({"result": result}));
+        assert_eq!(site.answer(login("a/b?\"", "${username}")).await, code, "{status} {result}");
+    }
+    assert_eq!(
+        service.requests.lock()[0],
+        r#"/in/a%2Fb%3F%22 Some("sesame") {"p":"${username}","u":"a/b?\""}"#
+    );
+
+    service.says(
+        200,
+        json!({"result": "allow", "acl": [{"permission": "allow", "action": "pub", "topic": "up"}]}),
+    );
+    let mut anna = site.enter(user("anna")).await;
+    assert_eq!(
+        [anna.put("up").await, anna.put("down").await, site.answer(user("..")).await],
+        [0, 0x87, 0x87]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_session() {
+    let service = Service::start().await;
+    let call = format!("{{url: '{}', method: get, body: {{q: '${{action}} ${{topic}}'}}}}", service.url);
+    let site = Folder::with(&[]).serve(&format!("auth: {{http: {{rights: {call}}}}}")).await;
+    let (mut anna, mut bert) = (site.enter(lasting(user("anna"))).await, site.enter(user("bert")).await);
+
+    service.says(204, Value::Null);
+    assert_eq!([anna.ask_for("t/#").await, bert.put("t/a").await], [1, 0]);
+    assert_eq!(anna.next_topic().await, "t/a");
+    anna.vanish().await;
+    service.says(200, json!({"result": "deny"}));
+    assert_eq!([bert.put("t/a").await, bert.put("t/b").await, bert.ask_for("t/#").await], [0, 0x87, 0x87]);
+    assert_eq!(service.requests.lock()[1..3], ["/?q=publish+t%2Fa None ", "/?q=publish+t%2Fb None "]);
+
+    let mut anna = site.enter(lasting(user("anna"))).await;
+    site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 1).await;
+    service.says(401, Value::Null);
+    assert_eq!(anna.ask_for("u").await, 0x80);
+    anna.publish("u", b"x", Some(1)).await;
+    assert_eq!([anna.farewell().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_dead_letter_needs_the_answer_of_the_service_about_its_original_topic() {
+    let service = Service::start().await;
+    let call = format!("{{url: '{}', method: get, body: {{q: '${{action}} ${{topic}}'}}}}", service.url);
+    let rules = "rules: [{allow: all, clientIds: [root, away]}, {allow: all, topics: ['$dead/#', end]}]";
+    let queue = "sessions: {queue: {messages: 1, policy: deadLetter}}";
+    let config = format!("auth: {{http: {{rights: {call}}}}}\nacl: {{files: rules}}\n{queue}");
+    let site = Folder::with(&[("rules", rules)]).serve(&config).await;
+    let (mut root, mut away) = (site.enter(user("root")).await, site.enter(lasting(user("away"))).await);
+    let (mut clean, mut eve) = (site.enter(user("clean")).await, site.enter(lasting(user("eve"))).await);
+    away.ask_for("t/#").await;
+    away.vanish().await;
+    assert_eq!([clean.ask_for("$dead/away").await, eve.ask_for("$dead/away").await], [1, 1]);
+    let origin = |letter: Received| {
+        let text = String::from_utf8_lossy(&letter.body).into_owned();
+        ["t/secret", "t/open", "t/later"].into_iter().find(|topic| text.contains(topic))
+    };
+
+    // Each publish turns the previous message into a dead letter.
+    service.says(200, json!({"result": "deny"}));
+    root.put("t/secret").await;
+    root.put("t/open").await;
+    site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 2).await;
+    service.says(204, Value::Null);
+    root.put("t/later").await;
+    assert_eq!(origin(clean.receive().await), Some("t/open"));
+    let letter = eve.receive().await;
+    eve.puback(letter.message().1.unwrap()).await;
+    assert_eq!(origin(letter), Some("t/open"));
+    assert_eq!(service.requests.lock()[0], "/?q=subscribe+t%2Fsecret None ");
+
+    eve.ping().await;
+    service.says(500, Value::Null);
+    root.put("t/last").await;
+    assert_eq!([clean.farewell().await, eve.farewell().await], [0x89; 2]);
+    service.says(204, Value::Null);
+    assert_eq!(origin(site.enter(lasting(user("eve"))).await.receive().await), Some("t/later"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_will_whose_rule_was_removed_does_not_count_as_allowed_by_the_service() {
+    let service = Service::start().await;
+    let config = format!("auth: {{http: {{rights: {{url: '{}'}}}}}}\nacl: {{files: rules}}", service.url);
+    let site = Folder::with(&[("rules", "rules: [{allow: all, topics: t/rule}]")]).serve(&config).await;
+    service.says(204, Value::Null);
+    let mut watcher = site.enter(user("watcher")).await;
+    watcher.ask_for("t/#").await;
+    let by_rule = site.enter(Connect { will: will("t/rule", 0), ..user("a") }).await;
+    let by_service = site.enter(Connect { will: will("t/service", 0), ..user("b") }).await;
+
+    service.says(200, json!({"result": "deny"}));
+    site.replace("rules", "rules: [{allow: all, topics: other}]").await;
+    by_rule.vanish().await;
+    // The owner publishes a will before it accepts the next connection of the client.
+    site.enter(user("a")).await;
+    by_service.vanish().await;
+
+    assert_eq!(watcher.next_topic().await, "t/service");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_public_key_is_rejected_as_an_hmac_secret() {
+    let jwks =
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key(1).public_key())}]});
+    let folder =
+        Folder::with(&[("secret", &jwks.to_string()), ("config", "auth: {jwt: {secretFile: secret}}")]);
+
+    let (status, output) = folder.run("check-config config", "").await;
+
+    assert!(status != 0 && output.contains("auth.jwt.keysFile"), "{output}");
+}

@@ -1,0 +1,122 @@
+//! Password files, and whom a session belongs to.
+
+use super::site::{Folder, PASSWORD, lasting, login, user, users};
+use crate::client::{Client, connect};
+use futures::future::join_all;
+use tidemill_access::hash::hash_chosen;
+use tidemill_core::packet::{Connect, Version};
+
+const CONFIG: &str = "auth: {passwordFiles: users}\n";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_users_nobody_else_gets_in_unless_a_listener_says_so() {
+    let listeners = "listeners:
+- {name: a, protocol: mqtt, address: '127.0.0.1:0'}
+- {name: b, protocol: mqtt, address: '127.0.0.1:0', anonymous: true}";
+    let site = Folder::with(&[("users", &users(&["anna"]))]).serve(&format!("{CONFIG}{listeners}")).await;
+    for (connect, codes) in [
+        (user("anna"), [0, 0, 0]),
+        (login("anna", "neap"), [0x86, 4, 0x86]),
+        (login("anna", ""), [0x86, 4, 0x86]),
+        (user("bert"), [0x86, 4, 0x86]),
+        (connect(Version::V5, "c"), [0x87, 5, 0]),
+    ] {
+        let old = Connect { version: Version::V3_1_1, ..connect.clone() };
+        let at_open = Client::connect_with(site.addresses[1], connect.clone()).await.1.body[1];
+        assert_eq!([site.answer(connect).await, site.answer(old).await, at_open], codes);
+    }
+    let line = site.line_with("is wrong").await;
+    assert!(line.contains(r#""client_id":"anna","address":"127.0.0.1""#), "{line}");
+    site.until_counted("refusals_total{reason=\"bad_user_name_or_password\"}", 9).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_first_source_of_the_config_that_knows_a_user_decides() {
+    let (ours, theirs) = ("passwordFiles: ours", "mosquitto: {passwordFile: theirs}");
+    let other = format!("anna:{}\n{}", hash_chosen(b"neap", &[1; 16]), users(&["bert"]));
+    for (auth, code) in [
+        (format!("{ours}, {theirs}"), 0),
+        (format!("{theirs}, {ours}"), 0x86),
+        (format!("{ours}, {theirs}, order: [mosquitto]"), 0x86),
+    ] {
+        let site = Folder::with(&[("ours", &users(&["anna"])), ("theirs", &other)])
+            .serve(&format!("auth: {{{auth}}}"))
+            .await;
+        assert_eq!([site.answer(user("anna")).await, site.answer(user("bert")).await], [code, 0], "{auth}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_that_is_removed_or_changed_is_closed_and_a_broken_file_changes_nothing() {
+    let site = Folder::with(&[("users", &users(&["gone", "changed", "stays"]))]).serve(CONFIG).await;
+    let (mut gone, mut changed, mut stays) =
+        tokio::join!(site.enter(user("gone")), site.enter(user("changed")), site.enter(user("stays")));
+
+    site.folder
+        .write("users", &format!("{}changed:{}", users(&["stays", "new"]), hash_chosen(b"neap", &[1; 16])));
+
+    assert_eq!([gone.farewell().await, changed.farewell().await], [0x87; 2]);
+    site.replace("users", &users(&["twice", "twice"])).await;
+    site.line_with("users: line 2: duplicate user").await;
+    assert_eq!(
+        [site.answer(user("new")).await, site.answer(user("changed")).await, stays.put("t").await],
+        [0, 0x86, 0]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_storm_of_slow_logins_is_served_and_a_remembered_password_opens_for_no_other() {
+    let hash = hash_chosen(PASSWORD.as_bytes(), &[1; 16]);
+    let site = Folder::with(&[("users", &format!("0:{hash}\n1:{hash}\n2:{hash}"))]).serve(CONFIG).await;
+    let device = |number| Connect { client_id: "".into(), ..user(&format!("{}", number % 3)) };
+
+    assert_eq!(join_all((0..300).map(|number| site.answer(device(number)))).await, [0; 300]);
+    assert_eq!(site.answer(login("0", "neap")).await, 0x86);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_session_from_before_there_were_users_goes_to_the_first_and_stays_with_it() {
+    let open = Folder::with(&[("users", &users(&["anna", "bert"]))]).serve("").await;
+    let mut anna = open.enter(lasting(user("anna"))).await;
+    anna.ask_for("t").await;
+    anna.vanish().await;
+    open.enter(user("bert")).await.put("t").await;
+    let site = open.stop().await.serve(CONFIG).await;
+    let thief = Connect { client_id: "anna".into(), ..user("bert") };
+
+    let mut anna = site.enter(lasting(user("anna"))).await;
+
+    assert_eq!(anna.next_topic().await, "t");
+    assert_eq!(site.answer(thief.clone()).await, 0x87);
+    anna.vanish().await;
+    assert_eq!(site.stop().await.serve(CONFIG).await.answer(lasting(thief)).await, 0x87);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_emptied_password_file_is_rejected_but_the_last_user_can_be_deleted() {
+    let site = Folder::with(&[("users", &users(&["anna"]))]).serve(CONFIG).await;
+    let mut anna = site.enter(user("anna")).await;
+
+    site.replace("users", "").await;
+    assert_eq!(site.answer(Connect { client_id: "second".into(), ..user("anna") }).await, 0);
+    assert_eq!(anna.put("t").await, 0);
+    site.until_shown("/v1/status", "the file is empty").await;
+
+    site.replace("users", &users(&["anna"])).await;
+    assert_eq!(site.folder.run("passwd users anna --delete", "").await.0, 0);
+    assert_eq!(anna.farewell().await, 0x87);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_empty_password_file_in_a_mounted_secret_removes_the_last_user() {
+    let folder = Folder::with(&[("secret/1/users", &users(&["anna"])), ("secret/2/users", "")]);
+    for (to, link) in [("1", "secret/..data"), ("2", "secret/..next"), ("..data/users", "secret/users")] {
+        std::os::unix::fs::symlink(to, folder.path(link)).unwrap();
+    }
+    let site = folder.serve("auth: {passwordFiles: secret/users}").await;
+    let mut anna = site.enter(user("anna")).await;
+
+    std::fs::rename(site.folder.path("secret/..next"), site.folder.path("secret/..data")).unwrap();
+
+    assert_eq!(anna.farewell().await, 0x87);
+}

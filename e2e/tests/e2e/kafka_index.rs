@@ -1,0 +1,82 @@
+//! A persistent session that comes back to a long log. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA` (`host:port`).
+
+use std::time::{SystemTime, UNIX_EPOCH};
+use tidemill_contract::config::Config;
+use tidemill_e2e::broker::Broker;
+use tidemill_e2e::environment::kafka;
+use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::raw_client::RawClient;
+use tokio::task::JoinSet;
+
+/// One message for the session in each round, among those for others.
+const ROUNDS: u32 = 20;
+const PUBLISHERS: u32 = 50;
+const EACH: u32 = 30;
+
+fn config() -> Config {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let section = serde_json::json!({
+        "bootstrapServers": kafka().unwrap(),
+        "topicPrefix": format!("e2e.index.{now}"),
+        // All sessions share one partition.
+        "partitions": 1,
+        "partitionGroups": 1,
+        "replicationFactor": 1,
+        "minInSyncReplicas": 1,
+        "createTopics": true,
+    });
+    Config { kafka: Some(serde_json::from_value(section).unwrap()), ..Config::default() }
+}
+
+async fn subscribe_and_leave(endpoint: &Endpoint, client_id: &str, filter: &str) {
+    let (mut client, _) = RawClient::connect(endpoint, 4, client_id, false).await.unwrap();
+    assert_eq!(client.subscribe(filter, 1).await.unwrap(), 1);
+    client.disconnect().await.unwrap();
+}
+
+/// Publishes to others, from many connections at a time.
+async fn publish_to_others(publishers: &mut Vec<RawClient>) {
+    let mut publishing = JoinSet::new();
+    for mut publisher in publishers.drain(..) {
+        publishing.spawn(async move {
+            for _ in 0..EACH {
+                publisher.publish("others/x", b"for somebody else", 1, false).await.unwrap();
+            }
+            publisher
+        });
+    }
+    while let Some(publisher) = publishing.join_next().await {
+        publishers.push(publisher.unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start(folder.path(), config(), &[]).await.unwrap();
+    let endpoint = broker.mqtt().clone();
+    subscribe_and_leave(&endpoint, "away", "mine/#").await;
+    subscribe_and_leave(&endpoint, "other", "others/#").await;
+    let mut publishers = Vec::new();
+    for number in 0..PUBLISHERS {
+        let connected = RawClient::connect(&endpoint, 4, &format!("publisher-{number}"), true).await;
+        publishers.push(connected.unwrap().0);
+    }
+    for round in 0..ROUNDS {
+        publishers[0].publish("mine/x", &round.to_be_bytes(), 1, false).await.unwrap();
+        publish_to_others(&mut publishers).await;
+    }
+    drop(publishers);
+    // What the new process knows it has from Kafka.
+    broker.terminate().await.unwrap();
+    broker.restart().await.unwrap();
+
+    let (mut client, is_present) = RawClient::connect(&endpoint, 4, "away", false).await.unwrap();
+    assert!(is_present);
+    for round in 0..ROUNDS {
+        assert_eq!(client.next_delivery().await.unwrap().payload, round.to_be_bytes());
+    }
+
+    let read = broker.metric("tidemill_owner_records_read_behind_total").await.unwrap();
+    assert!(read <= f64::from(ROUNDS), "{read} records read for {ROUNDS} messages");
+}

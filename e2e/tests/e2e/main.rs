@@ -1,0 +1,52 @@
+//! Tests on real components. `deploy/ci/steps.sh` runs each module separately, with the services that it needs.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[path = "../../../broker/tests/fixture/client.rs"]
+mod client;
+#[path = "../../../broker/tests/fixture/http.rs"]
+mod http;
+#[path = "../../../broker/tests/fixture/message.rs"]
+mod message;
+
+mod api_server_rules;
+mod archives;
+mod interop;
+mod interop_listeners;
+mod kafka_administrators;
+mod kafka_appends;
+mod kafka_cluster;
+mod kafka_crash;
+mod kafka_index;
+mod kafka_losses;
+mod kafka_outages;
+mod kafka_reads;
+mod kafka_retained;
+mod kafka_security;
+mod kafka_state;
+mod kafka_topics;
+mod leases;
+mod log_kafka;
+mod operator_kafka;
+mod pods;
+mod pods_access;
+mod pods_admin;
+mod pods_names;
+mod pods_samples;
+mod pods_secured;
+mod processes_admin;
+mod processes_api_server;
+mod processes_clock;
+mod processes_crash;
+mod processes_interop;
+mod processes_races;
+mod processes_reach;
+mod processes_streams;
+mod released_kafka;
+mod rumqttd_differential;
+mod rumqttd_router;
+mod standalone;
+mod standalone_crash;
+mod standalone_fuzz;
+mod standalone_sessions;
+mod three_processes;
+mod upgrade;
