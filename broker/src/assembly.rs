@@ -27,7 +27,7 @@ use tidemill_streams::owner::StreamOwner;
 use tidemill_streams::service::{Owners, Streams};
 
 use crate::admin::survey::Survey;
-use adapters::{BrokerSurroundings, ClusterBridge};
+use adapters::{BrokerContext, ClusterBridge};
 use futures::future::BoxFuture;
 use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
@@ -41,7 +41,7 @@ use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_owner::metrics::OwnerMetrics;
-use tidemill_owner::parts::{OwnerParts, Surroundings};
+use tidemill_owner::parts::{OwnerContext, OwnerParts};
 use tidemill_owner::service::OwnerService;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -123,7 +123,7 @@ fn wire(
     let node =
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let view = coordination.view();
-    let surroundings = Arc::new(BrokerSurroundings::new(Arc::clone(&coordination), data_path.clone(), &node));
+    let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));
     let reported = Arc::clone(&data_path.troubles);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
@@ -194,8 +194,8 @@ fn serve_streams(
     node: &Arc<ClusterNode>,
     coordination: &Arc<dyn Coordination>,
 ) -> impl Future<Output = ()> + use<> {
-    let (board, definitions) = streams.for_owner();
-    let local = StreamOwner::new(parts.clone(), board, definitions);
+    let (monitor, definitions) = streams.for_owner();
+    let local = StreamOwner::new(parts.clone(), monitor, definitions);
     let owning = Arc::clone(&local).run(opened);
     let following = streams.connect(Owners {
         local,

@@ -4,7 +4,7 @@ use super::api::{Events, LeaseApi};
 use super::object::{key_of, observe, version_of};
 use super::pods::{own_container, status_of};
 use super::{CoordinationState, LeaseConfig, Requests};
-use crate::identity::{Place, process_started};
+use crate::identity::{Location, process_started};
 use futures::StreamExt;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -89,9 +89,9 @@ impl LeaseDriver {
     pub async fn run(mut self, stop: CancellationToken) {
         let mut leases = self.api.watch_leases();
         let mut pods: Events<Pod> = match self.config.place {
-            Place::Pod { .. } => self.api.watch_pods(),
+            Location::Pod { .. } => self.api.watch_pods(),
             // Only the status of a pod can prove that a broker is dead.
-            Place::DataDirectory { .. } => futures::stream::pending().boxed(),
+            Location::DataDirectory { .. } => futures::stream::pending().boxed(),
         };
         while self.poll_membership().is_continue() {
             let due = self.membership.poll_timeout().since(now()).min(SLEEP_MAX);

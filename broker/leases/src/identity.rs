@@ -12,14 +12,14 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Where the broker runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// In a pod. The status of pods can prove that a broker is dead.
     Pod { uid: String },
     /// As a process without a pod. `uid` is a random id in the data directory, which one process at a time locks.
     DataDirectory { uid: String },
 }
 
-impl Place {
+impl Location {
     /// Without a `pod_uid` this reads the id in `directory`, or creates it. The caller holds the lock of the directory.
     ///
     /// # Errors
@@ -92,12 +92,12 @@ mod tests {
     fn a_data_directory_keeps_its_identity_and_a_pod_has_its_own() {
         let directory = tempfile::TempDir::new().unwrap();
 
-        let first = Place::find(None, directory.path()).unwrap();
-        let second = Place::find(Some(String::new()), directory.path()).unwrap();
-        let pod = Place::find(Some("uid-1".into()), directory.path()).unwrap();
+        let first = Location::find(None, directory.path()).unwrap();
+        let second = Location::find(Some(String::new()), directory.path()).unwrap();
+        let pod = Location::find(Some("uid-1".into()), directory.path()).unwrap();
 
         assert_eq!(first, second);
         assert_eq!(first.uid().len(), 32);
-        assert_eq!(pod, Place::Pod { uid: "uid-1".into() });
+        assert_eq!(pod, Location::Pod { uid: "uid-1".into() });
     }
 }

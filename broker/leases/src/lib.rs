@@ -12,7 +12,7 @@ pub mod pods;
 use api::LeaseApi;
 pub use driver::LeaseDriver;
 use futures::future::BoxFuture;
-use identity::Place;
+use identity::Location;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ pub enum LeaseError {
 #[derive(Debug, Clone)]
 pub struct LeaseConfig {
     pub member: MemberId,
-    pub place: Place,
+    pub place: Location,
     /// `host:port` under which peers reach this broker.
     pub endpoint: String,
     pub group_count: u16,
@@ -170,8 +170,8 @@ fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
         timings: config.timings,
         // Only a StatefulSet guarantees that one pod of a name runs at a time.
         identity: match &config.place {
-            Place::Pod { .. } if !config.strict_identity => StatefulSetIdentity::Trusted,
-            Place::Pod { .. } | Place::DataDirectory { .. } => StatefulSetIdentity::Doubted,
+            Location::Pod { .. } if !config.strict_identity => StatefulSetIdentity::Trusted,
+            Location::Pod { .. } | Location::DataDirectory { .. } => StatefulSetIdentity::Doubted,
         },
         seed: random_u64(),
     }

@@ -32,7 +32,7 @@ use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
 use crate::stream_state::StreamWrites;
 use alarm::Alarm;
-use commit::Ledger;
+use commit::CommitQueue;
 use futures::StreamExt;
 use inbox::Inbox;
 use job::{Job, Jobs};
@@ -89,7 +89,7 @@ pub(super) fn prepare(
         is_damaged: false,
         answers: HashMap::new(),
         counted: OwnerCounts::default(),
-        ledger: Ledger::default(),
+        commits: CommitQueue::default(),
         stream_writes: mpsc::channel(1).1,
         jobs: Jobs::default(),
         inbox,
@@ -130,7 +130,7 @@ pub(super) struct Group {
     counted: OwnerCounts,
     /// Hosts of members of shared subscriptions that have no link, and since when.
     unlinked: BTreeMap<Member, Instant>,
-    ledger: Ledger,
+    commits: CommitQueue,
     /// Closed until the group is open. Its streams end when it closes again.
     stream_writes: mpsc::Receiver<StreamWrites>,
     jobs: Jobs,
@@ -155,9 +155,9 @@ impl Group {
                 Some(request) = self.inbox.requests.recv() => self.handle_request(request),
                 notices = self.inbox.notices.take() => self.handle_notices(notices),
                 Some(job) = self.jobs.running.next() => self.handle_job(job),
-                Some(writes) = self.stream_writes.recv() => self.ledger.write_for_stream(writes),
+                Some(writes) = self.stream_writes.recv() => self.commits.write_for_stream(writes),
                 // The commit records the new format, which keeps older releases out.
-                Ok(()) = format.changed() => self.ledger.store_soon(),
+                Ok(()) = format.changed() => self.commits.store_soon(),
                 () = alarm.ring() => self.handle_tick(),
                 () = tokio::task::yield_now(), if self.has_more => {}
             }
@@ -251,7 +251,7 @@ impl Group {
             }
             Job::Committed { writer, commit, outcome } => self.handle_commit_outcome(writer, commit, outcome),
             Job::Trimmed { partition, result } => self.handle_trimmed(partition, result),
-            Job::Buried { partition, queue, offset, outcome } => {
+            Job::DeadLettered { partition, queue, offset, outcome } => {
                 self.handle_buried(partition, &queue, offset, outcome);
             }
             Job::ToPark { partition, read } => self.park(partition, read),
@@ -317,7 +317,7 @@ impl Group {
         let end = self.end.take();
         self.answers.clear();
         self.stream_writes.close();
-        self.ledger.drop_waiters();
+        self.commits.drop_waiters();
         if matches!(end, Some(End::Stopped(_))) {
             let notices = self.inbox.notices.take_now();
             self.handle_notices(notices);

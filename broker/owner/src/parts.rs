@@ -26,7 +26,7 @@ use tidemill_store::state::State;
 use tokio::sync::mpsc;
 
 /// What the owner asks and tells the rest of the broker. Calls must not block.
-pub trait Surroundings: Send + Sync + 'static {
+pub trait OwnerContext: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch. For deadlines only, never for order.
     fn now_ms(&self) -> u64;
     /// Members whose re-attach frames a new owner awaits before it lets new connections in. Empty on a broker without
@@ -110,7 +110,7 @@ pub struct OwnerParts {
     pub homes: mpsc::Sender<Home>,
     /// The routers of all brokers, including this one.
     pub route_exchange: Arc<dyn RouteExchange>,
-    pub surroundings: Arc<dyn Surroundings>,
+    pub surroundings: Arc<dyn OwnerContext>,
     pub validity: Arc<Validity>,
     pub format: FormatGate,
     pub metrics: OwnerMetrics,

@@ -28,7 +28,7 @@ const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The sources of users and the rules of one broker.
 #[derive(Debug)]
-pub struct Gate {
+pub struct AccessControl {
     sources: Vec<Source>,
     policy: Current<Policy>,
     /// It is asked where no rule applies.
@@ -144,7 +144,7 @@ enum Finding {
     Unknown(&'static str),
 }
 
-impl Gate {
+impl AccessControl {
     /// Reads the files of `auth` and `acl`, and has them watched. Asks no service yet.
     ///
     /// # Errors
@@ -243,7 +243,7 @@ impl Gate {
         credentials: Credentials<'_>,
     ) -> Result<Option<Box<Guard>>, LoginError> {
         let Login { source, grant, withdrawal } = self.identify(&credentials).await?;
-        self.metrics.doors().logins.with_label_values(&[source]).inc();
+        self.metrics.access().logins.with_label_values(&[source]).inc();
         if self.sources.is_empty() && credentials.certificate.is_none() && self.policy.get().is_open() {
             return Ok(None);
         }
@@ -337,13 +337,13 @@ impl Gate {
 
     /// Counts and names a request that `rule`, or none, has denied.
     fn refuse(&self, client: &Client, request: Request<'_>, rule: Option<&str>) -> Decision {
-        let (doors, action) = (self.metrics.doors(), request.act.as_str());
+        let (access, action) = (self.metrics.access(), request.act.as_str());
         let (counts, event, decision) = match self.mode {
-            AclMode::Enforce => (&doors.denied, "denied", Decision::Deny),
-            AclMode::Report => (&doors.would_deny, "would be denied", Decision::Allow),
+            AclMode::Enforce => (&access.denied, "denied", Decision::Deny),
+            AclMode::Report => (&access.would_deny, "would be denied", Decision::Allow),
         };
         counts.with_label_values(&[action]).inc();
-        if let Some(left_out) = doors.take_line(action) {
+        if let Some(left_out) = access.take_line(action) {
             let (client_id, user) = (shortened(&client.client_id), client.user.as_deref().map(shortened));
             let rule =
                 rule.unwrap_or(if self.asks_rights() { "auth.http.rights" } else { "no rule applies" });

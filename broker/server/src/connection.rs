@@ -20,14 +20,14 @@ mod sweep;
 mod threads;
 mod unfinished;
 
-pub use arrival::{Arrival, Entrance, Origin};
-pub use limiter::{Lobby, Place, Wait};
+pub use arrival::{Arrival, ListenerInfo, Origin};
+pub use limiter::{ConnectionLimiter, ConnectionPermit, PendingLogin};
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
 
 use crate::access::LoginEnd;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
-use crate::metrics::{ClosedBy, Visitor, reason_label};
+use crate::metrics::{ClientInfo, ClosedBy, reason_label};
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
@@ -109,7 +109,7 @@ struct Connection {
     /// As requested by CONNECT; DISCONNECT may change it.
     session_expiry_secs: Option<u32>,
     origin: Origin,
-    place: Place,
+    place: ConnectionPermit,
     /// Its mailbox has a guard.
     is_guarded: bool,
     pace: Pace,
@@ -126,7 +126,7 @@ impl Connection {
         input: Input,
         connected: Connected,
         origin: Origin,
-        place: Place,
+        place: ConnectionPermit,
     ) -> Self {
         let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
         let has_more = input.has_rest();
@@ -216,12 +216,12 @@ impl Connection {
             CloseReason::Broker(code) => (reason_label(code), reason_string(Answer::Disconnect, code)),
         };
         let request = &self.registered.request;
-        let visitor = Visitor {
+        let visitor = ClientInfo {
             client_id: Some(&request.client_id),
             user: request.user.as_deref(),
             ..self.origin.visitor()
         };
-        self.services.metrics.doors().closed(visitor, kind, &words.or(usual).unwrap_or_default());
+        self.services.metrics.access().closed(visitor, kind, &words.or(usual).unwrap_or_default());
     }
 
     /// Stops deliveries and publishes, and reports the detach to the owner. Only then may a newer

@@ -6,9 +6,9 @@ pub mod proxy;
 mod tls;
 pub mod upgrade;
 
-pub use acceptor::Door;
+pub use acceptor::Acceptor;
 
-use crate::connection::{Arrival, ConnectionThreads, Lobby, serve};
+use crate::connection::{Arrival, ConnectionLimiter, ConnectionThreads, serve};
 use futures::future::join_all;
 use std::io;
 use std::net::SocketAddr;
@@ -42,21 +42,21 @@ pub struct Listener {
     /// Two for `localhost`.
     sockets: Vec<TcpListener>,
     address: SocketAddr,
-    door: Arc<Door>,
+    acceptor: Arc<Acceptor>,
 }
 
 /// Where all listeners bring their clients.
 #[derive(Debug)]
-pub struct Reception {
+pub struct Dispatcher {
     api: Arc<StreamApi>,
     threads: Arc<ConnectionThreads>,
-    lobby: Arc<Lobby>,
+    limiter: Arc<ConnectionLimiter>,
     /// `None` if all listeners are plain.
     handshakes: Option<Background>,
     stop: CancellationToken,
 }
 
-impl Reception {
+impl Dispatcher {
     /// # Errors
     ///
     /// [`io::Error`] if the system provides no threads.
@@ -64,26 +64,26 @@ impl Reception {
         listeners: &[Listener],
         api: Arc<StreamApi>,
         threads: Arc<ConnectionThreads>,
-        lobby: Arc<Lobby>,
+        limiter: Arc<ConnectionLimiter>,
         stop: CancellationToken,
     ) -> io::Result<Arc<Self>> {
-        let has_handshakes = listeners.iter().any(|listener| !listener.door.is_plain());
+        let has_handshakes = listeners.iter().any(|listener| !listener.acceptor.is_plain());
         let handshakes =
             has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;
-        Ok(Arc::new(Self { api, threads, lobby, handshakes, stop }))
+        Ok(Arc::new(Self { api, threads, limiter, handshakes, stop }))
     }
 
     fn serve(&self, arrival: Box<Arrival>) {
         self.threads.spawn(serve(Arc::clone(&self.api.services), arrival));
     }
 
-    async fn greet(self: Arc<Self>, door: Arc<Door>, arrival: Box<Arrival>) {
-        if !door.config.protocol.is_http() {
-            if let Some(arrival) = door.greet(arrival).await {
+    async fn greet(self: Arc<Self>, acceptor: Arc<Acceptor>, arrival: Box<Arrival>) {
+        if !acceptor.config.protocol.is_http() {
+            if let Some(arrival) = acceptor.greet(arrival).await {
                 self.serve(arrival);
             }
-        } else if let Some(visit) = door.greet_visit(arrival).await {
-            self.threads.spawn(visit.serve(door, Arc::clone(&self.api), self.stop.clone()));
+        } else if let Some(visit) = acceptor.accept_http(arrival).await {
+            self.threads.spawn(visit.serve(acceptor, Arc::clone(&self.api), self.stop.clone()));
         }
     }
 }
@@ -94,14 +94,14 @@ impl Listener {
     /// # Errors
     ///
     /// [`BindError`]: the broker must not start without it.
-    pub async fn bind(listener: &config::Listener, door: Door) -> Result<Self, BindError> {
+    pub async fn bind(listener: &config::Listener, acceptor: Acceptor) -> Result<Self, BindError> {
         let failed =
             |source| BindError { name: listener.name.clone(), address: listener.address.clone(), source };
         let socket = sockets::bind(&listener.address).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         let sockets =
             [socket].into_iter().chain(sockets::bind_twin(&listener.address, address.port())).collect();
-        Ok(Self { sockets, address, door: Arc::new(door) })
+        Ok(Self { sockets, address, acceptor: Arc::new(acceptor) })
     }
 
     /// The bound address; its port is the real one if 0 was configured.
@@ -113,18 +113,21 @@ impl Listener {
     /// What clients connect to.
     #[must_use]
     pub fn url(&self) -> String {
-        let config::Listener { protocol, path, .. } = &self.door.config;
+        let config::Listener { protocol, path, .. } = &self.acceptor.config;
         let path = path.as_deref().unwrap_or(if protocol.is_websocket() { "/mqtt" } else { "" });
         format!("{}://{}{path}", protocol.as_str(), self.address)
     }
 
-    /// Accepts clients until the reception stops.
-    pub async fn accept(self, reception: Arc<Reception>) {
-        let accepting = join_all(self.sockets.iter().map(|socket| self.accept_from(socket, &reception)));
-        reception.stop.run_until_cancelled(futures::future::join(accepting, self.door.watch_expiry())).await;
+    /// Accepts clients until the broker stops.
+    pub async fn accept(self, dispatcher: Arc<Dispatcher>) {
+        let accepting = join_all(self.sockets.iter().map(|socket| self.accept_from(socket, &dispatcher)));
+        dispatcher
+            .stop
+            .run_until_cancelled(futures::future::join(accepting, self.acceptor.watch_expiry()))
+            .await;
     }
 
-    async fn accept_from(&self, socket: &TcpListener, reception: &Arc<Reception>) {
+    async fn accept_from(&self, socket: &TcpListener, dispatcher: &Arc<Dispatcher>) {
         let (mut greetings, mut is_failing) = (JoinSet::new(), false);
         loop {
             let accepted = tokio::select! {
@@ -132,11 +135,11 @@ impl Listener {
                 Some(_) = greetings.join_next() => continue,
             };
             let outcome =
-                accepted.and_then(|(socket, peer)| self.take_in(socket, peer, reception, &mut greetings));
+                accepted.and_then(|(socket, peer)| self.take_in(socket, peer, dispatcher, &mut greetings));
             let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
             if let Err(error) = outcome {
                 if !was_failing {
-                    tracing::warn!(listener = %self.door.config.name, %error, "accept failed");
+                    tracing::warn!(listener = %self.acceptor.config.name, %error, "accept failed");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -147,19 +150,19 @@ impl Listener {
         &self,
         socket: TcpStream,
         peer: SocketAddr,
-        reception: &Arc<Reception>,
+        dispatcher: &Arc<Dispatcher>,
         greetings: &mut JoinSet<()>,
     ) -> io::Result<()> {
-        let origin = self.door.origin(peer);
-        let Some((place, wait)) = reception.lobby.enter(&origin) else { return Ok(()) };
+        let origin = self.acceptor.origin(peer);
+        let Some((place, wait)) = dispatcher.limiter.enter(&origin) else { return Ok(()) };
         // The socket moves to the reactor of the thread that serves it.
         let socket = socket.into_std()?;
         let arrival = Box::new(Arrival { socket, origin, layers: None, certificate: None, place, wait });
-        let greeting = |arrival| Arc::clone(reception).greet(Arc::clone(&self.door), arrival);
-        match reception.handshakes.as_ref().filter(|_| !self.door.is_plain()) {
+        let greeting = |arrival| Arc::clone(dispatcher).greet(Arc::clone(&self.acceptor), arrival);
+        match dispatcher.handshakes.as_ref().filter(|_| !self.acceptor.is_plain()) {
             Some(handshakes) => drop(greetings.spawn_on(greeting(arrival), handshakes.handle())),
-            None if self.door.config.protocol.is_http() => drop(greetings.spawn(greeting(arrival))),
-            None => reception.serve(arrival),
+            None if self.acceptor.config.protocol.is_http() => drop(greetings.spawn(greeting(arrival))),
+            None => dispatcher.serve(arrival),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ mod access;
 mod reason_label;
 mod totals;
 
-pub use access::{DoorMetrics, Visitor, shortened};
+pub use access::{AccessMetrics, ClientInfo, shortened};
 pub use reason_label::reason_label;
 pub use totals::{SessionTotals, Totals};
 
@@ -119,7 +119,7 @@ struct Instruments {
     retained_no_room: IntGauge,
     retained_stores: IntCounter,
     redistributed: IntCounter,
-    doors: DoorMetrics,
+    access: AccessMetrics,
 }
 
 /// 10 µs to 10 s.
@@ -148,7 +148,7 @@ impl Metrics {
         let instruments = Instruments {
             connections: gauge(&registry, "connections", "Connected clients")?,
             connections_peak: AtomicU64::new(0),
-            doors: DoorMetrics::register(&registry)?,
+            access: AccessMetrics::register(&registry)?,
             connections_opened: counter(&registry, "connections_opened_total", "Connections accepted")?,
 
             connections_closed: ["client", "network", "broker"].map(|by| closed.with_label_values(&[by])),
@@ -230,8 +230,8 @@ impl Metrics {
     }
 
     #[must_use]
-    pub fn doors(&self) -> &DoorMetrics {
-        &self.0.doors
+    pub fn access(&self) -> &AccessMetrics {
+        &self.0.access
     }
 
     pub fn connection_closed(&self, by: ClosedBy) {

@@ -218,7 +218,7 @@ impl Reloads {
                 tracing::error!(key, %error, "cannot load the changed files; keeping the previous version")
             }
         }
-        self.metrics.doors().count_reload(outcome.is_ok());
+        self.metrics.access().count_reload(outcome.is_ok());
         self.complain(
             key,
             outcome.err().map(|error| format!("reload failed, so the previous files remain in use: {error}")),

@@ -21,7 +21,7 @@ use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
-use tidemill_owner::parts::Surroundings;
+use tidemill_owner::parts::OwnerContext;
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_server::metrics::Metrics;
 use tidemill_server::registry::Registry;
@@ -158,19 +158,19 @@ impl LocalBroker for ClusterBridge {
 }
 
 /// What the owner asks the rest of the broker.
-pub(super) struct BrokerSurroundings {
+pub(super) struct BrokerContext {
     coordination: Arc<dyn Coordination>,
     data_path: DataPath,
     links: Arc<LinkTable>,
 }
 
-impl BrokerSurroundings {
+impl BrokerContext {
     pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
         Self { coordination, data_path, links: Arc::clone(node.links()) }
     }
 }
 
-impl Surroundings for BrokerSurroundings {
+impl OwnerContext for BrokerContext {
     fn now_ms(&self) -> u64 {
         tidemill_runtime::clock::unix_ms()
     }

@@ -14,7 +14,7 @@ use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::Troubles;
-use tidemill_server::access::Gate;
+use tidemill_server::access::AccessControl;
 use tidemill_server::connection::{ServiceParts, Services};
 use tidemill_server::metrics::Metrics;
 use tidemill_server::registry::Registry;
@@ -24,7 +24,7 @@ use tidemill_server::sys::PeerFigures;
 use tidemill_store::Log;
 use tidemill_store::logs::Logs;
 use tidemill_store::retained::{LoadError, RetainedStorage};
-use tidemill_streams::owner::monitor::Board;
+use tidemill_streams::owner::monitor::Monitor;
 use tidemill_streams::service::{StreamParts, Streams};
 
 use tidemill_core::partition::Partitioning;
@@ -57,7 +57,7 @@ pub struct DataPath {
     pub registry: Arc<Registry>,
 
     pub metrics: Metrics,
-    pub gate: Arc<Gate>,
+    pub gate: Arc<AccessControl>,
     pub reloads: Arc<Reloads>,
     pub streams: Arc<Streams>,
     /// What the status tells, beside the troubles of the log.
@@ -111,14 +111,14 @@ impl DataPath {
 
         let troubles = Arc::default();
         let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
-        let gate = Gate::open(config, &reloads, &metrics)?;
-        let board = Arc::new(Board::new(metrics.registry(), Arc::clone(&troubles))?);
+        let gate = AccessControl::open(config, &reloads, &metrics)?;
+        let monitor = Arc::new(Monitor::new(metrics.registry(), Arc::clone(&troubles))?);
         let parts = StreamParts {
             own: own.clone(),
             validity: Arc::clone(&validity),
             router: Arc::clone(&router),
             logs,
-            board,
+            monitor,
         };
         let streams = Streams::open(config, parts, &reloads)?;
         Ok(Self {

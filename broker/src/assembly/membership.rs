@@ -12,7 +12,7 @@ use tidemill_contract::config::{Config, Coordination as CoordinationKind, Peers}
 use tidemill_core::member::{MemberEpoch, MemberId};
 use tidemill_core::partition::Partitioning;
 use tidemill_leases::api::LeaseApi;
-use tidemill_leases::identity::Place;
+use tidemill_leases::identity::Location;
 use tidemill_leases::{LeaseConfig, LeaseCoordination, LeaseError, durable_gate, timings_of};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -87,7 +87,7 @@ async fn by_leases(
     let timings = timings_of(&config.membership);
     let lease_config = LeaseConfig {
         member: MemberId::new(name),
-        place: Place::find(environment.pod_uid.clone(), storage.directory.path())?,
+        place: Location::find(environment.pod_uid.clone(), storage.directory.path())?,
         endpoint: endpoint(peers, &listener)?,
         group_count: config.group_count(),
         timings,

@@ -13,9 +13,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_contract::config::{Config, ConfigError};
 use tidemill_core::packet::ReasonCode;
-use tidemill_server::access::Gate;
-use tidemill_server::connection::{ConnectionThreads, Lobby, Services, default_count};
-use tidemill_server::listener::{BindError, Door, Listener, Reception};
+use tidemill_server::access::AccessControl;
+use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, Services, default_count};
+use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::metrics::Metrics;
 use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::Router;
@@ -68,7 +68,7 @@ pub struct Running {
     addresses: Vec<SocketAddr>,
     admin_address: SocketAddr,
     admin_tls_address: Option<SocketAddr>,
-    connections: Arc<Lobby>,
+    connections: Arc<ConnectionLimiter>,
     accepting: CancellationToken,
     tasks: JoinSet<()>,
     leave: Option<BoxFuture<'static, ()>>,
@@ -118,14 +118,16 @@ pub async fn start(
         let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
         tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, wiring.peer_figures).run());
     }
-    let connections =
-        Lobby::new(Arc::clone(&services), descriptors::make_room_for_clients(config.limits.connections));
-    let reception =
-        Reception::new(&listeners, api, Arc::clone(&threads), Arc::clone(&connections), accepting.clone());
-    let reception = reception.map_err(StartError::Threads)?;
+    let connections = ConnectionLimiter::new(
+        Arc::clone(&services),
+        descriptors::make_room_for_clients(config.limits.connections),
+    );
+    let dispatcher =
+        Dispatcher::new(&listeners, api, Arc::clone(&threads), Arc::clone(&connections), accepting.clone());
+    let dispatcher = dispatcher.map_err(StartError::Threads)?;
     let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
     for listener in listeners {
-        tasks.spawn(listener.accept(Arc::clone(&reception)));
+        tasks.spawn(listener.accept(Arc::clone(&dispatcher)));
     }
     tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
@@ -152,21 +154,21 @@ pub async fn start(
 pub fn check_files(config: &Config) -> Result<(), StartError> {
     let metrics = Metrics::new()?;
     let reloads = Reloads::new(metrics.clone(), Arc::default());
-    Gate::open(config, &reloads, &metrics)?;
+    AccessControl::open(config, &reloads, &metrics)?;
     Token::open(&config.admin, &reloads)?;
     tidemill_streams::service::Streams::check(config, &reloads)?;
     Ok(config
         .listeners
         .0
         .iter()
-        .try_for_each(|one| Door::open(one, &config.auth, &reloads, &metrics).map(drop))?)
+        .try_for_each(|one| Acceptor::open(one, &config.auth, &reloads, &metrics).map(drop))?)
 }
 
 async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Listener>, StartError> {
     let mut listeners = Vec::new();
     for listener in config.listeners.0.iter().filter(|listener| !config.displaces(listener)) {
-        let door = Door::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
-        match Listener::bind(listener, door).await {
+        let acceptor = Acceptor::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
+        match Listener::bind(listener, acceptor).await {
             Err(error) if listener.is_optional() && !listeners.is_empty() => {
                 tracing::warn!(%error, cause = %error.source, "cannot bind a default listener; skipping it")
             }

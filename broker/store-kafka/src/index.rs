@@ -12,7 +12,7 @@ use super::KafkaSettings;
 use super::clients::SharedClients;
 use super::consumers::Reading;
 use super::source::Source;
-use block_cache::{Found, Piece, Range, Shelf, Step};
+use block_cache::{BlockCache, Found, Piece, Range, Step};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -49,14 +49,14 @@ pub(super) struct KafkaIndex {
     log_topic: Mutex<Option<LogTopic>>,
     /// Largest block that fits into a record.
     block_bytes_max: usize,
-    shelves: Mutex<Shelves>,
+    caches: Mutex<BlockCaches>,
     /// Taken by who reads a partition. Others then find what was read.
     turns: Vec<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
-struct Shelves {
-    by_partition: BTreeMap<Partition, Shelf>,
+struct BlockCaches {
+    by_partition: BTreeMap<Partition, BlockCache>,
     evictions: usize,
 }
 
@@ -79,7 +79,7 @@ impl KafkaIndex {
             log: settings.topics.log(),
             log_topic: Mutex::new(None),
             block_bytes_max: settings.record_bytes_max().saturating_sub(record::OVERHEAD_BYTES),
-            shelves: Mutex::default(),
+            caches: Mutex::default(),
             turns: settings.partitioning.partitions().map(|_| tokio::sync::Mutex::default()).collect(),
         }
     }
@@ -141,11 +141,11 @@ impl KafkaIndex {
 
     /// These were committed here.
     pub(super) fn handle_committed(&self, writes: Vec<IndexWrite>) {
-        let mut shelves = self.shelves.lock();
+        let mut caches = self.caches.lock();
         for write in writes {
             match write {
-                IndexWrite::Block { partition, block } => shelves.of(partition).push(block),
-                IndexWrite::Trim { partition, floor } => shelves.of(partition).raise_floor(floor),
+                IndexWrite::Block { partition, block } => caches.of(partition).push(block),
+                IndexWrite::Trim { partition, floor } => caches.of(partition).raise_floor(floor),
                 // Done before the commit.
                 IndexWrite::Clear { .. } => {}
             }
@@ -155,9 +155,9 @@ impl KafkaIndex {
     /// Forgets what is known of `partitions`: other owners may have written since.
     pub(super) fn forget(&self, partitions: impl Iterator<Item = Partition>) {
         *self.log_topic.lock() = None;
-        let mut shelves = self.shelves.lock();
+        let mut caches = self.caches.lock();
         for partition in partitions {
-            shelves.by_partition.remove(&partition);
+            caches.by_partition.remove(&partition);
         }
     }
 
@@ -168,12 +168,12 @@ impl KafkaIndex {
 
     /// Deletes blocks that nobody needs after the log was trimmed up to `floor`, if it is worth a request.
     pub(super) async fn trim(&self, partition: Partition, floor: Offset) -> Result<(), ReadError> {
-        if !self.shelves.lock().of(partition).is_trim_due(floor, TRIM_DISTANCE) {
+        if !self.caches.lock().of(partition).is_trim_due(floor, TRIM_DISTANCE) {
             return Ok(());
         }
         let Found { place, .. } = self.search(partition, floor).await?;
         self.source.trim(partition, place).await?;
-        self.shelves.lock().of(partition).trim(floor, place);
+        self.caches.lock().of(partition).trim(floor, place);
         Ok(())
     }
 
@@ -189,17 +189,17 @@ impl KafkaIndex {
         let turn = self.turns.get(usize::from(partition.0)).ok_or(ReadError::Closed)?;
         let _turn = turn.lock().await;
         loop {
-            let step = self.shelves.lock().of(partition).search(from);
+            let step = self.caches.lock().of(partition).search(from);
             match step {
                 Step::Found(found) => return Ok(found),
                 Step::Measure => {
                     let Bounds { start, end } = self.source.bounds(partition).await?;
-                    self.shelves.lock().of(partition).measure(start, end);
+                    self.caches.lock().of(partition).measure(start, end);
                 }
                 Step::Read(range) => match self.read(partition, range).await {
-                    Ok(piece) => self.shelves.lock().add(partition, range, piece),
+                    Ok(piece) => self.caches.lock().add(partition, range, piece),
                     // It was trimmed, or is another topic.
-                    Err(ReadError::OutOfRange { .. }) => self.shelves.lock().of(partition).forget_places(),
+                    Err(ReadError::OutOfRange { .. }) => self.caches.lock().of(partition).forget_places(),
                     Err(error) => return Err(error),
                 },
             }
@@ -245,19 +245,19 @@ impl KafkaIndex {
     }
 }
 
-impl Shelves {
-    fn of(&mut self, partition: Partition) -> &mut Shelf {
+impl BlockCaches {
+    fn of(&mut self, partition: Partition) -> &mut BlockCache {
         self.by_partition.entry(partition).or_default()
     }
 
     /// Adds a piece, and forgets others if there are too many.
     fn add(&mut self, partition: Partition, range: Range, piece: Piece) {
         self.of(partition).add(range, piece);
-        while self.by_partition.values().map(Shelf::bytes).sum::<usize>() > KEPT_BYTES_MAX {
+        while self.by_partition.values().map(BlockCache::bytes).sum::<usize>() > KEPT_BYTES_MAX {
             // Any number will do that differs from one time to the next.
             self.evictions = self.evictions.wrapping_add(7_919);
-            let largest = self.by_partition.values_mut().max_by_key(|shelf| shelf.bytes());
-            if !largest.is_some_and(|shelf| shelf.evict(self.evictions)) {
+            let largest = self.by_partition.values_mut().max_by_key(|cache| cache.bytes());
+            if !largest.is_some_and(|cache| cache.evict(self.evictions)) {
                 return;
             }
         }
@@ -271,7 +271,7 @@ impl Index for KafkaIndex {
         from: Offset,
     ) -> BoxFuture<'static, Result<Vec<Block>, ReadError>> {
         Box::pin(async move {
-            let recent = self.shelves.lock().of(partition).recent(from);
+            let recent = self.caches.lock().of(partition).recent(from);
             match recent {
                 Some(blocks) => Ok(blocks),
                 None => Ok(self.search(partition, from).await?.blocks),

@@ -1,7 +1,7 @@
 //! Reads one partition of a topic. A position that Kafka does not have is reported with the bounds; the reader never moves to
 //! another one by itself.
 
-use super::reader_slots::{Seat, Taken};
+use super::reader_slots::{ReaderSlot, Taken};
 use super::source::Source;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -34,7 +34,7 @@ pub(super) struct KafkaReader {
     partition: Partition,
     /// Behind the last record that was yielded.
     position: Offset,
-    seat: Arc<Seat>,
+    slot: Arc<ReaderSlot>,
     /// The end was yielded, and no record since.
     end_yielded: bool,
     /// The consumer has brought all records below. Transactions of other programs end with offsets that have none.
@@ -81,12 +81,12 @@ enum Verdict {
 
 impl KafkaReader {
     pub(super) fn new(source: Arc<Source>, partition: Partition, position: Offset) -> Self {
-        let seat = source.seats.add(partition);
+        let slot = source.slots.add(partition);
         Self {
             source,
             partition,
             position,
-            seat,
+            slot,
             end_yielded: false,
             brought_to: 0,
             patience: 1,
@@ -121,23 +121,23 @@ impl KafkaReader {
     /// Reads the records at the offsets `wanted`, or all if none is named.
     async fn read_on(&mut self, wanted: &[Offset]) -> Result<ReadEvent, ReadError> {
         let source = Arc::clone(&self.source);
-        let seat = Arc::clone(&self.seat);
-        let _asked = source.seats.ask(&seat);
+        let slot = Arc::clone(&self.slot);
+        let _asked = source.slots.ask(&slot);
         let mut closed = source.closed();
         let from = wanted.first().map_or(self.position, |first| self.position.max(*first));
         let mut watch = Watch::default();
         loop {
             // An error means that the log is gone.
             if *closed.borrow() || closed.has_changed().is_err() {
-                seat.leave();
+                slot.leave();
                 return Err(ReadError::Closed);
             }
-            let looked = seat.with(|taken| {
+            let looked = slot.with(|taken| {
                 let polled = poll(taken, from, wanted);
                 (polled, taken.next, taken.end, Arc::clone(taken.attachment.wake()))
             });
             let Some((polled, next, known_end, wake)) = looked else {
-                self.sit(from).await?;
+                self.acquire(from).await?;
                 continue;
             };
             if matches!(polled, Polled::End) {
@@ -150,12 +150,12 @@ impl KafkaReader {
                     return Ok(ReadEvent::Records(records));
                 }
                 Polled::Failed(error) => {
-                    // The next read takes a seat again and so goes back to what did not come.
-                    seat.leave();
+                    // The next read takes a slot again and so goes back to what did not come.
+                    slot.leave();
                     return Err(self.explain(next, &error).await);
                 }
                 Polled::Beyond => {
-                    seat.leave();
+                    slot.leave();
                     continue;
                 }
                 Polled::End if !self.end_yielded => return Ok(self.yield_end(next)),
@@ -172,7 +172,7 @@ impl KafkaReader {
                 Polled::Nothing => {}
             }
             // A reader of another topic may have retired the consumer.
-            seat.leave_if_retired();
+            slot.leave_if_retired();
             watch.pass(next.max(self.brought_to));
             tokio::select! {
                 () = wake.notified() => {}
@@ -187,12 +187,12 @@ impl KafkaReader {
         ReadEvent::End(end)
     }
 
-    async fn sit(&self, from: Offset) -> Result<(), ReadError> {
+    async fn acquire(&self, from: Offset) -> Result<(), ReadError> {
         let Bounds { start, end } = self.source.bounds(self.partition).await?;
         // What is wanted beyond the end does not exist; then the end is reached from the position.
         let from = if from > end { self.position } else { from };
         self.check_range(from, start, end)?;
-        self.source.seats.sit(&self.seat, self.partition, from, end).await
+        self.source.slots.acquire(&self.slot, self.partition, from, end).await
     }
 
     fn check_range(&self, from: Offset, start: Offset, end: Offset) -> Result<(), ReadError> {
@@ -254,7 +254,7 @@ impl KafkaReader {
         warn!(topic, partition, next, end, "Kafka consumer stalled; recreating it");
         self.source.metrics().consumers_replaced.inc();
         self.patience = (2 * self.patience).min(PATIENCE_MAX);
-        self.source.seats.replace_consumer(&self.seat);
+        self.source.slots.replace_consumer(&self.slot);
         self.report_trouble(since, format!("cannot fetch records from Kafka starting at offset {next}"));
     }
 }

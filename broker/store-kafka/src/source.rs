@@ -5,7 +5,7 @@ use super::clients::SharedClients;
 use super::consumers::{Consumers, Reading};
 use super::metrics::KafkaMetrics;
 use super::reader::KafkaReader;
-use super::reader_slots::Seats;
+use super::reader_slots::ReaderSlots;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
@@ -29,7 +29,7 @@ pub(super) struct Source {
     topic: String,
     is_released: watch::Sender<bool>,
     clients: Arc<SharedClients>,
-    pub(super) seats: Seats,
+    pub(super) slots: ReaderSlots,
     pub(super) looks: Semaphore,
     look_pause: Duration,
     /// Partitions that cannot be read now.
@@ -68,7 +68,7 @@ impl Source {
             topic: consumers.topic().to_owned(),
             is_released: watch::Sender::new(true),
             clients,
-            seats: Seats::new(consumers),
+            slots: ReaderSlots::new(consumers),
             looks: Semaphore::new(LOOKS_MAX),
             look_pause: LOOK_PAUSE.max(LOOK_SHARE * u32::from(settings.partitioning.partition_count())),
             troubles: Troubles::default(),
@@ -103,7 +103,7 @@ impl Source {
 
     /// Replaces the consumers, for example because certificates have changed. Readers lose nothing and do not fail.
     pub(super) fn renew(&self) {
-        self.seats.renew();
+        self.slots.renew();
     }
 
     /// First offset and high watermark, asked from the leader.

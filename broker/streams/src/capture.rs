@@ -56,11 +56,11 @@ pub struct UniqueId {
 pub struct Capture {
     pub log: OnceLock<Arc<dyn Log>>,
     turn: AtomicU64,
-    tally: Arc<Tally>,
+    stats: Arc<CaptureStats>,
 }
 
 /// What the end of an append needs, which must not own the log.
-struct Tally {
+struct CaptureStats {
     parts: CaptureParts,
     intake: Mutex<Intake>,
     /// When it was first found congested after its last commit; 0 if not.
@@ -113,13 +113,13 @@ impl Capture {
         Arc::new(Self {
             log,
             turn,
-            tally: Arc::new(Tally { parts, intake: Mutex::new(Intake::Full), congested_us }),
+            stats: Arc::new(CaptureStats { parts, intake: Mutex::new(Intake::Full), congested_us }),
         })
     }
 
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.tally.parts.name
+        &self.stats.parts.name
     }
 
     /// Completes when it is worth asking again; `None` if a message may be appended now.
@@ -136,7 +136,7 @@ impl Capture {
         let is_for_long = || {
             let now_us = monotonic_us();
             let since_us = self
-                .tally
+                .stats
                 .congested_us
                 .compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed)
                 .err();
@@ -155,7 +155,7 @@ impl Capture {
     ) {
         if message.qos == QoS::AtMostOnce && self.is_stalled() {
             countdown.inspect(|countdown| countdown.release_elsewhere());
-            return self.tally.parts.not_captured.inc();
+            return self.stats.parts.not_captured.inc();
         }
         let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
         self.append(message, unique_id, move |outcome| match (countdown, outcome) {
@@ -173,7 +173,7 @@ impl Capture {
         unique_id: Option<UniqueId>,
         done: impl FnOnce(Result<Option<Offset>, AppendError>) + Send + 'static,
     ) -> (Partition, u64) {
-        let CaptureParts { own, key, partitions, .. } = &self.tally.parts;
+        let CaptureParts { own, key, partitions, .. } = &self.stats.parts;
         let (retry, unique_id) =
             (unique_id.is_some_and(|one| one.covers_content), unique_id.map(|one| one.id));
         // A repeat has to meet the first in one partition.
@@ -192,22 +192,22 @@ impl Capture {
             random = Timestamp::random_of(&record.origin);
             if log.is_shared() { record.encode() } else { record.encode_compact() }
         };
-        let tally = Arc::clone(&self.tally);
-        log.append(partition, build, Box::new(move |outcome| done(tally.count(outcome))));
+        let stats = Arc::clone(&self.stats);
+        log.append(partition, build, Box::new(move |outcome| done(stats.count(outcome))));
         (partition, random)
     }
 
     #[must_use]
     pub fn intake(&self) -> Intake {
-        *self.tally.intake.lock()
+        *self.stats.intake.lock()
     }
 
     pub fn set_intake(&self, intake: Intake) {
-        *self.tally.intake.lock() = intake;
+        *self.stats.intake.lock() = intake;
     }
 }
 
-impl Tally {
+impl CaptureStats {
     fn count(&self, outcome: Result<Offset, AppendError>) -> Result<Option<Offset>, AppendError> {
         match outcome {
             Ok(_) => {
@@ -223,6 +223,6 @@ impl Tally {
 
 impl fmt::Debug for Capture {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.tally.parts.name)
+        formatter.write_str(&self.stats.parts.name)
     }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use cache::Cache;
 use definition::{Definitions, Stage, rules};
 use futures::future::try_join_all;
-use monitor::{Board, Work};
+use monitor::{Monitor, Work};
 use parking_lot::Mutex;
 use served::Served;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ const SEGMENTS_AT_ONCE: usize = 2;
 
 pub struct StreamOwner {
     parts: OwnerParts,
-    board: Arc<Board>,
+    monitor: Arc<Monitor>,
     definitions: watch::Receiver<Definitions>,
     cache: Cache,
     writing: Semaphore,
@@ -52,11 +52,15 @@ pub struct StreamOwner {
 
 impl StreamOwner {
     #[must_use]
-    pub fn new(parts: OwnerParts, board: Arc<Board>, definitions: watch::Receiver<Definitions>) -> Arc<Self> {
+    pub fn new(
+        parts: OwnerParts,
+        monitor: Arc<Monitor>,
+        definitions: watch::Receiver<Definitions>,
+    ) -> Arc<Self> {
         let (cache, served) = Default::default();
         Arc::new(Self {
             parts,
-            board,
+            monitor,
             definitions,
             cache,
             writing: Semaphore::new(SEGMENTS_AT_ONCE),
@@ -73,7 +77,7 @@ impl StreamOwner {
     pub async fn answer(&self, address: &Address, request: &Request) -> Result<Reply, Refusal> {
         let served = self.served.lock().get(address).cloned();
         served
-            .ok_or_else(|| self.board.trouble(address).map_or(Refusal::NotOwner, Refusal::Unavailable))?
+            .ok_or_else(|| self.monitor.trouble(address).map_or(Refusal::NotOwner, Refusal::Unavailable))?
             .answer(request)
             .await
     }
@@ -160,7 +164,7 @@ impl StreamOwner {
             () = Box::pin(self.serve_and_delete(store, entries, epoch)) => {}
         }
         self.served.lock().retain(|_, served| !served.ended.is_cancelled());
-        self.board.clear(&address);
+        self.monitor.clear(&address);
     }
 
     async fn serve_and_delete(
@@ -205,7 +209,7 @@ impl StreamOwner {
         else {
             return;
         };
-        self.board.clear(&address);
+        self.monitor.clear(&address);
         let own_files = |listed: &[Listed]| match &served {
             Some(served) => served.with(|partition| archiver::own_files(partition, &address, listed)),
             None => idle.as_ref().map(|idle| archiver::own_files(idle, &address, listed)).unwrap_or_default(),
@@ -219,7 +223,7 @@ impl StreamOwner {
             while let Err(error) = archiver::empty(&archive, address.partition, &own_files).await
                 && has_segments
             {
-                self.board.tell(
+                self.monitor.tell(
                     &address,
                     Work::Delete,
                     Some(format!("cannot delete the archive files yet: {error}")),
@@ -232,8 +236,8 @@ impl StreamOwner {
     }
 
     fn refuse(&self, address: &Address, reason: String) {
-        self.board.tell(address, Work::Load, Some(reason));
-        self.board.set_full(address, true);
+        self.monitor.tell(address, Work::Load, Some(reason));
+        self.monitor.set_full(address, true);
     }
 
     fn now(&self) -> Now {

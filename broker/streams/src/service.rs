@@ -12,10 +12,10 @@ mod stream;
 pub use owners::Owners;
 
 use crate::owner::definition::Definitions;
-use crate::owner::monitor::Board;
+use crate::owner::monitor::Monitor;
 use catalog_file::CatalogFile;
 use futures::future::join_all;
-use open_streams::Shelf;
+use open_streams::OpenStreams;
 use peers::Peers;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -41,13 +41,13 @@ pub struct StreamParts {
     pub validity: Arc<Validity>,
     pub router: Arc<Router>,
     pub logs: Arc<dyn Logs>,
-    pub board: Arc<Board>,
+    pub monitor: Arc<Monitor>,
 }
 
 /// The streams of the cluster, at one broker.
 pub struct Streams {
     file: Arc<CatalogFile>,
-    shelf: Shelf,
+    open_streams: OpenStreams,
     peers: Peers,
     owners: OnceLock<Arc<Owners>>,
 }
@@ -60,7 +60,7 @@ impl Streams {
         file.save_configured()?;
         Ok(Arc::new(Self {
             file,
-            shelf: Shelf::new(parts, &config.cluster.0),
+            open_streams: OpenStreams::new(parts, &config.cluster.0),
             peers: Peers::default(),
             owners: OnceLock::new(),
         }))
@@ -74,23 +74,23 @@ impl Streams {
     /// Must complete before anything is published.
     pub async fn prepare(&self) {
         let catalog = self.file.wanted.borrow().clone();
-        self.shelf.apply(&catalog, &Default::default()).await;
+        self.open_streams.apply(&catalog, &Default::default()).await;
     }
 
     /// What the owner of their partitions works with.
     #[must_use]
-    pub fn for_owner(&self) -> (Arc<Board>, watch::Receiver<Definitions>) {
-        (Arc::clone(&self.shelf.parts.board), self.shelf.definitions.subscribe())
+    pub fn for_owner(&self) -> (Arc<Monitor>, watch::Receiver<Definitions>) {
+        (Arc::clone(&self.open_streams.parts.monitor), self.open_streams.definitions.subscribe())
     }
 
     /// The future follows the definitions and serves the peers until it is dropped.
     pub fn connect(self: &Arc<Self>, owners: Owners) -> impl Future<Output = ()> + use<> {
         let (streams, owners) = (Arc::clone(self), Arc::clone(self.owners.get_or_init(|| Arc::new(owners))));
         async move {
-            let Self { file, shelf, peers, .. } = &*streams;
+            let Self { file, open_streams, peers, .. } = &*streams;
             tokio::join!(
-                shelf.follow(file, peers, &owners),
-                peers.tell(shelf, &owners),
+                open_streams.follow(file, peers, &owners),
+                peers.tell(open_streams, &owners),
                 peers.answer(file, &owners)
             );
         }
@@ -99,23 +99,23 @@ impl Streams {
     /// Whether this broker has captured the streams of all its peers, now or at an earlier call.
     #[must_use]
     pub fn is_informed(&self) -> bool {
-        let revision = self.shelf.applied.borrow().revision;
+        let revision = self.open_streams.applied.borrow().revision;
         self.owners.get().is_some_and(|owners| self.peers.have_told(owners, revision))
     }
 
     #[must_use]
     pub fn definitions(&self) -> Vec<Stream> {
-        self.shelf.applied.borrow().streams.iter().map(|made| made.definition.clone()).collect()
+        self.open_streams.applied.borrow().streams.iter().map(|made| made.definition.clone()).collect()
     }
 
     #[must_use]
     pub fn definition(&self, name: &str) -> Option<Stream> {
-        self.shelf.get(name).map(|stream| stream.made.definition.clone())
+        self.open_streams.get(name).map(|stream| stream.made.definition.clone())
     }
 
     /// Completes when there is such a stream.
     pub fn made(&self, name: String) -> impl Future<Output = ()> + use<> {
-        let mut applied = self.shelf.applied.subscribe();
+        let mut applied = self.open_streams.applied.subscribe();
         async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }
     }
 
@@ -126,7 +126,7 @@ impl Streams {
             && self.peers.all(asking.owners, |catalog| catalog.streams.contains(made));
         Ok(StreamStatus {
             definition: made.definition.clone(),
-            revision: self.shelf.applied.borrow().revision,
+            revision: self.open_streams.applied.borrow().revision,
             capturing,
             partitions,
         })
@@ -147,7 +147,12 @@ impl Streams {
         let changing = async {
             let changed = tokio::task::spawn_blocking(move || file.change(name, to)).await.ok()?;
             let revision = self.file.wanted.borrow().revision;
-            self.shelf.applied.subscribe().wait_for(|applied| applied.revision >= revision).await.ok()?;
+            self.open_streams
+                .applied
+                .subscribe()
+                .wait_for(|applied| applied.revision >= revision)
+                .await
+                .ok()?;
             Some(changed)
         };
         let changed = tokio::time::timeout(calls::WAIT_MAX, changing).await.ok().flatten();
@@ -255,11 +260,11 @@ impl Streams {
 
     fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {
         let (stream, owners) = self
-            .shelf
+            .open_streams
             .get(name)
             .zip(self.owners.get())
             .ok_or_else(|| StreamError::Unknown { stream: name.to_owned() })?;
-        Ok(Asking { stream, owners, parts: &self.shelf.parts })
+        Ok(Asking { stream, owners, parts: &self.open_streams.parts })
     }
 }
 

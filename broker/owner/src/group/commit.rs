@@ -45,7 +45,7 @@ pub(super) enum CommitWaiter {
 
 /// Changes that are not committed yet.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct CommitQueue {
     writer: Option<Box<dyn StateWriter>>,
     pending: BTreeMap<(Partition, Bytes), Option<Bytes>>,
     waiters: Vec<CommitWaiter>,
@@ -55,7 +55,7 @@ pub(super) struct Ledger {
     repeats: usize,
 }
 
-impl Ledger {
+impl CommitQueue {
     /// Sets the writer of a group that is open.
     pub(super) fn set_writer(&mut self, writer: Box<dyn StateWriter>) {
         self.writer = Some(writer);
@@ -98,22 +98,22 @@ impl Group {
     /// Begins a commit if one is due and none is under way.
     pub(super) fn start_commit(&mut self) {
         let mut partitions = self.owner.partitions();
-        let is_changed = !self.ledger.pending.is_empty()
+        let is_changed = !self.commits.pending.is_empty()
             || partitions
                 .any(|owned| owned.is_stored() && (owned.queues.is_dirty() || owned.queues.is_counted()));
         drop(partitions);
-        if is_changed && self.ledger.changed_at.is_none() {
-            self.ledger.changed_at = Some(Instant::now());
+        if is_changed && self.commits.changed_at.is_none() {
+            self.commits.changed_at = Some(Instant::now());
         }
-        let is_due = self.ledger.changed_at.is_some_and(|since| since.elapsed() >= LAZY);
-        if self.ledger.is_in_flight || (self.ledger.waiters.is_empty() && !is_due) {
+        let is_due = self.commits.changed_at.is_some_and(|since| since.elapsed() >= LAZY);
+        if self.commits.is_in_flight || (self.commits.waiters.is_empty() && !is_due) {
             return;
         }
-        let Some(writer) = self.ledger.writer.take() else { return };
-        self.ledger.changed_at = None;
+        let Some(writer) = self.commits.writer.take() else { return };
+        self.commits.changed_at = None;
         let commit = self.collect(Counts::Left);
-        self.ledger.in_flight = std::mem::take(&mut self.ledger.waiters);
-        self.ledger.is_in_flight = true;
+        self.commits.in_flight = std::mem::take(&mut self.commits.waiters);
+        self.commits.is_in_flight = true;
         self.push_commit(writer, commit, Duration::ZERO);
     }
 
@@ -139,7 +139,7 @@ impl Group {
             let mut pause = Duration::ZERO;
             let write = |key: &StateKey, value| {
                 pause += CURSOR_PAUSE;
-                self.ledger.write(partition, key, value);
+                self.commits.write(partition, key, value);
             };
             if self.owner.store_cursors(partition, counts, write) {
                 run.counts_due_at = now + pause.max(LAZY);
@@ -148,7 +148,7 @@ impl Group {
             self.owner.store_partition(partition);
         }
         self.carry_out();
-        let writes = std::mem::take(&mut self.ledger.pending)
+        let writes = std::mem::take(&mut self.commits.pending)
             .into_iter()
             .map(|((partition, key), value)| StateWrite { partition, key, value })
             .collect();
@@ -159,14 +159,14 @@ impl Group {
     fn complete(&mut self, partition: Partition) -> Vec<IndexWrite> {
         let has_index = self.parts.state.index().is_some();
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else {
-            self.ledger.wait(CommitWaiter::SetBack(partition));
+            self.commits.wait(CommitWaiter::SetBack(partition));
             return has_index.then_some(IndexWrite::Clear { partition }).into_iter().collect();
         };
         let blocks = served.owned.queues.take_blocks().into_iter();
         let mut index: Vec<_> = blocks.map(|block| IndexWrite::Block { partition, block }).collect();
         if let Some(floor) = served.take_trim_floor() {
             index.extend(has_index.then_some(IndexWrite::Trim { partition, floor }));
-            self.ledger.wait(CommitWaiter::Trim { partition, floor });
+            self.commits.wait(CommitWaiter::Trim { partition, floor });
         }
         index
     }
@@ -181,13 +181,13 @@ impl Group {
         match outcome {
             CommitOutcome::Committed => {
                 self.parts.metrics.commits.inc();
-                if self.ledger.repeats > 0 {
+                if self.commits.repeats > 0 {
                     self.parts.troubles.end(Affected::Group(self.group));
                 }
-                self.ledger.repeats = 0;
-                self.ledger.is_in_flight = false;
-                self.ledger.writer = Some(writer);
-                for waiter in std::mem::take(&mut self.ledger.in_flight) {
+                self.commits.repeats = 0;
+                self.commits.is_in_flight = false;
+                self.commits.writer = Some(writer);
+                for waiter in std::mem::take(&mut self.commits.in_flight) {
                     self.call(waiter);
                 }
             }
@@ -195,11 +195,11 @@ impl Group {
                 self.parts.metrics.commits_unknown.inc();
                 // Repeated until the outcome is known: only that answers the waiters. Whoever asked has a time limit of
                 // its own.
-                let pause = UNKNOWN_PAUSES[self.ledger.repeats.min(UNKNOWN_PAUSES.len() - 1)];
-                self.ledger.repeats += 1;
+                let pause = UNKNOWN_PAUSES[self.commits.repeats.min(UNKNOWN_PAUSES.len() - 1)];
+                self.commits.repeats += 1;
                 warn!(
                     group = self.group.0,
-                    repeats = self.ledger.repeats,
+                    repeats = self.commits.repeats,
                     "commit outcome is unknown; retrying"
                 );
                 self.report("cannot store the state: commits are not being confirmed".to_owned());
@@ -228,17 +228,17 @@ impl Group {
     /// Stores the last changes of a group that stops. Tries only once.
     pub(super) async fn commit_last(&mut self) {
         use futures::StreamExt;
-        while self.ledger.is_in_flight {
+        while self.commits.is_in_flight {
             match self.jobs.running.next().await {
                 Some(Job::Committed { writer, outcome: CommitOutcome::Committed, .. }) => {
-                    self.ledger.is_in_flight = false;
-                    self.ledger.writer = Some(writer);
+                    self.commits.is_in_flight = false;
+                    self.commits.writer = Some(writer);
                 }
                 Some(Job::Committed { .. }) | None => return,
                 Some(_) => {}
             }
         }
-        let Some(mut writer) = self.ledger.writer.take() else { return };
+        let Some(mut writer) = self.commits.writer.take() else { return };
         if !self.parts.validity.is_valid() {
             return;
         }

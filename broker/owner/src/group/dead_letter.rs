@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// What became of a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Burial {
+pub(super) enum DeadLetterOutcome {
     /// It is durable, or can never be published.
     Done,
     /// It is to be published again.
@@ -42,7 +42,7 @@ impl Group {
                         Some(published) => match published.await {
                             Ok(()) => {
                                 count.inc();
-                                Burial::Done
+                                DeadLetterOutcome::Done
                             }
                             Err(error @ DeadLetterError::Refused { .. }) => {
                                 warn!(
@@ -50,11 +50,11 @@ impl Group {
                                     %error,
                                     "cannot publish a dead letter; message dropped"
                                 );
-                                Burial::Done
+                                DeadLetterOutcome::Done
                             }
                             Err(DeadLetterError::Unavailable) => {
                                 sleep(RETRY).await;
-                                Burial::Failed
+                                DeadLetterOutcome::Failed
                             }
                         },
                         None => {
@@ -62,10 +62,10 @@ impl Group {
                                 client_id = %queue.name,
                                 "no dead-letter topic is available; message dropped"
                             );
-                            Burial::Done
+                            DeadLetterOutcome::Done
                         }
                     };
-                    Job::Buried { partition, queue, offset, outcome }
+                    Job::DeadLettered { partition, queue, offset, outcome }
                 });
             }
         }
@@ -77,13 +77,13 @@ impl Group {
         partition: Partition,
         queue: &QueueId,
         offset: Offset,
-        outcome: Burial,
+        outcome: DeadLetterOutcome,
     ) {
         let Some(owned) = self.owner.served(partition) else { return };
         let Some(slot) = owned.queues.slot(queue) else { return };
         match outcome {
-            Burial::Done => owned.queues.handle_buried(slot, offset),
-            Burial::Failed => owned.queues.handle_not_buried(slot, offset),
+            DeadLetterOutcome::Done => owned.queues.handle_buried(slot, offset),
+            DeadLetterOutcome::Failed => owned.queues.handle_not_buried(slot, offset),
         }
     }
 }

@@ -66,9 +66,9 @@ impl Group {
                     self.parts.hosts.release(&host, link, release);
                 }
             }
-            Effect::Write { partition, key, value } => self.ledger.write(partition, &key, value),
-            Effect::AwaitCommit(after) => self.ledger.wait(CommitWaiter::Owner(after)),
-            Effect::StoreSoon => self.ledger.store_soon(),
+            Effect::Write { partition, key, value } => self.commits.write(partition, &key, value),
+            Effect::AwaitCommit(after) => self.commits.wait(CommitWaiter::Owner(after)),
+            Effect::StoreSoon => self.commits.store_soon(),
             Effect::FindLogEnd { ticket, partition } => self.find_log_end(ticket, partition),
             Effect::Announce { ticket, partition, filters } => self.announce(ticket, partition, filters),
             Effect::Withdraw { partition, filters } => self.withdraw(partition, filters),

@@ -1,7 +1,7 @@
 //! What runs in the background for the task of a group, so that nothing blocks it.
 
 use super::cut::Suspicion;
-use super::dead_letter::Burial;
+use super::dead_letter::DeadLetterOutcome;
 use super::load::LoadOutcome;
 use super::origins::Origins;
 use super::park::ReadToPark;
@@ -52,7 +52,7 @@ pub(super) enum Job {
     /// The log was trimmed, or not.
     Trimmed { partition: Partition, result: Result<(), ReadError> },
     /// A dead letter is durable, or was not published.
-    Buried { partition: Partition, queue: QueueId, offset: Offset, outcome: Burial },
+    DeadLettered { partition: Partition, queue: QueueId, offset: Offset, outcome: DeadLetterOutcome },
     /// Messages to be parked were read, as far as possible.
     ToPark { partition: Partition, read: Vec<ReadToPark> },
     /// Where the log of a partition was cut off `below` an offset, or why that is not known; and what was read of it.

@@ -108,7 +108,7 @@ impl Group {
 
     fn serve(&mut self, loaded: Loaded) {
         let Loaded { mut group, stored_ms, writer, streams } = loaded;
-        self.ledger.set_writer(writer);
+        self.commits.set_writer(writer);
         for (partition, owned) in &group.partitions {
             let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
             run.origins.note_time(stored_ms.get(partition).copied().unwrap_or_default());

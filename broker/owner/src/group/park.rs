@@ -91,7 +91,7 @@ impl Group {
             debug!(client_id = %queue.name, partition = partition.0, offset, "message parked");
             parked_messages.inc();
             let parked = Parked { since_ms, record: bytes };
-            self.ledger.write(partition, &StateKey::Parked { queue, offset }, Some(parked.encode()));
+            self.commits.write(partition, &StateKey::Parked { queue, offset }, Some(parked.encode()));
         }
     }
 }

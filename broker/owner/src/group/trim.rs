@@ -93,7 +93,7 @@ impl Group {
     pub(super) fn plan_trims(&mut self) {
         for mut served in served(&mut self.owner, &mut self.runs) {
             if served.is_trim_worth_it(&self.parts) {
-                self.ledger.store_soon();
+                self.commits.store_soon();
             }
         }
     }

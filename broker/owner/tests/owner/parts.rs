@@ -23,7 +23,7 @@ use tidemill_core::routes::LiveChanges;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::SharedFilter;
 use tidemill_core::topic::{TopicFilter, TopicName};
-use tidemill_owner::parts::Surroundings;
+use tidemill_owner::parts::OwnerContext;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -240,7 +240,7 @@ impl Default for Around {
 /// The one filter that no retained message matches.
 pub(crate) const NOTHING_RETAINED: &str = "nothing/retained";
 
-impl Surroundings for Around {
+impl OwnerContext for Around {
     fn now_ms(&self) -> u64 {
         let passed = self.since.map_or(0, |since| u64::try_from(since.elapsed().as_millis()).unwrap());
         self.now_ms.load(Ordering::SeqCst) + passed

@@ -1,6 +1,6 @@
 //! The rights of one connection. It follows changes of the rules with the next message.
 
-use super::{Gate, LoginEnd, Withdrawal, publishing};
+use super::{AccessControl, LoginEnd, Withdrawal, publishing};
 use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const ANSWER_BYTES: usize = 96;
 pub enum Decision {
     Allow,
     Deny,
-    /// Call [`Gate::ask`], and tell the guard the answer.
+    /// Call [`AccessControl::ask`], and tell the guard the answer.
     Ask,
 }
 
@@ -39,7 +39,7 @@ enum Reach {
 type Refuse = fn(&Guard, Request<'_>, Option<&str>) -> Decision;
 
 pub struct Guard {
-    gate: Arc<Gate>,
+    gate: Arc<AccessControl>,
     client: Client,
     grant: Grant,
     rights: Rights,
@@ -71,10 +71,15 @@ struct Answers {
 }
 
 impl Guard {
-    pub(super) fn new(gate: Arc<Gate>, client: Client, grant: Grant, withdrawals: Box<[Withdrawal]>) -> Self {
+    pub(super) fn new(
+        gate: Arc<AccessControl>,
+        client: Client,
+        grant: Grant,
+        withdrawals: Box<[Withdrawal]>,
+    ) -> Self {
         let rights_of = gate.reloads.generation();
         let rights = gate.policy.get().rights_of(&client, &grant);
-        gate.metrics.doors().unfit_names.inc_by(rights.has_unfit_name().into());
+        gate.metrics.access().unfit_names.inc_by(rights.has_unfit_name().into());
         let (known, answers) = (KnownTopics::default(), gate.asks_rights().then(Box::default));
         Self {
             gate,

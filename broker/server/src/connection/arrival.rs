@@ -3,11 +3,11 @@
 use super::closing::{close, farewell};
 use super::handshake::{Handshake, HandshakeError};
 use super::input::Input;
-use super::limiter::{Place, Wait};
+use super::limiter::{ConnectionPermit, PendingLogin};
 use super::{Connection, Services};
 use crate::access::Certificate;
 use crate::mailbox::{Flush, Mailbox};
-use crate::metrics::Visitor;
+use crate::metrics::ClientInfo;
 use crate::transport::{Layered, Layers};
 use bytestring::ByteString;
 use std::net::{self, IpAddr};
@@ -20,13 +20,13 @@ pub struct Arrival {
     pub origin: Origin,
     pub layers: Option<Layers>,
     pub certificate: Option<Certificate>,
-    pub place: Place,
-    pub wait: Wait,
+    pub place: ConnectionPermit,
+    pub wait: PendingLogin,
 }
 
 /// A listener, as its connections know it.
 #[derive(Debug)]
-pub struct Entrance {
+pub struct ListenerInfo {
     pub name: ByteString,
     pub admits_anonymous: bool,
 }
@@ -34,15 +34,15 @@ pub struct Entrance {
 /// Where a client comes from.
 #[derive(Debug, Clone)]
 pub struct Origin {
-    pub entrance: Arc<Entrance>,
+    pub entrance: Arc<ListenerInfo>,
     /// Behind a proxy, the one that the proxy names.
     pub address: IpAddr,
 }
 
 impl Origin {
     #[must_use]
-    pub fn visitor(&self) -> Visitor<'_> {
-        Visitor { address: self.address, listener: &self.entrance.name, client_id: None, user: None }
+    pub fn visitor(&self) -> ClientInfo<'_> {
+        ClientInfo { address: self.address, listener: &self.entrance.name, client_id: None, user: None }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Asks the client's guard about its publishes and subscriptions, and the service where the guard cannot tell.
 
 use super::{Connection, Services};
-use crate::access::{Decision, Gate, Guard, LoginEnd, LoginError};
+use crate::access::{AccessControl, Decision, Guard, LoginEnd, LoginError};
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -127,7 +127,7 @@ pub(super) async fn judge_resumed(
 
 /// Waits only if the service is asked.
 async fn refusals(
-    gate: &Gate,
+    gate: &AccessControl,
     mailbox: &Mailbox,
     wanted: &[StoredSubscription],
 ) -> Result<Refusals, LoginError> {

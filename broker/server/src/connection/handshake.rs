@@ -4,11 +4,11 @@ mod terms;
 
 use super::authorization::judge_resumed;
 use super::input::Input;
-use super::limiter::{Limit, Wait};
+use super::limiter::{Limit, PendingLogin};
 use super::{Origin, Services};
-use crate::access::{Certificate, Credentials, Gate, Guard, LoginError, publishing};
+use crate::access::{AccessControl, Certificate, Credentials, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
-use crate::metrics::{Visitor, reason_label};
+use crate::metrics::{ClientInfo, reason_label};
 use crate::registry::{Registered, TakenOver};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
@@ -129,7 +129,7 @@ pub(super) struct Handshake<'a> {
     pub(super) input: &'a mut Input,
     pub(super) origin: &'a Origin,
     pub(super) certificate: Option<Certificate>,
-    pub(super) wait: Wait,
+    pub(super) wait: PendingLogin,
 }
 
 impl Handshake<'_> {
@@ -203,8 +203,8 @@ impl Handshake<'_> {
     fn refuse(&self, error: &HandshakeError, codec: &Codec, client_id: Option<&str>) {
         if self.wait.refusal().is_none() && !matches!(error, HandshakeError::Silent) {
             let reason = error.reason().map_or("connection_lost", reason_label);
-            self.services.metrics.doors().refused(
-                Visitor { client_id, ..self.origin.visitor() },
+            self.services.metrics.access().refused(
+                ClientInfo { client_id, ..self.origin.visitor() },
                 reason,
                 error,
             );
@@ -249,7 +249,7 @@ async fn read_connect(
 
 /// The will as the owner is to keep it.
 async fn judge_will(
-    gate: &Gate,
+    gate: &AccessControl,
     guard: &mut Guard,
     mut will: Box<Will>,
 ) -> Result<Option<Box<Will>>, HandshakeError> {

@@ -51,7 +51,7 @@ impl Limit {
 }
 
 #[derive(Debug)]
-pub struct Lobby {
+pub struct ConnectionLimiter {
     services: Arc<Services>,
     connections_max: usize,
     counts: Mutex<Counts>,
@@ -71,15 +71,15 @@ struct Counts {
 
 /// Counts one socket until it is dropped.
 #[derive(Debug)]
-pub struct Place {
-    lobby: Arc<Lobby>,
+pub struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
     is_refused: bool,
 }
 
 /// Counts a connection as not logged in until it is dropped.
 #[derive(Debug)]
-pub struct Wait {
-    lobby: Arc<Lobby>,
+pub struct PendingLogin {
+    limiter: Arc<ConnectionLimiter>,
     deadline: Instant,
     stage: Stage,
 }
@@ -91,7 +91,7 @@ enum Stage {
     LoggingIn,
 }
 
-impl Lobby {
+impl ConnectionLimiter {
     #[must_use]
     pub fn new(services: Arc<Services>, connections_max: u32) -> Arc<Self> {
         Arc::new(Self { services, connections_max: connections_max as usize, counts: Mutex::default() })
@@ -105,7 +105,7 @@ impl Lobby {
 
     /// `None`: close the socket. If too many have not logged in, the one that has been silent for longest makes room, so that
     /// half-open connections cannot lock clients out.
-    pub fn enter(self: &Arc<Self>, origin: &Origin) -> Option<(Place, Wait)> {
+    pub fn enter(self: &Arc<Self>, origin: &Origin) -> Option<(ConnectionPermit, PendingLogin)> {
         let (limits, mut counts) = (&self.services.limits, self.counts.lock());
         let is_crowded = counts.pending() >= limits.pending_connections as usize;
         let limit = if counts.open >= self.connections_max {
@@ -121,7 +121,7 @@ impl Lobby {
                 .map(|_| Limit::Rate)
         };
         let count = |origin: &Origin, limit: Limit| {
-            self.services.metrics.doors().refused(origin.visitor(), limit.label(), &limit)
+            self.services.metrics.access().refused(origin.visitor(), limit.label(), &limit)
         };
         let (stage, wait) = if let Some(limit) = limit {
             count(origin, limit);
@@ -137,12 +137,12 @@ impl Lobby {
             (counts.add_silent(origin), CONNECT_WAIT)
         };
         self.show(&counts);
-        let place = Place { lobby: Arc::clone(self), is_refused: limit.is_some() };
-        Some((place, Wait { lobby: Arc::clone(self), deadline: Instant::now() + wait, stage }))
+        let place = ConnectionPermit { limiter: Arc::clone(self), is_refused: limit.is_some() };
+        Some((place, PendingLogin { limiter: Arc::clone(self), deadline: Instant::now() + wait, stage }))
     }
 
     fn show(&self, counts: &Counts) {
-        self.services.metrics.doors().pending.set(counts.pending().try_into().unwrap_or(i64::MAX));
+        self.services.metrics.access().pending.set(counts.pending().try_into().unwrap_or(i64::MAX));
     }
 }
 
@@ -160,7 +160,7 @@ impl Counts {
     }
 }
 
-impl Wait {
+impl PendingLogin {
     /// The limit for which the client is to be refused. That is counted already.
     #[must_use]
     pub fn refusal(&self) -> Option<Limit> {
@@ -172,7 +172,7 @@ impl Wait {
         let step = Box::pin(timeout_at(self.deadline, step));
         let Stage::Silent(_, evicted) = &mut self.stage else { return step.await.ok() };
         tokio::select! {
-            outcome = step => outcome.inspect_err(|_| self.lobby.services.metrics.doors().count_silent()).ok(),
+            outcome = step => outcome.inspect_err(|_| self.limiter.services.metrics.access().count_silent()).ok(),
             _ = evicted => None,
         }
     }
@@ -180,7 +180,7 @@ impl Wait {
     /// From now on it keeps its place.
     pub fn handle_connect(&mut self) {
         if let Stage::Silent(number, _) = self.stage {
-            let mut counts = self.lobby.counts.lock();
+            let mut counts = self.limiter.counts.lock();
             counts.silent.remove(&number);
             counts.logging_in += 1;
             self.stage = Stage::LoggingIn;
@@ -188,21 +188,21 @@ impl Wait {
     }
 }
 
-impl Drop for Wait {
+impl Drop for PendingLogin {
     fn drop(&mut self) {
-        let mut counts = self.lobby.counts.lock();
+        let mut counts = self.limiter.counts.lock();
         match self.stage {
             Stage::Refused(_) => {}
             Stage::Silent(number, _) => drop(counts.silent.remove(&number)),
             Stage::LoggingIn => counts.logging_in -= 1,
         }
-        self.lobby.show(&counts);
+        self.limiter.show(&counts);
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.lobby.counts.lock();
+        let mut counts = self.limiter.counts.lock();
         if self.is_refused {
             counts.refused -= 1;
         } else {

@@ -30,7 +30,7 @@ impl Connection {
         let properties = publish.properties.as_ref().map_or(0, |properties| properties.text_bytes());
         let size = publish.topic.len() + publish.payload.len() + properties;
         let wait_us = self.pace.pass(Pace::cost_ns(1, messages).max(Pace::cost_ns(size, bytes)), now_us)?;
-        self.services.metrics.doors().delayed.with_label_values(&[limit]).inc();
+        self.services.metrics.access().delayed.with_label_values(&[limit]).inc();
         Some(tokio::time::sleep(Duration::from_micros(wait_us)).boxed())
     }
 }

@@ -1,7 +1,7 @@
 //! What all connections of a broker share.
 
 use super::unfinished::UnfinishedPackets;
-use crate::access::Gate;
+use crate::access::AccessControl;
 use crate::mailbox::{MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
 use crate::registry::Registry;
@@ -44,7 +44,7 @@ pub struct Services {
     pub stopping: AtomicBool,
     /// Set while the process is above its watermark.
     pub short_of_memory: AtomicBool,
-    pub gate: Arc<Gate>,
+    pub gate: Arc<AccessControl>,
 }
 
 /// The owners of all sessions, as this broker reaches them.
@@ -74,7 +74,7 @@ pub struct ServiceParts {
 
     pub owner: Arc<dyn OwnerSide>,
     pub streams: Arc<Streams>,
-    pub gate: Arc<Gate>,
+    pub gate: Arc<AccessControl>,
 }
 
 impl Services {
@@ -134,7 +134,7 @@ impl Services {
         let most = usize::from(self.limits.topic_levels);
         let is_too_deep = topic.len() >= most && levels(topic) > most;
         if is_too_deep {
-            self.metrics.doors().count_too_deep();
+            self.metrics.access().count_too_deep();
         }
         is_too_deep
     }

@@ -55,7 +55,7 @@ enum Stage {
     /// The owner of a persistent session ends subscriptions.
     Unsubscribing(BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>, Planned<SubscriptionTarget>),
     /// Peers learn the live routes; then the answer leaves, and retained messages follow it.
-    Gate(BoxFuture<'static, Option<CatchingUp>>, Packet, Vec<RetainedRequest>),
+    AccessControl(BoxFuture<'static, Option<CatchingUp>>, Packet, Vec<RetainedRequest>),
 }
 
 /// Subscriptions that a SUBSCRIBE lowers to QoS 0, as they were before. They are served from memory before the owner
@@ -133,7 +133,7 @@ impl Connection {
             Stage::Unsubscribing(owner, planned) => {
                 self.unsubscribed(ready!(owner.as_mut().poll(context)), planned)
             }
-            Stage::Gate(gate, answer, retained) => {
+            Stage::AccessControl(gate, answer, retained) => {
                 if matches!(answer, Packet::UnsubAck(_)) {
                     ready!(self.feeds.poll_ended(context));
                 }
@@ -272,7 +272,7 @@ impl Connection {
             let mut behind = router.catch_up_retained();
             timeout(router.retained_patience(), &mut behind).await.is_err().then_some(behind)
         };
-        Stage::Gate(gate.boxed(), Packet::SubAck(answer), retained)
+        Stage::AccessControl(gate.boxed(), Packet::SubAck(answer), retained)
     }
 
     /// Serves what is lowered to QoS 0 from memory. The future completes when all peers know of it.
@@ -344,7 +344,7 @@ impl Connection {
         let reasons = planned.reasons(reasons);
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
         if self.feeds.is_ending() {
-            return Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()));
+            return Some(Stage::AccessControl(futures::future::ready(None).boxed(), answer, Vec::new()));
         }
         self.mailbox.send(&answer, batch);
         None
@@ -362,7 +362,7 @@ impl Connection {
             }
         }
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
-        Some(Stage::Gate(futures::future::ready(None).boxed(), answer, Vec::new()))
+        Some(Stage::AccessControl(futures::future::ready(None).boxed(), answer, Vec::new()))
     }
 
     fn answers(&self, answer: Result<SubscriptionReasons, OwnerError>, count: usize) -> SubscriptionReasons {

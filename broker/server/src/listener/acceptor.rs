@@ -4,7 +4,7 @@ use super::proxy::{self, ProxyError};
 use super::tls::Tls;
 use super::upgrade::{Pages, Upgrade, UpgradeError};
 use crate::access::Certificate;
-use crate::connection::{Arrival, Entrance, Origin, Wait};
+use crate::connection::{Arrival, ListenerInfo, Origin, PendingLogin};
 use crate::metrics::Metrics;
 use crate::reload::{FileError, Reloads};
 use crate::transport::Layers;
@@ -14,7 +14,7 @@ use std::io;
 use std::net::{self, IpAddr, SocketAddr};
 use std::sync::Arc;
 use tidemill_contract::config::{self, Auth};
-use tidemill_streams::http::connection::Visit;
+use tidemill_streams::http::connection::HttpConnection;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -24,9 +24,9 @@ use tokio_util::either::Either;
 const TLS_HANDSHAKE: u8 = 22;
 
 #[derive(Debug)]
-pub struct Door {
+pub struct Acceptor {
     pub(super) config: config::Listener,
-    entrance: Arc<Entrance>,
+    entrance: Arc<ListenerInfo>,
     tls: Option<Tls>,
     /// Its pages and proxies hold for the requests of an `http` listener, too.
     pub(super) upgrade: Upgrade,
@@ -34,7 +34,7 @@ pub struct Door {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum GreetingError {
+enum AcceptError {
     /// As a health check does.
     #[error("the client disconnected without sending data")]
     Silent,
@@ -48,13 +48,13 @@ enum GreetingError {
 
 pub(super) type Channel = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-struct Greeted {
+struct Accepted {
     socket: net::TcpStream,
     layers: Option<Layers>,
     certificate: Option<Certificate>,
 }
 
-impl Door {
+impl Acceptor {
     /// Reads the files of a listener, and has them watched.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl Door {
         let upgrade = Upgrade { path: config.path.clone(), pages, proxies: config.trusted_proxies.clone() };
         Ok(Self {
             config: config.clone(),
-            entrance: Arc::new(Entrance { name: config.name.as_str().into(), admits_anonymous }),
+            entrance: Arc::new(ListenerInfo { name: config.name.as_str().into(), admits_anonymous }),
             tls: config.tls.as_ref().map(|tls| Tls::open(&config.name, tls, reloads, metrics)).transpose()?,
             upgrade,
             metrics: metrics.clone(),
@@ -103,28 +103,28 @@ impl Door {
     pub(super) async fn greet(&self, arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
         let outcome = wait.bound(self.shake_hands(socket, &mut origin.address)).await?;
-        let Greeted { socket, layers, certificate } =
+        let Accepted { socket, layers, certificate } =
             outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
         Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }))
     }
 
     /// Brings a client as far as its first byte of HTTP, or refuses it.
-    pub(super) async fn greet_visit(&self, arrival: Box<Arrival>) -> Option<Visit> {
+    pub(super) async fn accept_http(&self, arrival: Box<Arrival>) -> Option<HttpConnection> {
         let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
         let outcome = wait.bound(self.open_channel(socket, &mut origin.address)).await?;
         let (channel, certificate) = outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
-        Some(Visit { channel, origin, certificate, place, wait })
+        Some(HttpConnection { channel, origin, certificate, place, wait })
     }
 
-    fn report(&self, error: &GreetingError, origin: &Origin, wait: &Wait) {
+    fn report(&self, error: &AcceptError, origin: &Origin, wait: &PendingLogin) {
         let reason = match error {
-            GreetingError::Silent | GreetingError::Upgrade(UpgradeError::Silent) => return,
-            GreetingError::Proxy(_) => "proxy_header",
-            GreetingError::Tls(_) => "tls_handshake",
-            GreetingError::Upgrade(_) => "websocket_upgrade",
+            AcceptError::Silent | AcceptError::Upgrade(UpgradeError::Silent) => return,
+            AcceptError::Proxy(_) => "proxy_header",
+            AcceptError::Tls(_) => "tls_handshake",
+            AcceptError::Upgrade(_) => "websocket_upgrade",
         };
         if wait.refusal().is_none() {
-            self.metrics.doors().refused(origin.visitor(), reason, error);
+            self.metrics.access().refused(origin.visitor(), reason, error);
         }
     }
 
@@ -132,7 +132,7 @@ impl Door {
         &self,
         socket: net::TcpStream,
         address: &mut IpAddr,
-    ) -> Result<Greeted, GreetingError> {
+    ) -> Result<Accepted, AcceptError> {
         let (mut channel, certificate) = self.open_channel(socket, address).await?;
         let frames = Box::pin(self.upgrade(&mut channel, address)).await?;
         let (socket, session) = match channel {
@@ -142,17 +142,17 @@ impl Door {
                 (socket, Some(Box::new(session)))
             }
         };
-        let socket = socket.into_std().map_err(|_| GreetingError::Silent)?;
-        Ok(Greeted { socket, layers: Layers::new(session, frames), certificate })
+        let socket = socket.into_std().map_err(|_| AcceptError::Silent)?;
+        Ok(Accepted { socket, layers: Layers::new(session, frames), certificate })
     }
 
     async fn open_channel(
         &self,
         socket: net::TcpStream,
         address: &mut IpAddr,
-    ) -> Result<(Channel, Option<Certificate>), GreetingError> {
+    ) -> Result<(Channel, Option<Certificate>), AcceptError> {
         let socket = socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket));
-        let mut socket = socket.map_err(|_| GreetingError::Silent)?;
+        let mut socket = socket.map_err(|_| AcceptError::Silent)?;
         if self.config.proxy_protocol {
             first_byte(&socket).await?;
             let proxies = &self.config.trusted_proxies;
@@ -164,10 +164,10 @@ impl Door {
         match (&self.tls, first_byte(&socket).await?) {
             (None, _) => Ok((Either::Left(socket), None)),
             (Some(tls), TLS_HANDSHAKE) => {
-                let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(GreetingError::Tls)?;
+                let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(AcceptError::Tls)?;
                 Ok((Either::Right(stream), certificate))
             }
-            (Some(_), _) => Err(GreetingError::Tls(io::Error::other("the client is not using TLS"))),
+            (Some(_), _) => Err(AcceptError::Tls(io::Error::other("the client is not using TLS"))),
         }
     }
 
@@ -184,10 +184,10 @@ impl Door {
 }
 
 /// Waits for the next byte, and leaves it in the socket.
-async fn first_byte(socket: &TcpStream) -> Result<u8, GreetingError> {
+async fn first_byte(socket: &TcpStream) -> Result<u8, AcceptError> {
     let mut byte = [0];
     match socket.peek(&mut byte).await {
         Ok(1) => Ok(byte[0]),
-        Ok(_) | Err(_) => Err(GreetingError::Silent),
+        Ok(_) | Err(_) => Err(AcceptError::Silent),
     }
 }

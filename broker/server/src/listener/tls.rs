@@ -93,7 +93,11 @@ impl Tls {
             loaded.warn_of_authorities(&self.listener, now, Some(std::mem::replace(&mut checked, now)));
             for (file, end) in &loaded.ends {
                 let days = (end.timestamp() as f64 - system_ms() as f64 / 1_000.0) / DAY_SECS;
-                self.metrics.doors().expiry_days.with_label_values(&[self.listener.as_str(), file]).set(days);
+                self.metrics
+                    .access()
+                    .expiry_days
+                    .with_label_values(&[self.listener.as_str(), file])
+                    .set(days);
             }
             self.reloads.complain(&key, loaded.date_fault().map(|fault| format!("the certificate {fault}")));
             tokio::time::sleep(EXPIRY_EVERY).await;
@@ -107,7 +111,7 @@ impl Tls {
         let stream = Box::new(TlsAcceptor::from(Arc::clone(&self.loaded.get().server)).accept(socket).await?);
         let (_, session) = stream.get_ref();
         let kind = if session.handshake_kind() == Some(HandshakeKind::Resumed) { "resumed" } else { "full" };
-        self.metrics.doors().handshakes.with_label_values(&[kind]).inc();
+        self.metrics.access().handshakes.with_label_values(&[kind]).inc();
         let certificate =
             self.identify(session.peer_certificates().unwrap_or_default()).map_err(io::Error::other)?;
         Ok((stream, certificate))

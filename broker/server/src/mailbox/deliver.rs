@@ -205,7 +205,7 @@ impl Mailbox {
         if qos == QoS::AtMostOnce || !inner.encoder.version().is_v5() {
             self.context.metrics.count_drop(DropReason::MailboxFull);
             if qos != QoS::AtMostOnce
-                && let Some(left_out) = self.context.metrics.doors().take_line("mailbox")
+                && let Some(left_out) = self.context.metrics.access().take_line("mailbox")
             {
                 tracing::info!(
                     client_id = shortened(&inner.client_id),

@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// A client, as far as it is known.
 #[derive(Debug, Clone, Copy)]
-pub struct Visitor<'a> {
+pub struct ClientInfo<'a> {
     pub address: IpAddr,
     pub listener: &'a str,
     pub client_id: Option<&'a str>,
@@ -24,7 +24,7 @@ pub struct Visitor<'a> {
 }
 
 #[derive(Debug)]
-pub struct DoorMetrics {
+pub struct AccessMetrics {
     refused: IntCounter,
     refusals: IntCounterVec,
     disconnects: IntCounterVec,
@@ -42,7 +42,7 @@ pub struct DoorMetrics {
     lines: Mutex<BTreeMap<&'static str, (Instant, u64)>>,
 }
 
-impl DoorMetrics {
+impl AccessMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let by = |label, name, help| counter_vec(registry, name, help, label);
         let expiry = Opts::new(full_name("tls_expiry_days"), "Days until a listener's TLS file expires");
@@ -75,7 +75,7 @@ impl DoorMetrics {
     }
 
     /// Counts and logs a rejected connection. `reason` is the exact label value.
-    pub fn refused(&self, visitor: Visitor<'_>, reason: &'static str, detail: &dyn Display) {
+    pub fn refused(&self, visitor: ClientInfo<'_>, reason: &'static str, detail: &dyn Display) {
         self.refused.inc();
         self.tell(&self.refusals, "client refused", visitor, reason, detail);
     }
@@ -87,7 +87,7 @@ impl DoorMetrics {
     }
 
     /// A connection has ended without a DISCONNECT of its client. `reason` is the exact label value.
-    pub fn closed(&self, visitor: Visitor<'_>, reason: &'static str, detail: &dyn Display) {
+    pub fn closed(&self, visitor: ClientInfo<'_>, reason: &'static str, detail: &dyn Display) {
         self.tell(&self.disconnects, "client closed", visitor, reason, detail);
     }
 
@@ -115,13 +115,13 @@ impl DoorMetrics {
         &self,
         counts: &IntCounterVec,
         event: &str,
-        visitor: Visitor<'_>,
+        visitor: ClientInfo<'_>,
         reason: &'static str,
         detail: &dyn Display,
     ) {
         counts.with_label_values(&[reason]).inc();
         if let Some(left_out) = self.take_line(reason) {
-            let Visitor { address, listener, client_id, user } = visitor;
+            let ClientInfo { address, listener, client_id, user } = visitor;
             let (client_id, user, detail) =
                 (client_id.map(shortened), user.map(shortened), detail.to_string());
             let detail = shortened(&detail);

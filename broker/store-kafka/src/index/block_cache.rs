@@ -34,7 +34,7 @@ pub(super) struct Range {
     pub(super) at: Place,
     /// What is at or behind this place is known.
     pub(super) until: Place,
-    /// [`Shelf::overflows`] when this was asked for.
+    /// [`BlockCache::overflows`] when this was asked for.
     overflows: u64,
 }
 
@@ -63,14 +63,14 @@ struct Known {
     first: Offset,
     /// End of its last block.
     end: Offset,
-    /// What follows in the topic is in [`Shelf::recent`].
+    /// What follows in the topic is in [`BlockCache::recent`].
     is_last: bool,
     /// Empty after the memory was needed for others.
     blocks: Vec<Block>,
 }
 
 #[derive(Default)]
-pub(super) struct Shelf {
+pub(super) struct BlockCache {
     bounds: Option<(Place, Place)>,
     /// In the order of their places.
     pieces: Vec<Known>,
@@ -86,7 +86,7 @@ pub(super) struct Shelf {
     trimmed: Option<Offset>,
 }
 
-impl Shelf {
+impl BlockCache {
     /// The topic has places from `start` to `end`.
     pub(super) fn measure(&mut self, start: Place, end: Place) {
         self.bounds = Some((start, end));

@@ -63,7 +63,7 @@ async fn a_reader_whose_consumer_has_lost_the_partition_goes_on_in_another_one()
         assert_eq!(reader.next().await, Ok(ReadEvent::End(0)));
     }
 
-    reader.seat.with(|taken| taken.attachment.lose_partition()).unwrap();
+    reader.slot.with(|taken| taken.attachment.lose_partition()).unwrap();
     scene.append(Partition(0), b"lost").await;
     let found = read(&mut reader).await;
     scene.append(Partition(1), b"kept").await;

@@ -85,7 +85,7 @@ impl Owner {
                     self.note_end();
                     return CommitOutcome::Committed;
                 }
-                Err(Failure::Succeeded | Failure::Lost) => {
+                Err(Failure::Superseded | Failure::Lost) => {
                     self.is_over = true;
                     self.note_end();
                     return CommitOutcome::Fenced;

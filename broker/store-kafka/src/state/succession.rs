@@ -39,7 +39,7 @@ impl Place {
 #[derive(Debug)]
 pub(super) enum Failure {
     /// Another owner has opened the group.
-    Succeeded,
+    Superseded,
     /// The topic has lost records that this owner knows. The group has to be opened again, with what is left.
     Lost,
     /// Trying again can help.
@@ -146,7 +146,7 @@ impl Watch<'_> {
                 self.place.known_to
             }
         };
-        if has_successor { Err(Failure::Succeeded) } else { Ok(end) }
+        if has_successor { Err(Failure::Superseded) } else { Ok(end) }
     }
 }
 

@@ -9,7 +9,7 @@ use tidemill_core::packet::QoS;
 use tidemill_core::session::pace::Pace;
 use tidemill_core::session::streams::STREAM_PREFIX;
 use tidemill_runtime::clock::calendar_ms;
-use tidemill_server::access::{Decision, Gate, Guard};
+use tidemill_server::access::{AccessControl, Decision, Guard};
 use tidemill_server::connection::Services;
 use tidemill_server::mailbox::monotonic_us;
 
@@ -38,7 +38,7 @@ impl Caller {
         user.map_or_else(|| "http".to_owned(), |user| format!("http:{user}"))
     }
 
-    pub(super) async fn check_publish(&mut self, gate: &Gate, topic: &str) -> Result<(), Failure> {
+    pub(super) async fn check_publish(&mut self, gate: &AccessControl, topic: &str) -> Result<(), Failure> {
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let request = Request { act: Act::Publish, topic, qos: QoS::AtLeastOnce, retain: false };
         if guard.must_ask(request) {
@@ -47,7 +47,7 @@ impl Caller {
         guard.may_publish(request).then_some(()).ok_or_else(|| forbidden(request))
     }
 
-    pub(super) async fn check_read(&mut self, gate: &Gate, stream: &str) -> Result<(), Failure> {
+    pub(super) async fn check_read(&mut self, gate: &AccessControl, stream: &str) -> Result<(), Failure> {
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let topic = &format!("{STREAM_PREFIX}{stream}");
         let request = Request { act: Act::Subscribe, topic, qos: QoS::AtLeastOnce, retain: false };
@@ -63,7 +63,7 @@ impl Caller {
     /// Completes when the caller may not read any more what it could by the rules of `generation`.
     pub(super) async fn watch_read(
         &mut self,
-        gate: &Gate,
+        gate: &AccessControl,
         stream: &str,
         mut generation: u64,
     ) -> Result<Infallible, Failure> {
@@ -90,7 +90,7 @@ impl Caller {
         if self.pace.pass(cost_ns, monotonic_us()).is_none() {
             return Ok(());
         }
-        services.metrics.doors().delayed.with_label_values(&["rate"]).inc();
+        services.metrics.access().delayed.with_label_values(&["rate"]).inc();
         Err(Failure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "limits.publishesPerSecond or limits.publishBytesPerSecond is reached",

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::network::names_this_machine;
 use tidemill_server::access::Certificate;
-use tidemill_server::connection::{Origin, Place, Wait};
-use tidemill_server::listener::acceptor::{Channel, Door};
+use tidemill_server::connection::{ConnectionPermit, Origin, PendingLogin};
+use tidemill_server::listener::acceptor::{Acceptor, Channel};
 use tidemill_server::listener::upgrade::Pages;
 use tidemill_server::metrics::shortened;
 use tokio::net::TcpStream;
@@ -42,27 +42,27 @@ const PREFLIGHT: [(&str, &str); 3] = [
 ];
 
 /// A client before its first byte of HTTP.
-pub(super) struct Visit {
+pub(super) struct HttpConnection {
     pub(super) channel: Channel,
     pub(super) origin: Origin,
     pub(super) certificate: Option<Certificate>,
-    pub(super) place: Place,
-    pub(super) wait: Wait,
+    pub(super) place: ConnectionPermit,
+    pub(super) wait: PendingLogin,
 }
 
 /// Answers the requests of one connection, one after the other.
-struct Desk {
-    door: Arc<Door>,
+struct RequestHandler {
+    acceptor: Arc<Acceptor>,
     api: Arc<StreamApi>,
     origin: Origin,
     login: Login,
     /// Until it has logged in for the first time.
-    wait: Option<Wait>,
+    wait: Option<PendingLogin>,
 }
 
-impl Visit {
+impl HttpConnection {
     /// Runs on a connection thread. A request is dropped when its client leaves, so a receive that waits takes nothing then.
-    pub(super) async fn serve(self, door: Arc<Door>, api: Arc<StreamApi>, stop: CancellationToken) {
+    pub(super) async fn serve(self, acceptor: Arc<Acceptor>, api: Arc<StreamApi>, stop: CancellationToken) {
         let Self { mut channel, origin, certificate, place: _until_closed, wait } = self;
         if let Err(error) = move_here(&mut channel) {
             return tracing::debug!(%error, "cannot register the socket on a connection thread");
@@ -79,11 +79,12 @@ impl Visit {
             .max_buf_size(BUFFER_BYTES_MAX)
             .writev(true)
             .serve_connection(TokioIo::new(&mut channel), service);
-        let desk = Desk { door, api, origin, login: Login::new(certificate), wait: Some(wait) };
+        let handler =
+            RequestHandler { acceptor, api, origin, login: Login::new(certificate), wait: Some(wait) };
         tokio::select! {
             biased;
             _ = &mut connection => {}
-            _ = stop.run_until_cancelled(desk.run(requests)) => {
+            _ = stop.run_until_cancelled(handler.run(requests)) => {
                 std::pin::Pin::new(&mut connection).graceful_shutdown();
                 let _ = timeout(CLOSE_WAIT, &mut connection).await;
             }
@@ -104,7 +105,7 @@ fn move_here(channel: &mut Channel) -> io::Result<()> {
     Ok(())
 }
 
-impl Desk {
+impl RequestHandler {
     /// Returns when the connection is to be closed.
     async fn run(mut self, mut requests: mpsc::Receiver<(Request, oneshot::Sender<Response>)>) {
         loop {
@@ -129,10 +130,10 @@ impl Desk {
     /// The headers that let the page of a request, if it has one, read the answer.
     fn admit_page(&self, headers: &HeaderMap) -> Result<HeaderMap, Failure> {
         let forbidden = |detail: &str| {
-            self.api.services.metrics.doors().refused(self.origin.visitor(), "web_page", &detail);
+            self.api.services.metrics.access().refused(self.origin.visitor(), "web_page", &detail);
             Err(Failure::new(StatusCode::FORBIDDEN, detail))
         };
-        let (pages, host) = (&self.door.upgrade.pages, headers.get(header::HOST).map(text));
+        let (pages, host) = (&self.acceptor.upgrade.pages, headers.get(header::HOST).map(text));
         if matches!(pages, Pages::OfThisMachine) && !host.is_none_or(names_this_machine) {
             return forbidden(
                 "without allowedOrigins, this listener requires the Host header to be localhost, 127.0.0.1 \
@@ -157,7 +158,7 @@ impl Desk {
     }
 
     async fn answer(&mut self, request: Request) -> Result<Response, Failure> {
-        if let Some(limit) = self.wait.as_ref().and_then(Wait::refusal) {
+        if let Some(limit) = self.wait.as_ref().and_then(PendingLogin::refusal) {
             return Err(Failure::unavailable(limit));
         }
         if request.method() == Method::OPTIONS {
@@ -169,10 +170,10 @@ impl Desk {
         }
         let headers = request.headers();
         let forwarded = headers.get_all("x-forwarded-for").iter().flat_map(|list| text(list).split(','));
-        let address = self.door.upgrade.client_behind(self.origin.address, forwarded.map(str::trim));
+        let address = self.acceptor.upgrade.client_behind(self.origin.address, forwarded.map(str::trim));
         let origin = Origin { address, ..self.origin.clone() };
 
-        self.wait.iter_mut().for_each(Wait::handle_connect);
+        self.wait.iter_mut().for_each(PendingLogin::handle_connect);
         let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         let caller = self.login.renew(&self.api.services, &origin, authorization).await?;
         self.wait = None;

@@ -63,7 +63,7 @@ impl Served {
             Request::ConfirmRestore => return Ok(Reply::Changed(archiver::confirm_restore(self).await?)),
             Request::Standing => {
                 drop(timeout(PATIENCE, self.catch_up()).await);
-                let trouble = self.owner.board.trouble(&self.address);
+                let trouble = self.owner.monitor.trouble(&self.address);
                 return Ok(Reply::Standing(Standing {
                     trouble,
                     ..self.with(|partition| partition.standing())
@@ -109,7 +109,7 @@ impl Served {
             self.fetcher.reading_at.send_replace(page.position.offset);
         }
         if let Some(taker) = &query.taker {
-            join_all(duties.dead.iter().map(|dead| self.bury(&taker.consumer, dead, &page))).await;
+            join_all(duties.dead.iter().map(|dead| self.dead_letter(&taker.consumer, dead, &page))).await;
         }
         if duties.must_commit {
             self.commit().await;
@@ -191,7 +191,7 @@ impl Served {
     }
 
     /// The message ends when its dead letter is durable. Otherwise a later receive meets it again.
-    async fn bury(&self, consumer: &ByteString, Offer { entry, attempt }: &Offer, page: &Page) {
+    async fn dead_letter(&self, consumer: &ByteString, Offer { entry, attempt }: &Offer, page: &Page) {
         let count = match build_dead_letter(&self.name, consumer, entry, *attempt, page.delivered_ms) {
             Some(letter) => {
                 match timeout(PATIENCE, self.owner.parts.dead_letters.publish(Arc::new(letter))).await {
@@ -233,7 +233,7 @@ impl Served {
     }
 
     fn unavailable(&self, otherwise: &str) -> Refusal {
-        Refusal::Unavailable(self.owner.board.trouble(&self.address).unwrap_or_else(|| otherwise.into()))
+        Refusal::Unavailable(self.owner.monitor.trouble(&self.address).unwrap_or_else(|| otherwise.into()))
     }
 }
 

@@ -59,14 +59,14 @@ const COUNTS: [(Count, &str, &str); 10] = [
 ];
 
 #[derive(Debug)]
-pub struct Board {
+pub struct Monitor {
     reasons: Mutex<BTreeMap<(Address, Work), String>>,
     troubles: Arc<Troubles>,
     full: watch::Sender<BTreeSet<Address>>,
     counters: Vec<(Count, IntCounterVec)>,
 }
 
-impl Board {
+impl Monitor {
     /// # Errors
     ///
     /// A metric is registered twice.

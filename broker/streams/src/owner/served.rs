@@ -168,7 +168,7 @@ impl Served {
                 .archive
                 .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
             // The log of a single broker rejects the appends itself.
-            self.owner.board.set_full(&self.address, is_full || (is_end_lost && self.log.is_shared()));
+            self.owner.monitor.set_full(&self.address, is_full || (is_end_lost && self.log.is_shared()));
             self.tell(
                 Work::Append,
                 is_full.then_some("the stream is full: publishers are blocked until archiving catches up"),
@@ -196,10 +196,10 @@ impl Served {
     }
 
     pub(super) fn tell(&self, work: Work, reason: Option<impl ToString>) {
-        self.owner.board.tell(&self.address, work, reason.map(|reason| reason.to_string()));
+        self.owner.monitor.tell(&self.address, work, reason.map(|reason| reason.to_string()));
     }
 
     pub(super) fn count(&self, count: Count) {
-        self.owner.board.counter(&self.name, count).inc();
+        self.owner.monitor.counter(&self.name, count).inc();
     }
 }

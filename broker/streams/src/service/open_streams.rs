@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 const LOG_WAIT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(2);
 
-pub(super) struct Shelf {
+pub(super) struct OpenStreams {
     pub(super) parts: StreamParts,
     /// What the router captures.
     pub(super) applied: watch::Sender<Arc<Catalog>>,
@@ -35,7 +35,7 @@ pub(super) struct Shelf {
     open: RwLock<BTreeMap<String, Arc<OpenStream>>>,
 }
 
-impl Shelf {
+impl OpenStreams {
     pub(super) fn new(parts: StreamParts, cluster: &str) -> Self {
         let (applied, definitions, open) = Default::default();
         Self { parts, applied, definitions, cluster: cluster.to_owned(), open }
@@ -47,7 +47,7 @@ impl Shelf {
 
     pub(super) async fn follow(&self, file: &CatalogFile, peers: &Peers, owners: &Owners) {
         let (mut wanted, mut news) = (file.wanted.subscribe(), peers.changes());
-        let (mut view, mut own_full) = (owners.coordination.view(), self.parts.board.full());
+        let (mut view, mut own_full) = (owners.coordination.view(), self.parts.monitor.full());
         let (mut deleted, mut shown) = (BTreeSet::new(), 0);
         loop {
             let catalog = wanted.borrow_and_update().clone();
@@ -85,7 +85,7 @@ impl Shelf {
         for (name, stream) in gone {
             stream.capture.set_intake(Intake::Deleted);
             self.parts.router.set_captured(&stream.capture, &stream.filters, &[]);
-            self.parts.board.hide(&name);
+            self.parts.monitor.hide(&name);
             tracing::info!(stream = name, "stopped serving stream");
         }
         let are_open = join_all(catalog.streams.iter().map(|made| self.serve(made, full))).await;
@@ -166,7 +166,7 @@ impl Shelf {
             }
             Err(_) => Some("the stream log timed out".to_owned()),
         };
-        self.parts.board.tell(
+        self.parts.monitor.tell(
             &Address { stream: made.id().into(), partition: Partition(0) },
             Work::Open,
             reason,

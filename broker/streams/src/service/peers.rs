@@ -3,7 +3,7 @@
 
 use super::Owners;
 use super::catalog_file::{CatalogFile, offer};
-use super::open_streams::Shelf;
+use super::open_streams::OpenStreams;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,9 +69,12 @@ impl Peers {
         living.flat_map(|news| news.full.clone()).collect()
     }
 
-    pub(super) async fn tell(&self, shelf: &Shelf, owners: &Owners) {
-        let (mut applied, mut full, mut links) =
-            (shelf.applied.subscribe(), shelf.parts.board.full(), owners.node.links().changes());
+    pub(super) async fn tell(&self, open_streams: &OpenStreams, owners: &Owners) {
+        let (mut applied, mut full, mut links) = (
+            open_streams.applied.subscribe(),
+            open_streams.parts.monitor.full(),
+            owners.node.links().changes(),
+        );
         let mut told = BTreeMap::new();
         loop {
             let catalog = serde_json::to_string(&**applied.borrow_and_update()).unwrap_or_default();

@@ -50,7 +50,7 @@ pub(super) async fn receive(
         let has_news =
             !received.messages.is_empty() || received.missed_until_ms.is_some() || received.is_repositioned;
         if has_news || query.most == 0 || stop.is_cancelled() || Instant::now() >= deadline {
-            let count = |count| asking.parts.board.counter(asking.stream.capture.name(), count);
+            let count = |count| asking.parts.monitor.counter(asking.stream.capture.name(), count);
             count(Count::Delivered).inc_by(received.messages.len() as u64);
             count(Count::Missed).inc_by(received.missed_until_ms.is_some().into());
             return Ok(received);

@@ -45,15 +45,15 @@ impl OpenStream {
     /// `before` is the same stream with its former definition.
     pub(super) fn new(made: &MadeStream, before: Option<&Self>, parts: &StreamParts) -> Self {
         let (definition, name) = (&made.definition, &made.definition.name);
-        parts.board.show(name);
+        parts.monitor.show(name);
         let capture = before.map(|before| Arc::clone(&before.capture)).unwrap_or_else(|| {
             Capture::new(CaptureParts {
                 name: name.clone(),
                 own: parts.own.clone(),
                 key: key_rule(definition.key),
                 partitions: definition.partitions,
-                appended: parts.board.counter(name, Count::Appended),
-                not_captured: parts.board.counter(name, Count::NotCaptured),
+                appended: parts.monitor.counter(name, Count::Appended),
+                not_captured: parts.monitor.counter(name, Count::NotCaptured),
             })
         });
         let filters = definition

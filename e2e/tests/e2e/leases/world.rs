@@ -17,7 +17,7 @@ use tidemill_core::membership::lease::{LeaseContent, MemberLease};
 use tidemill_core::membership::timings::Timings;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_leases::api::LeaseApi;
-use tidemill_leases::identity::Place;
+use tidemill_leases::identity::Location;
 use tidemill_leases::object::{observe, replacement};
 use tidemill_leases::{LeaseConfig, LeaseCoordination};
 use tidemill_runtime::format::FormatGate;
@@ -113,10 +113,10 @@ impl Leases {
 
     /// Starts a member that is ready at once.
     pub(crate) fn start(&self, id: &str) -> Member {
-        self.start_at(id, Place::DataDirectory { uid: format!("directory-of-{id}") }, timings())
+        self.start_at(id, Location::DataDirectory { uid: format!("directory-of-{id}") }, timings())
     }
 
-    pub(crate) fn start_at(&self, id: &str, place: Place, timings: Timings) -> Member {
+    pub(crate) fn start_at(&self, id: &str, place: Location, timings: Timings) -> Member {
         let config = LeaseConfig {
             member: MemberId::new(id),
             place,
@@ -175,8 +175,8 @@ impl Pods {
         pods
     }
 
-    pub(crate) async fn place(&self, name: &str) -> Place {
-        Place::Pod { uid: self.api.get(name).await.unwrap().metadata.uid.unwrap() }
+    pub(crate) async fn place(&self, name: &str) -> Location {
+        Location::Pod { uid: self.api.get(name).await.unwrap().metadata.uid.unwrap() }
     }
 
     /// Writes the status that a kubelet would report for the broker's container.

@@ -39,14 +39,14 @@ impl Topic {
         Piece { is_last: true, ..piece }
     }
 
-    fn search(&mut self, shelf: &mut Shelf, from: Offset) -> Found {
+    fn search(&mut self, cache: &mut BlockCache, from: Offset) -> Found {
         loop {
-            match shelf.search(from) {
+            match cache.search(from) {
                 Step::Found(found) => return found,
-                Step::Measure => shelf.measure(self.start, self.end()),
+                Step::Measure => cache.measure(self.start, self.end()),
                 Step::Read(range) => {
                     let piece = self.read(range);
-                    shelf.add(range, piece);
+                    cache.add(range, piece);
                 }
             }
         }
@@ -60,18 +60,18 @@ impl Topic {
 #[test]
 fn every_offset_is_found_whatever_was_searched_before() {
     let mut topic = Topic::new(3_000, 20_000);
-    let mut shelf = Shelf::default();
+    let mut cache = BlockCache::default();
     let last = topic.blocks.last().unwrap().1.end;
 
     for step in 0..2_000 {
         let from = (step * 7_919) % (last + 20);
-        let found = topic.search(&mut shelf, from);
+        let found = topic.search(&mut cache, from);
         assert_eq!(found.blocks.first(), topic.first_above(from), "from {from}");
         assert!(found.blocks.is_sorted_by(|one, next| one.end <= next.first));
         let skipped = topic.blocks.iter().filter(|(place, _)| *place < found.place);
         assert!(skipped.clone().all(|(_, block)| block.end <= from), "from {from}, place {}", found.place);
         if step % 3 == 0 {
-            shelf.evict(usize::try_from(step).unwrap());
+            cache.evict(usize::try_from(step).unwrap());
         }
     }
 }
@@ -79,11 +79,11 @@ fn every_offset_is_found_whatever_was_searched_before() {
 #[test]
 fn a_search_reads_a_small_part_of_the_topic() {
     let mut topic = Topic::new(100_000, 50_000);
-    let mut shelf = Shelf::default();
+    let mut cache = BlockCache::default();
 
-    topic.search(&mut shelf, 700_000);
+    topic.search(&mut cache, 700_000);
     let first = topic.reads;
-    topic.search(&mut shelf, 700_100);
+    topic.search(&mut cache, 700_100);
 
     assert!(first <= 14, "{first} reads for 5 GB");
     assert!(topic.reads <= first + 1);
@@ -94,29 +94,29 @@ fn the_blocks_of_a_commit_that_was_repeated_count_once() {
     let mut topic = Topic::new(3, 10);
     let repeated: Vec<_> = topic.blocks.iter().map(|(place, block)| (place + 10, block.clone())).collect();
     topic.blocks.extend(repeated);
-    let mut shelf = Shelf::default();
+    let mut cache = BlockCache::default();
 
-    let found = topic.search(&mut shelf, 0);
+    let found = topic.search(&mut cache, 0);
 
     assert_eq!(found.blocks.len(), 3);
-    assert_eq!(topic.search(&mut shelf, found.blocks[2].end).blocks, []);
+    assert_eq!(topic.search(&mut cache, found.blocks[2].end).blocks, []);
 }
 
 #[test]
 fn what_was_written_here_is_not_read_and_follows_what_was() {
     let mut topic = Topic::new(10, 10);
-    let mut shelf = Shelf::default();
-    let older = topic.search(&mut shelf, 0).blocks;
+    let mut cache = BlockCache::default();
+    let older = topic.search(&mut cache, 0).blocks;
     let end = older.last().unwrap().end;
     let new = |number| Block { first: end + number, end: end + number + 1, bytes: Bytes::from_static(b"n") };
 
-    shelf.push(new(0));
-    shelf.push(new(1));
+    cache.push(new(0));
+    cache.push(new(1));
 
-    assert_eq!(topic.search(&mut shelf, end).blocks, [new(0), new(1)]);
-    assert_eq!(shelf.recent(end + 1), Some(vec![new(1)]));
-    assert_eq!(shelf.recent(end + 2), Some(vec![]));
-    assert_eq!(shelf.recent(end - 1), None);
+    assert_eq!(topic.search(&mut cache, end).blocks, [new(0), new(1)]);
+    assert_eq!(cache.recent(end + 1), Some(vec![new(1)]));
+    assert_eq!(cache.recent(end + 2), Some(vec![]));
+    assert_eq!(cache.recent(end - 1), None);
     assert_eq!(topic.reads, 1);
 }
 
@@ -124,17 +124,17 @@ fn what_was_written_here_is_not_read_and_follows_what_was() {
 fn what_was_written_here_and_forgotten_again_is_read() {
     let mut topic = Topic::new(10, RECENT_BYTES_MAX);
     let written = topic.blocks.split_off(5);
-    let mut shelf = Shelf::default();
+    let mut cache = BlockCache::default();
     let end = topic.first_above(0).unwrap().first + 1_000;
-    assert_eq!(topic.search(&mut shelf, end).blocks, []);
+    assert_eq!(topic.search(&mut cache, end).blocks, []);
 
     for (place, block) in written {
         topic.blocks.push((place, block.clone()));
-        shelf.push(block);
+        cache.push(block);
     }
 
     for from in 0..130 {
-        let found = shelf.recent(from).unwrap_or_else(|| topic.search(&mut shelf, from).blocks);
+        let found = cache.recent(from).unwrap_or_else(|| topic.search(&mut cache, from).blocks);
         assert_eq!(found.first(), topic.first_above(from), "from {from}");
     }
 }
@@ -142,16 +142,16 @@ fn what_was_written_here_and_forgotten_again_is_read() {
 #[test]
 fn a_trimmed_topic_is_searched_from_its_new_beginning() {
     let mut topic = Topic::new(1_000, 20_000);
-    let mut shelf = Shelf::default();
+    let mut cache = BlockCache::default();
     let floor = topic.blocks[600].1.first;
-    assert!(shelf.is_trim_due(floor, 100));
-    let place = topic.search(&mut shelf, floor).place;
+    assert!(cache.is_trim_due(floor, 100));
+    let place = topic.search(&mut cache, floor).place;
 
     topic.blocks.retain(|(at, _)| *at >= place);
     topic.start = place;
-    shelf.trim(floor, place);
-    shelf.raise_floor(floor);
+    cache.trim(floor, place);
+    cache.raise_floor(floor);
 
-    assert!(!shelf.is_trim_due(floor + 99, 100) && shelf.is_trim_due(floor + 100, 100));
-    assert_eq!(topic.search(&mut shelf, 0).blocks.first(), topic.first_above(floor));
+    assert!(!cache.is_trim_due(floor + 99, 100) && cache.is_trim_due(floor + 100, 100));
+    assert_eq!(topic.search(&mut cache, 0).blocks.first(), topic.first_above(floor));
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tidemill_access::client::Client;
-use tidemill_server::access::{Certificate, Credentials, Gate, Guard, LoginError};
+use tidemill_server::access::{AccessControl, Certificate, Credentials, Guard, LoginError};
 use tidemill_server::connection::{Origin, Services};
 use tidemill_server::metrics::reason_label;
 
@@ -47,7 +47,7 @@ impl Login {
         });
         if !is_same || self.caller.check_login().is_err() {
             let report = |error: &LoginError| {
-                services.metrics.doors().refused(origin.visitor(), reason_label(error.reason()), error)
+                services.metrics.access().refused(origin.visitor(), reason_label(error.reason()), error)
             };
             self.caller.guard =
                 Box::pin(self.log_in(&services.gate, origin, authorization)).await.inspect_err(report)?;
@@ -64,7 +64,7 @@ impl Login {
 
     async fn log_in(
         &self,
-        gate: &Arc<Gate>,
+        gate: &Arc<AccessControl>,
         origin: &Origin,
         authorization: &[u8],
     ) -> Result<Option<Box<Guard>>, LoginError> {
@@ -95,7 +95,7 @@ impl Login {
 }
 
 /// What an MQTT client would have in its CONNECT.
-fn user_and_password(gate: &Gate, authorization: &[u8]) -> Option<(String, Vec<u8>)> {
+fn user_and_password(gate: &AccessControl, authorization: &[u8]) -> Option<(String, Vec<u8>)> {
     if authorization.is_empty() {
         return Some(Default::default());
     }
