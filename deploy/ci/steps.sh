@@ -105,7 +105,7 @@ step_interop() {
   # Not in `scripts`, so that `make check` needs neither Node.js nor Python.
   deploy/local/tools.sh ruff
   cd e2e/interop
-  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache
+  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../../docs/examples
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
   (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
 }

@@ -10,5 +10,6 @@ const names = [
 module.exports = [
   js.configs.recommended,
   { files: ['*/*.js'], languageOptions: { globals: Object.fromEntries(names.map((name) => [name, 'readonly'])) } },
+  { files: ['clients/*.js'], languageOptions: { sourceType: 'commonjs', globals: { console: 'readonly', process: 'readonly' } } },
   { files: ['*.js'], languageOptions: { sourceType: 'commonjs' } }
 ]

@@ -1,5 +1,6 @@
 //! Third-party clients against the broker of `make run`.
 
+mod examples;
 mod suite;
 
 use tempfile::TempDir;
