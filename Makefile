@@ -6,40 +6,40 @@ export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 .DEFAULT_GOAL := help
 .PHONY: help run demo down fmt check unit e2e test bench soak images dist tools crds clean
 
-help: ## this list
+help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-8s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
-	@printf '\n(root): needs root. run and demo compile fast (profile "quick" of Cargo.toml); bench, images and dist compile\nfully optimised code, which takes two to three times as long.\n'
+	@printf '\nTargets marked (root) need root privileges.\nrun and demo use the Cargo profile "quick". bench, images and dist use the fully optimized profile "release",\nwhich takes longer to compile.\n'
 
-## Using it
+## Run
 
-run: ## the standalone broker on 127.0.0.1 with the embedded log; ARGS='...' for its flags
+run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' passes flags
 	@deploy/local/packages.sh build clients
 	@exec cargo run --profile quick --locked --bin tidemill-broker -- serve $(ARGS)
 
-demo: ## a local Kubernetes and Kafka, the operator, and three brokers (root)
+demo: ## Start a local Kubernetes cluster with Kafka, the operator and three brokers (root)
 	@deploy/local/demo.sh
 
-down: ## stops what demo, e2e or test left running, and removes its state (root)
+down: ## Stop the local cluster of demo, e2e, test or bench, and delete its state (root)
 	@deploy/local/cluster.sh down
 
-## Changing it
+## Develop
 
-fmt: ## formats the code
+fmt: ## Format the Rust code
 	cargo fmt --all
 
-check: ## format, lints, dependency rules, unit tests; no services
+check: ## Check formatting, lints and dependency rules, and run the unit tests; needs no services
 	@deploy/ci/steps.sh check
 
-unit: ## unit tests whose name contains T; P=core: only those of the crate tidemill-core
+unit: ## Run the unit tests whose name contains T; P=core selects the crate tidemill-core
 	cargo test --locked $(if $(P),-p tidemill-$(P),--workspace --exclude tidemill-e2e) -- $(T)
 
-e2e: ## the tests of e2e/tests/T.rs, with the services that they need; ARGS=name for one of them (mostly root)
+e2e: ## Run e2e/tests/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
-test: ## everything: check, then tests on a real Kafka and a real Kubernetes (root)
+test: ## Run check, then the end-to-end tests on real Kafka and Kubernetes (root)
 	@deploy/ci/steps.sh check services
 
-bench: ## the benchmarks; prints figures
+bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/packages.sh build mosquitto kafka
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
@@ -52,26 +52,26 @@ ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS)),all),)
 endif
 	eval "$$(deploy/local/cluster.sh env)" && cargo run --release --locked -p tidemill-e2e --bin bench -- $(ARGS)
 
-soak: ## the long forms of the crash, fault, race and fuzz tests; upgrades; the unit tests under CPU load (root)
+soak: ## Run the long crash, fault, race and fuzz tests, the upgrade tests, and the unit tests under CPU load (root)
 	@TIDEMILL_SOAK=1 deploy/ci/steps.sh services
 
-crds: ## writes the generated resource definitions again
+crds: ## Regenerate the CustomResourceDefinitions
 	TIDEMILL_UPDATE_GOLDEN=1 cargo test --locked -p tidemill-crds --test golden
 
-## Shipping it
+## Release
 
-images: ## the images of broker and operator as OCI archives (root)
+images: ## Build the broker and operator images as OCI archives (root)
 	@deploy/local/packages.sh build images
 	@deploy/images/build.sh all
 
-dist: ## what a release consists of, in dist/; TAG=... REGISTRY=... (images: root)
+dist: ## Build the release artifacts in dist/; accepts TAG=... and REGISTRY=... (the images need root)
 	@deploy/release/dist.sh "$(TAG)" "$(REGISTRY)"
 
-## Housekeeping
+## Maintenance
 
-tools: ## what the local cluster and the checks are made of: Kubernetes, Kafka, Helm, ...
+tools: ## Install the tools for the local cluster and the checks, such as Kubernetes, Kafka and Helm
 	@deploy/local/tools.sh all
 
-clean: ## removes compiled code and images, not the tools
+clean: ## Delete compiled code, dist/ and images; keep the tools
 	cargo clean
 	rm -rf dist "$(TIDEMILL_CACHE)/images"
