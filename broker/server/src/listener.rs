@@ -2,13 +2,15 @@
 //! the background threads, which read a PROXY header and shake hands for TLS and WebSocket.
 
 mod acceptor;
+mod http;
 pub mod proxy;
 mod tls;
 pub mod upgrade;
 
 pub use acceptor::Acceptor;
+pub use http::{Channel, HttpConnection, HttpHandler};
 
-use crate::connection::{Arrival, ConnectionLimiter, ConnectionThreads, serve};
+use crate::connection::{Arrival, ConnectionLimiter, ConnectionThreads, Services, serve};
 use futures::future::join_all;
 use std::io;
 use std::net::SocketAddr;
@@ -16,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config;
 use tidemill_runtime::background::Background;
+use tidemill_runtime::lifecycle::Phase;
 use tidemill_runtime::sockets;
-use tidemill_streams::http::StreamApi;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -45,10 +47,11 @@ pub struct Listener {
     acceptor: Arc<Acceptor>,
 }
 
-/// Where all listeners bring their clients.
+/// Passes the connections of all listeners to the connection threads.
 #[derive(Debug)]
 pub struct Dispatcher {
-    api: Arc<StreamApi>,
+    services: Arc<Services>,
+    http: Arc<dyn HttpHandler>,
     threads: Arc<ConnectionThreads>,
     limiter: Arc<ConnectionLimiter>,
     /// `None` if all listeners are plain.
@@ -62,19 +65,20 @@ impl Dispatcher {
     /// [`io::Error`] if the system provides no threads.
     pub fn new(
         listeners: &[Listener],
-        api: Arc<StreamApi>,
+        services: Arc<Services>,
+        http: Arc<dyn HttpHandler>,
         threads: Arc<ConnectionThreads>,
         limiter: Arc<ConnectionLimiter>,
-        stop: CancellationToken,
     ) -> io::Result<Arc<Self>> {
         let has_handshakes = listeners.iter().any(|listener| !listener.acceptor.is_plain());
         let handshakes =
             has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;
-        Ok(Arc::new(Self { api, threads, limiter, handshakes, stop }))
+        let stop = services.lifecycle.reached(Phase::Draining);
+        Ok(Arc::new(Self { services, http, threads, limiter, handshakes, stop }))
     }
 
     fn serve(&self, arrival: Box<Arrival>) {
-        self.threads.spawn(serve(Arc::clone(&self.api.services), arrival));
+        self.threads.spawn(serve(Arc::clone(&self.services), arrival));
     }
 
     async fn greet(self: Arc<Self>, acceptor: Arc<Acceptor>, arrival: Box<Arrival>) {
@@ -82,8 +86,8 @@ impl Dispatcher {
             if let Some(arrival) = acceptor.greet(arrival).await {
                 self.serve(arrival);
             }
-        } else if let Some(visit) = acceptor.accept_http(arrival).await {
-            self.threads.spawn(visit.serve(acceptor, Arc::clone(&self.api), self.stop.clone()));
+        } else if let Some(connection) = acceptor.accept_http(arrival).await {
+            self.threads.spawn(Arc::clone(&self.http).serve(connection, acceptor, self.stop.clone()));
         }
     }
 }

@@ -3,6 +3,7 @@
 
 mod countdown;
 mod delivered;
+mod internal;
 mod live;
 mod matches;
 mod probe;
@@ -10,6 +11,7 @@ mod publish;
 mod retained;
 mod routes;
 mod shared;
+mod sink;
 mod tables;
 mod unsettled;
 
@@ -19,6 +21,7 @@ pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;
 pub use retained::{RetainedPage, RetainedProgress, RetainedRequest};
 pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
+pub use sink::{Confirmation, Sink};
 pub use unsettled::Joined;
 
 use crate::mailbox::{LinkFlush, MailboxLimits};
@@ -59,8 +62,8 @@ pub struct Router {
     unsettled: Arc<Unsettled>,
     /// Not set if this broker does not retain messages.
     retained: OnceLock<Retained>,
-    /// Whether there has been a stream.
-    has_streams: AtomicBool,
+    /// Whether a sink was ever added.
+    has_sinks: AtomicBool,
 }
 
 /// The connection to the peers. A broker without peers does not have it, and does not track what it would announce.
@@ -98,7 +101,7 @@ impl Router {
             exactly_once: AtomicU64::new(0),
             unsettled: Arc::default(),
             retained: OnceLock::new(),
-            has_streams: AtomicBool::new(false),
+            has_sinks: AtomicBool::new(false),
         }
     }
 

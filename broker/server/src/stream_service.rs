@@ -1,14 +1,17 @@
-//! What HTTP and MQTT ask of a stream, and what they get.
+//! The interface between client connections and streams. The crate `tidemill-streams` implements it.
 
 use bytestring::ByteString;
+use futures::future::BoxFuture;
 use serde::Serialize;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::streams::Stream;
 use tidemill_core::message::Message;
-use tidemill_core::stream::receipt::Receipt;
+use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicFilter;
+use tokio_util::sync::CancellationToken;
 
 /// Most messages of one send.
 pub const SEND_MAX: usize = 1_000;
@@ -17,6 +20,42 @@ pub const RECEIVE_MAX: usize = 10_000;
 /// An answer takes no further message after so many bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The operations on streams that MQTT subscriptions need. Every future has its own timeout and may be dropped.
+pub trait StreamService: fmt::Debug + Send + Sync + 'static {
+    /// Whether any stream is defined.
+    fn has_streams(&self) -> bool;
+
+    fn definition(&self, name: &str) -> Option<Stream>;
+
+    /// Completes when the stream exists.
+    fn created(&self, name: String) -> BoxFuture<'static, ()>;
+
+    /// Whether storage format 2 is active.
+    fn is_v2(&self) -> bool;
+
+    /// Receives messages. `stop` ends the wait for new messages, but does not interrupt a delivery.
+    fn receive_until<'a>(
+        &'a self,
+        name: &'a str,
+        request: Receive,
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<Received, StreamError>>;
+
+    /// Stores acknowledgements. Returns the receipts that were ignored.
+    fn settle<'a>(
+        &'a self,
+        name: &'a str,
+        consumer: &'a str,
+        verdicts: Vec<(Receipt, Verdict)>,
+    ) -> BoxFuture<'a, Result<Vec<Receipt>, StreamError>>;
+
+    /// Makes all unacknowledged messages of a consumer available for redelivery.
+    fn reclaim<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>>;
+
+    /// Deletes a consumer if it exists.
+    fn forget<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>>;
+}
 
 /// Each text names the stream and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -36,7 +36,7 @@ pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
 }
 
 pub(super) fn streams(state: &AdminState) -> &Streams {
-    &state.parts.streams.services.streams
+    &state.parts.streams.streams
 }
 
 fn named<T>(names: Names<T>) -> Result<T, Failure> {

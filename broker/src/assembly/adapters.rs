@@ -1,7 +1,6 @@
 //! Connects the owner and the cluster, which do not know router and registry, to them.
 
 use super::gap_closer::GapCloser;
-use super::queues;
 use crate::assembly::DataPath;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -204,8 +203,7 @@ impl OwnerContext for BrokerContext {
         attempt: Option<IncomingPublish>,
     ) -> BoxFuture<'static, WillPublished> {
         let client_id = will.publisher.clone();
-        let published = queues::publish(
-            &self.data_path.router,
+        let published = self.data_path.router.publish_internal(
             &Arc::new(will),
             attempt.as_ref(),
             &mut RouteCache::new(Publisher::Other),

@@ -164,7 +164,7 @@ impl DataPath {
                 registry: Arc::clone(&self.registry),
 
                 owner: Arc::clone(&wiring.owner),
-                streams: Arc::clone(&self.streams),
+                streams: Arc::clone(&self.streams) as _,
                 gate: Arc::clone(&self.gate),
             },
         )

@@ -1,4 +1,4 @@
-//! The queue rules of the config, and how owners publish dead letters and wills.
+//! The queue rules of the config, and how owners publish dead letters.
 
 use crate::assembly::DataPath;
 use futures::FutureExt;
@@ -11,12 +11,9 @@ use tidemill_contract::config::{self, Sessions};
 use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy};
 use tidemill_core::queue::pace::TokenBucket;
-use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_owner::parts::QueueRules;
-use tidemill_server::mailbox::WriteBatch;
-use tidemill_server::router::{PublishDone, PublishEnd, Publisher, RouteCache, Router};
+use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
-use tokio::sync::oneshot;
 
 /// Builds the queue rules from the config. The broker's replay budget is full at `now_ms`.
 pub(super) fn rules(sessions: &Sessions, now_ms: u64) -> QueueRules {
@@ -55,23 +52,11 @@ impl RouterDeadLetters {
     }
 }
 
-/// Reports the outcome to the waiting publish, once.
-#[derive(Debug)]
-struct Told(Mutex<Option<oneshot::Sender<Result<(), AppendError>>>>);
-
-impl PublishEnd for Told {
-    fn ended(&self, outcome: Result<(), AppendError>) {
-        let told = self.0.lock().take();
-        // The receiver may have been dropped.
-        told.map(|told| told.send(outcome));
-    }
-}
-
 impl DeadLetters for RouterDeadLetters {
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), DeadLetterError>> {
-        let is_told = publish(&self.router, &message, None, &mut self.cache.lock());
+        let outcome = self.router.publish_internal(&message, None, &mut self.cache.lock());
         async move {
-            match is_told.await {
+            match outcome.await {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(AppendError::Refused { reason, .. })) => Err(DeadLetterError::Refused { reason }),
                 Ok(Err(AppendError::ProducerFailed { .. } | AppendError::Closed)) | Err(_) => {
@@ -81,19 +66,4 @@ impl DeadLetters for RouterDeadLetters {
         }
         .boxed()
     }
-}
-
-/// Publishes a message of an owner.
-pub(super) fn publish(
-    router: &Router,
-    message: &Arc<Message>,
-    attempt: Option<&IncomingPublish>,
-    cache: &mut RouteCache,
-) -> oneshot::Receiver<Result<(), AppendError>> {
-    let (told, is_told) = oneshot::channel();
-    let end: Arc<dyn PublishEnd> = Arc::new(Told(Mutex::new(Some(told))));
-    let mut batch = WriteBatch::begin(router.metrics());
-    router.publish(message, cache, PublishDone::Internal(&end, attempt), &mut batch);
-    batch.finish();
-    is_told
 }

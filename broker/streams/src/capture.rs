@@ -14,11 +14,8 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
 use tidemill_core::stream::rules::KeyRule;
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_server::mailbox::monotonic_us;
-use tidemill_server::router::countdown::Countdown;
-use tidemill_server::router::tables::Entry;
-use tidemill_server::router::{RouteCache, Router};
+use tidemill_server::router::{Confirmation, Publisher, Sink};
 use tidemill_store::{AppendError, Log, Sequence};
 
 /// QoS 0 waits for a log that is only slower than its publishers, and passes one that has committed nothing for so long.
@@ -67,39 +64,23 @@ struct CaptureStats {
     congested_us: AtomicU64,
 }
 
-impl Router {
-    /// Changes the filters of a stream. No message is missed that both `before` and `now` match.
-    pub fn set_captured(&self, capture: &Arc<Capture>, before: &[TopicFilter], now: &[TopicFilter]) {
-        self.has_streams.store(true, Ordering::Release);
-        for filter in now.iter().filter(|filter| !before.contains(filter)) {
-            self.tables.insert(filter, Entry::Stream(Arc::clone(capture)));
+impl Sink for Capture {
+    fn accept(&self, message: &Arc<Message>, unique_id: Option<u128>, confirmation: Confirmation) {
+        if message.qos == QoS::AtMostOnce && self.is_stalled() {
+            confirmation.confirm(Ok(()));
+            return self.stats.parts.not_captured.inc();
         }
-        for filter in before.iter().filter(|filter| !now.contains(filter)) {
-            self.tables.remove(filter, &Entry::Stream(Arc::clone(capture)));
-        }
+        let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
+        self.append(message, unique_id, move |outcome| confirmation.confirm(outcome.map(drop)));
     }
 
-    /// The streams that capture `topic`.
-    pub fn streams_of(&self, topic: &TopicName, cache: &mut RouteCache) -> Box<[Arc<Capture>]> {
-        cache.look_up(&self.tables, topic).streams.clone()
+    fn back_pressure(&self, qos: QoS) -> Option<BoxFuture<'static, ()>> {
+        if qos == QoS::AtMostOnce && self.is_stalled() { None } else { self.relief() }
     }
 
-    /// What a publish has to wait for, because a stream that captures it is full or congested.
-    pub fn stream_relief(
-        &self,
-        qos: QoS,
-        topic: impl FnOnce() -> Option<TopicName>,
-        cache: &mut RouteCache,
-    ) -> Option<BoxFuture<'static, ()>> {
-        if !self.has_streams.load(Ordering::Acquire) {
-            return None;
-        }
-        let matches = cache.look_up(&self.tables, &topic()?);
-        matches
-            .streams
-            .iter()
-            .filter(|stream| qos > QoS::AtMostOnce || !stream.is_stalled())
-            .find_map(|stream| stream.relief())
+    /// A send request appends to streams itself, because its response needs the offsets.
+    fn accepts_from(&self, publisher: Publisher) -> bool {
+        publisher != Publisher::Sender
     }
 }
 
@@ -144,25 +125,6 @@ impl Capture {
         };
         self.intake() == Intake::Full
             || (self.log.get().is_some_and(|log| log.is_congested()) && is_for_long())
-    }
-
-    /// Is one part of `countdown`.
-    pub(super) fn capture(
-        &self,
-        message: &Arc<Message>,
-        unique_id: Option<u128>,
-        countdown: Option<Arc<Countdown>>,
-    ) {
-        if message.qos == QoS::AtMostOnce && self.is_stalled() {
-            countdown.inspect(|countdown| countdown.release_elsewhere());
-            return self.stats.parts.not_captured.inc();
-        }
-        let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
-        self.append(message, unique_id, move |outcome| match (countdown, outcome) {
-            (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
-            (Some(countdown), Err(error)) => countdown.fail(&error),
-            (None, _) => {}
-        });
     }
 
     /// Returns the partition and the random part of the timestamp. `done` must not block; it gets no offset if the stream is

@@ -3,7 +3,7 @@
 mod ack;
 mod bodies;
 mod caller;
-pub mod connection;
+mod connection;
 mod failure;
 pub mod moment;
 mod receive;
@@ -12,6 +12,7 @@ mod send;
 pub use caller::Caller;
 pub use failure::{Failure, problem};
 
+use crate::service::Streams;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
@@ -39,6 +40,7 @@ const HEADERS: [(&str, &str); 6] = [
 #[derive(Debug)]
 pub struct StreamApi {
     pub services: Arc<Services>,
+    pub streams: Arc<Streams>,
     bodies: Bodies,
 }
 
@@ -79,8 +81,8 @@ impl Call {
 
 impl StreamApi {
     #[must_use]
-    pub fn new(services: Arc<Services>) -> Arc<Self> {
-        Arc::new(Self { services, bodies: Bodies::new() })
+    pub fn new(services: Arc<Services>, streams: Arc<Streams>) -> Arc<Self> {
+        Arc::new(Self { services, streams, bodies: Bodies::new() })
     }
 
     /// Carries out a call. If it is dropped, the call may or may not have had its effect.

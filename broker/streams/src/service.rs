@@ -14,6 +14,8 @@ pub use owners::Owners;
 use crate::owner::definition::Definitions;
 use crate::owner::monitor::Monitor;
 use catalog_file::CatalogFile;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use futures::future::join_all;
 use open_streams::OpenStreams;
 use peers::Peers;
@@ -31,6 +33,7 @@ use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::Router;
+use tidemill_server::stream_service::StreamService;
 use tidemill_server::stream_service::{Outgoing, Receive, Received, StreamError, StreamStatus};
 use tidemill_store::logs::Logs;
 use tokio::sync::watch;
@@ -113,12 +116,6 @@ impl Streams {
         self.open_streams.get(name).map(|stream| stream.made.definition.clone())
     }
 
-    /// Completes when there is such a stream.
-    pub fn made(&self, name: String) -> impl Future<Output = ()> + use<> {
-        let mut applied = self.open_streams.applied.subscribe();
-        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }
-    }
-
     pub async fn status(&self, name: &str) -> Result<StreamStatus, StreamError> {
         let asking = self.asking(name)?;
         let (made, partitions) = (&asking.stream.made, asking.partition_statuses().await);
@@ -196,16 +193,6 @@ impl Streams {
         self.asking(name)?.settle(consumer, verdicts).await
     }
 
-    /// All that the consumer has out is due at once.
-    pub async fn reclaim(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
-        self.asking(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await
-    }
-
-    /// Deletes the consumer, if it is there.
-    pub async fn forget(&self, name: &str, consumer: &str) -> Result<(), StreamError> {
-        self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await
-    }
-
     /// Whether the storage format V2 may be written and sent.
     #[must_use]
     pub fn is_v2(&self) -> bool {
@@ -265,6 +252,53 @@ impl Streams {
             .zip(self.owners.get())
             .ok_or_else(|| StreamError::Unknown { stream: name.to_owned() })?;
         Ok(Asking { stream, owners, parts: &self.open_streams.parts })
+    }
+}
+
+impl StreamService for Streams {
+    fn has_streams(&self) -> bool {
+        !self.open_streams.applied.borrow().streams.is_empty()
+    }
+
+    fn definition(&self, name: &str) -> Option<Stream> {
+        Self::definition(self, name)
+    }
+
+    fn created(&self, name: String) -> BoxFuture<'static, ()> {
+        let mut applied = self.open_streams.applied.subscribe();
+        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }.boxed()
+    }
+
+    fn is_v2(&self) -> bool {
+        Self::is_v2(self)
+    }
+
+    fn receive_until<'a>(
+        &'a self,
+        name: &'a str,
+        request: Receive,
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<Received, StreamError>> {
+        Self::receive_until(self, name, request, stop).boxed()
+    }
+
+    fn settle<'a>(
+        &'a self,
+        name: &'a str,
+        consumer: &'a str,
+        verdicts: Vec<(Receipt, Verdict)>,
+    ) -> BoxFuture<'a, Result<Vec<Receipt>, StreamError>> {
+        Self::settle(self, name, consumer, verdicts).boxed()
+    }
+
+    fn reclaim<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>> {
+        async move { self.asking(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await }
+            .boxed()
+    }
+
+    fn forget<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>> {
+        async move { self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await }
+            .boxed()
     }
 }
 

@@ -137,9 +137,7 @@ impl Connection {
     ) -> Option<Opening> {
         let mut entries =
             entries.filter(|entry| stream_of(entry.target.filter().as_str()).is_some()).peekable();
-        if entries.peek().is_none()
-            || self.feeds.count() == 0 && self.services.streams.definitions().is_empty()
-        {
+        if entries.peek().is_none() || self.feeds.count() == 0 && !self.services.streams.has_streams() {
             entries.for_each(|entry| self.await_stream(&entry.target));
             return None;
         }
@@ -175,7 +173,7 @@ impl Connection {
         let Some(name) = stream_of(target.filter().as_str()) else { return };
         let early = &mut self.feeds.0.get_or_insert_default().early;
         if early.len() < FEEDS_MAX {
-            early.insert(target.clone(), self.services.streams.made(name.to_owned()).boxed());
+            early.insert(target.clone(), self.services.streams.created(name.to_owned()));
         }
     }
 

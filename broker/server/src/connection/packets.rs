@@ -139,9 +139,11 @@ impl Connection {
             self.relief = Some(relief);
             return true;
         }
-        if let Some(relief) =
-            router.stream_relief(publish.qos, || self.inbound.resolve_topic(publish).ok(), &mut self.cache)
-        {
+        if let Some(relief) = router.sink_back_pressure(
+            publish.qos,
+            || self.inbound.resolve_topic(publish).ok(),
+            &mut self.cache,
+        ) {
             self.relief = Some(relief);
             return true;
         }

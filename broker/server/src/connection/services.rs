@@ -6,6 +6,7 @@ use crate::mailbox::{MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::router::Router;
+use crate::stream_service::StreamService;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,6 @@ use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::member::Member;
 use tidemill_core::session::streams::stream_of;
 use tidemill_core::topic::levels;
-use tidemill_streams::service::Streams;
 
 use tidemill_core::session::inbound::PayloadFormat;
 
@@ -36,7 +36,7 @@ pub struct Services {
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
     pub owner: OwnerHandle,
-    pub streams: Arc<Streams>,
+    pub streams: Arc<dyn StreamService>,
 
     pub mailboxes: Arc<MailboxContext>,
     pub metrics: Metrics,
@@ -73,7 +73,7 @@ pub struct ServiceParts {
     pub registry: Arc<Registry>,
 
     pub owner: Arc<dyn OwnerSide>,
-    pub streams: Arc<Streams>,
+    pub streams: Arc<dyn StreamService>,
     pub gate: Arc<AccessControl>,
 }
 

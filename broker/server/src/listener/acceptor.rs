@@ -1,5 +1,6 @@
 //! What comes before MQTT or HTTP at one listener: the PROXY header, the TLS handshake, the upgrade to WebSocket.
 
+use super::http::{Channel, HttpConnection};
 use super::proxy::{self, ProxyError};
 use super::tls::Tls;
 use super::upgrade::{Pages, Upgrade, UpgradeError};
@@ -14,10 +15,8 @@ use std::io;
 use std::net::{self, IpAddr, SocketAddr};
 use std::sync::Arc;
 use tidemill_contract::config::{self, Auth};
-use tidemill_streams::http::connection::HttpConnection;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 /// The first byte of a TLS handshake.
@@ -29,7 +28,7 @@ pub struct Acceptor {
     entrance: Arc<ListenerInfo>,
     tls: Option<Tls>,
     /// Its pages and proxies hold for the requests of an `http` listener, too.
-    pub(super) upgrade: Upgrade,
+    pub upgrade: Upgrade,
     metrics: Metrics,
 }
 
@@ -45,8 +44,6 @@ enum AcceptError {
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),
 }
-
-pub(super) type Channel = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 struct Accepted {
     socket: net::TcpStream,

@@ -1,6 +1,7 @@
 //! The receivers of a topic, and the cache that each publisher has of them.
 
 use super::shared::ShareGroup;
+use super::sink::Sink;
 use super::tables::{Entry, MatchVersion, Receiver, Tables};
 use crate::mailbox::Mailbox;
 use std::collections::{BTreeMap, HashMap};
@@ -10,7 +11,6 @@ use tidemill_core::member::MemberId;
 use tidemill_core::packet::QoS;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::topic::TopicName;
-use tidemill_streams::capture::Capture;
 
 /// Topics in one cache. When it is full, it is cleared.
 const CACHED_TOPICS_MAX: usize = 256;
@@ -45,7 +45,7 @@ pub(super) struct Matches {
     pub(super) peers: Vec<PeerTarget>,
     /// Partitions with interested queues, as bits.
     pub(super) durable: u64,
-    pub(super) streams: Box<[Arc<Capture>]>,
+    pub(super) sinks: Box<[Arc<dyn Sink>]>,
 }
 
 /// Who publishes.
@@ -70,7 +70,7 @@ impl Matches {
         let mut peers: BTreeMap<MemberId, LiveClass> = BTreeMap::new();
         let mut groups = Vec::new();
         let mut durable = 0;
-        let mut streams = Vec::new();
+        let mut sinks: Vec<Arc<dyn Sink>> = Vec::new();
         let version = tables.for_each_match(topic, |entry| match entry {
             Entry::Local(receiver) => gather(&mut local, receiver, publisher),
             Entry::Peer(route) => {
@@ -79,12 +79,12 @@ impl Matches {
             }
             Entry::Durable(partition) => durable |= 1_u64 << (partition.0 % 64),
             Entry::Shared(group) => groups.push(Arc::clone(group)),
-            Entry::Stream(capture) if streams.iter().any(|known| Arc::ptr_eq(known, capture)) => {}
-            Entry::Stream(capture) => streams.push(Arc::clone(capture)),
+            Entry::Sink(sink) if sinks.iter().any(|known| Arc::ptr_eq(known, &**sink)) => {}
+            Entry::Sink(sink) => sinks.push(Arc::clone(&**sink)),
         });
         let targets = local.into_values().map(Gathered::into_target).collect();
         let peers = peers.into_iter().map(|(member, class)| PeerTarget { member, class }).collect();
-        Self { version, targets, groups, peers, durable, streams: streams.into() }
+        Self { version, targets, groups, peers, durable, sinks: sinks.into() }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Publishes one message: matches its topic once, delivers it to local mailboxes and to one member of each shared
-//! subscription, forwards it once per peer, appends it once per partition and stream, and reports
+//! subscription, forwards it once per peer, appends it once per partition and sink, and reports
 //! when all of that is done.
 
 use super::countdown::{Countdown, PublishDone};
-use super::matches::Publisher;
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
 use super::shared::{GroupsOfPeers, past_queues};
+use super::sink::Confirmation;
 use super::unsettled::Joined;
 use super::{Router, partitions_of};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
@@ -160,8 +160,9 @@ impl Router {
             }
         };
         let peers = matches.peers_of(message.qos).count();
-        let streams = if cache.publisher == Publisher::Sender { &[] } else { &*matches.streams };
-        let appends = usize::try_from(durable.count_ones()).unwrap_or(0) + streams.len();
+        let publisher = cache.publisher;
+        let sinks = matches.sinks.iter().filter(|sink| sink.accepts_from(publisher));
+        let appends = usize::try_from(durable.count_ones()).unwrap_or(0) + sinks.clone().count();
         let (countdown, ticket) = match waiting {
             Waiting::Done(done) if peers + appends > 0 || done.is_internal() => {
                 (Countdown::begin(done, self), None)
@@ -176,8 +177,8 @@ impl Router {
             self.forward(publication, &matches, groups_of_peers, countdown.as_ref());
             self.links.get().inspect(|links| batch.add_links(&links.flush));
         }
-        for stream in streams {
-            stream.capture(message, stored.map(|stored| stored.unique_id), countdown.clone());
+        for sink in sinks {
+            sink.accept(message, stored.map(|stored| stored.unique_id), Confirmation(countdown.clone()));
         }
         if durable != 0 {
             let unique_id = stored

@@ -4,6 +4,7 @@
 //! number, so that a cached match knows when it is stale.
 
 use super::shared::ShareGroup;
+use super::sink::Sink;
 use crate::mailbox::Mailbox;
 use parking_lot::RwLock;
 use std::cmp::Ordering as Order;
@@ -17,7 +18,6 @@ use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_core::trie::FilterTrie;
-use tidemill_streams::capture::Capture;
 
 const SHARDS: usize = 64;
 
@@ -60,7 +60,8 @@ pub(super) enum Entry {
     Peer(Arc<PeerRoute>),
     Durable(Partition),
     Shared(Arc<ShareGroup>),
-    Stream(Arc<Capture>),
+    /// The outer `Arc` is a thin pointer, so this variant does not enlarge the entries of subscriptions.
+    Sink(Arc<Arc<dyn Sink>>),
 }
 
 impl Entry {
@@ -74,7 +75,7 @@ impl Entry {
             Self::Peer(route) => (1, 0, Some(route)),
             Self::Durable(partition) => (2, u64::from(partition.0), None),
             Self::Shared(group) => (3, u64::from(group.id().0), None),
-            Self::Stream(capture) => (4, Arc::as_ptr(capture).addr() as u64, None),
+            Self::Sink(sink) => (4, Arc::as_ptr(&**sink).addr() as u64, None),
         }
     }
 }

@@ -72,6 +72,6 @@ pub(super) async fn answer(
             format!("expected at most {RECEIVE_MAX} ids"),
         ));
     }
-    let ignored = api.services.streams.settle(stream, &consumer, verdicts).await?;
+    let ignored = api.streams.settle(stream, &consumer, verdicts).await?;
     Ok(Json(json!({"ignored": ignored.iter().map(Receipt::to_string).collect::<Vec<_>>()})).into_response())
 }

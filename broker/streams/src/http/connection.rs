@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -18,10 +19,9 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::network::names_this_machine;
-use tidemill_server::access::Certificate;
-use tidemill_server::connection::{ConnectionPermit, Origin, PendingLogin};
-use tidemill_server::listener::acceptor::{Acceptor, Channel};
+use tidemill_server::connection::{Origin, PendingLogin};
 use tidemill_server::listener::upgrade::Pages;
+use tidemill_server::listener::{Acceptor, Channel, HttpConnection, HttpHandler};
 use tidemill_server::metrics::shortened;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -41,15 +41,6 @@ const PREFLIGHT: [(&str, &str); 3] = [
     ("access-control-max-age", "600"),
 ];
 
-/// A client before its first byte of HTTP.
-pub(super) struct HttpConnection {
-    pub(super) channel: Channel,
-    pub(super) origin: Origin,
-    pub(super) certificate: Option<Certificate>,
-    pub(super) place: ConnectionPermit,
-    pub(super) wait: PendingLogin,
-}
-
 /// Answers the requests of one connection, one after the other.
 struct RequestHandler {
     acceptor: Arc<Acceptor>,
@@ -60,39 +51,52 @@ struct RequestHandler {
     wait: Option<PendingLogin>,
 }
 
-impl HttpConnection {
-    /// Runs on a connection thread. A request is dropped when its client leaves, so a receive that waits takes nothing then.
-    pub(super) async fn serve(self, acceptor: Arc<Acceptor>, api: Arc<StreamApi>, stop: CancellationToken) {
-        let Self { mut channel, origin, certificate, place: _until_closed, wait } = self;
-        if let Err(error) = move_here(&mut channel) {
-            return tracing::debug!(%error, "cannot register the socket on a connection thread");
-        }
-        let (asks, requests) = mpsc::channel(1);
-        let service = service_fn(|request: Request<Incoming>| {
-            let (answers, answer) = oneshot::channel();
-            let _ = asks.try_send((request.map(Body::new), answers));
-            let closing = |_| Failure::unavailable("the broker is closing this connection").into_response();
-            async move { Ok::<_, Infallible>(harden(answer.await.unwrap_or_else(closing))) }
-        });
-        // With `writev` an answer is not copied, and so counts until it is written.
-        let mut connection = http1::Builder::new()
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .writev(true)
-            .serve_connection(TokioIo::new(&mut channel), service);
-        let handler =
-            RequestHandler { acceptor, api, origin, login: Login::new(certificate), wait: Some(wait) };
-        tokio::select! {
-            biased;
-            _ = &mut connection => {}
-            _ = stop.run_until_cancelled(handler.run(requests)) => {
-                std::pin::Pin::new(&mut connection).graceful_shutdown();
-                let _ = timeout(CLOSE_WAIT, &mut connection).await;
-            }
-        }
-        drop(connection);
-        // Closing on a body that was not read would reset the connection, and the client might not see its refusal.
-        let _ = timeout(CLOSE_WAIT, tokio::io::copy(&mut channel, &mut tokio::io::sink())).await;
+impl HttpHandler for StreamApi {
+    fn serve(
+        self: Arc<Self>,
+        connection: HttpConnection,
+        acceptor: Arc<Acceptor>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(serve(connection, acceptor, self, stop))
     }
+}
+
+/// Runs on a connection thread. A request is dropped when its client leaves, so a receive that waits takes nothing then.
+async fn serve(
+    client: HttpConnection,
+    acceptor: Arc<Acceptor>,
+    api: Arc<StreamApi>,
+    stop: CancellationToken,
+) {
+    let HttpConnection { mut channel, origin, certificate, place: _until_closed, wait } = client;
+    if let Err(error) = move_here(&mut channel) {
+        return tracing::debug!(%error, "cannot register the socket on a connection thread");
+    }
+    let (asks, requests) = mpsc::channel(1);
+    let service = service_fn(|request: Request<Incoming>| {
+        let (answers, answer) = oneshot::channel();
+        let _ = asks.try_send((request.map(Body::new), answers));
+        let closing = |_| Failure::unavailable("the broker is closing this connection").into_response();
+        async move { Ok::<_, Infallible>(harden(answer.await.unwrap_or_else(closing))) }
+    });
+    // With `writev` an answer is not copied, and so counts until it is written.
+    let mut connection = http1::Builder::new()
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .writev(true)
+        .serve_connection(TokioIo::new(&mut channel), service);
+    let handler = RequestHandler { acceptor, api, origin, login: Login::new(certificate), wait: Some(wait) };
+    tokio::select! {
+        biased;
+        _ = &mut connection => {}
+        _ = stop.run_until_cancelled(handler.run(requests)) => {
+            std::pin::Pin::new(&mut connection).graceful_shutdown();
+            let _ = timeout(CLOSE_WAIT, &mut connection).await;
+        }
+    }
+    drop(connection);
+    // Closing on a body that was not read would reset the connection, and the client might not see its refusal.
+    let _ = timeout(CLOSE_WAIT, tokio::io::copy(&mut channel, &mut tokio::io::sink())).await;
 }
 
 /// Moves the socket to the reactor of this thread. It cannot be taken out of TLS and put back, so a duplicate replaces it.

@@ -57,7 +57,7 @@ async fn fetch<'a>(
     stream: &str,
     receive: Receive,
 ) -> Result<(Received, Option<SemaphorePermit<'a>>), Failure> {
-    let (streams, at_once) = (&api.services.streams, CancellationToken::new());
+    let (streams, at_once) = (&api.streams, CancellationToken::new());
     at_once.cancel();
     let (bytes_max, share) = api.bodies.share_of_reads();
     let there = streams.receive_until(stream, Receive { bytes_max, ..receive.clone() }, &at_once).await?;

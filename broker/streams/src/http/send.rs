@@ -104,7 +104,7 @@ pub(super) async fn answer(
     }
     caller.check_rate(services, messages.len(), messages.iter().map(|one| one.message.bytes()).sum())?;
 
-    let Some(timestamps) = services.streams.send(stream, messages).await? else {
+    let Some(timestamps) = api.streams.send(stream, messages).await? else {
         return Ok((StatusCode::ACCEPTED, Json(json!({}))).into_response());
     };
     let texts = timestamps.iter().map(ToString::to_string);

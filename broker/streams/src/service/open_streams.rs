@@ -84,7 +84,7 @@ impl OpenStreams {
         let gone: Vec<_> = self.open.write().extract_if(.., |_, stream| !is_kept(&stream.id)).collect();
         for (name, stream) in gone {
             stream.capture.set_intake(Intake::Deleted);
-            self.parts.router.set_captured(&stream.capture, &stream.filters, &[]);
+            self.parts.router.set_sink_filters(Arc::clone(&stream.capture) as _, &stream.filters, &[]);
             self.parts.monitor.hide(&name);
             tracing::info!(stream = name, "stopped serving stream");
         }
@@ -120,8 +120,8 @@ impl OpenStreams {
         });
         if has_changed {
             log.inspect(|log| self.define(made, Stage::Served(Arc::clone(log))));
-            self.parts.router.set_captured(
-                &stream.capture,
+            self.parts.router.set_sink_filters(
+                Arc::clone(&stream.capture) as _,
                 before.as_ref().map_or(&[], |before| &before.filters),
                 &stream.filters,
             );

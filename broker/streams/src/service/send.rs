@@ -1,6 +1,7 @@
 //! One send: appends, publishes to subscribers, and asks the owners for the timestamps.
 
 use super::stream::Asking;
+use crate::capture::Capture;
 use crate::capture::{Intake, UniqueId};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -101,7 +102,7 @@ fn relief(
                 asking.stream.made.definition.filters.join(", ")
             )));
         }
-        let streams = router.streams_of(topic, cache);
+        let streams = router.sinks_of::<Capture>(topic, cache);
         if let Some(full) = streams.iter().find(|stream| stream.intake() == Intake::Full) {
             let reason =
                 "the stream is full or its log is unusable; see the stream status for the cause".into();
@@ -146,8 +147,10 @@ fn publish(
     }
     let (end, mut writes) = (Arc::clone(batch) as Arc<dyn PublishEnd>, WriteBatch::begin(router.metrics()));
     for Outgoing { message, unique_id } in messages {
-        for other in
-            router.streams_of(&message.topic, cache).iter().filter(|stream| !Arc::ptr_eq(stream, own))
+        for other in router
+            .sinks_of::<Capture>(&message.topic, cache)
+            .iter()
+            .filter(|stream| !Arc::ptr_eq(stream, own))
         {
             batch.state.lock().remaining += 1;
             let end = Arc::clone(&end);

@@ -15,6 +15,7 @@ use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_server::stream_service::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
 use tidemill_store::logs::StreamName;
+use tidemill_streams::capture::Capture;
 use tidemill_streams::capture::Intake;
 use tidemill_streams::service::Streams;
 
@@ -349,7 +350,7 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
     let troubles = &cluster.nodes[1].running.data_path().troubles;
     until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("truncated"))).await;
     let (router, topic) = (&cluster.nodes[0].running.data_path().router, TopicName::parse("t").unwrap());
-    let intake = || router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
+    let intake = || router.sinks_of::<Capture>(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
     until(|| intake() == Intake::Full).await;
     assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept"]);
 
@@ -373,7 +374,7 @@ async fn a_log_that_is_truncated_twice_while_it_is_read_continues_each_time() {
     let (streams, troubles) = (of(&cluster.nodes[1].running), &cluster.nodes[1].running.data_path().troubles);
     let log = cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
     let (router, topic) = (&cluster.nodes[1].running.data_path().router, TopicName::parse("t").unwrap());
-    let intake = || router.streams_of(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
+    let intake = || router.sinks_of::<Capture>(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
     give_all(&cluster, 1).await;
     let sent = send(streams, (0..4).map(|number| outgoing("t", number)).collect()).await;
 

@@ -15,6 +15,7 @@ use tidemill_core::session::streams::{
 };
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 /// How long a session has a message. It is extended while the client is connected: nobody else could take it.
 pub(super) const SESSION_LEASE_MS: u64 = 60_000;
@@ -116,7 +117,8 @@ impl Source {
         let start = self.target.start.as_deref().unwrap_or("latest");
         let last = unix_time(start).unwrap_or_else(|| start.to_owned());
         let request = Receive { wait: Duration::ZERO, ..self.build_receive(Some(last), 0) };
-        patiently(|| self.services.streams.receive(&self.target.stream, request.clone())).await
+        let never = CancellationToken::new();
+        patiently(|| self.services.streams.receive_until(&self.target.stream, request.clone(), &never)).await
     }
 
     pub(super) fn build_receive(&self, last: Option<String>, max: usize) -> Receive {
@@ -151,7 +153,7 @@ async fn patiently<T, F: Future<Output = Result<T, StreamError>>>(
 ) -> Result<T, StreamError> {
     let deadline = Instant::now() + SUBSCRIBE_WAIT;
     loop {
-        match Box::pin(call()).await {
+        match call().await {
             Err(StreamError::Unavailable { .. }) if Instant::now() < deadline => sleep(PAUSE).await,
             outcome => return outcome,
         }

@@ -1,0 +1,81 @@
+//! Sinks receive the messages of topic filters without being MQTT subscribers. A stream is a sink.
+
+use super::countdown::Countdown;
+use super::tables::Entry;
+use super::{Publisher, RouteCache, Router};
+use futures::future::BoxFuture;
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tidemill_core::message::Message;
+use tidemill_core::packet::QoS;
+use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_store::AppendError;
+
+/// A destination that takes part in the acknowledgement of a publish. The router calls it on the publish path, so no
+/// method may block.
+pub trait Sink: Any + fmt::Debug + Send + Sync {
+    /// Accepts a message, and calls [`Confirmation::confirm`] when it is stored or has failed. All attempts of one QoS 2
+    /// publish have the same `unique_id`.
+    fn accept(&self, message: &Arc<Message>, unique_id: Option<u128>, confirmation: Confirmation);
+
+    /// Applies back-pressure. `None` if the sink accepts a message at `qos` now. Otherwise the publisher waits for the
+    /// future and asks again.
+    fn back_pressure(&self, qos: QoS) -> Option<BoxFuture<'static, ()>>;
+
+    /// Whether the router passes the messages of `publisher` to this sink.
+    fn accepts_from(&self, _publisher: Publisher) -> bool {
+        true
+    }
+}
+
+/// Delays the acknowledgement of a publish until one sink has confirmed it.
+#[must_use = "the publisher is not acknowledged until this is confirmed"]
+pub struct Confirmation(pub(super) Option<Arc<Countdown>>);
+
+impl Confirmation {
+    /// Reports the outcome. After an error the publisher is disconnected without an acknowledgement.
+    pub fn confirm(self, outcome: Result<(), AppendError>) {
+        match (self.0, outcome) {
+            (Some(countdown), Ok(())) => countdown.release_elsewhere(),
+            (Some(countdown), Err(error)) => countdown.fail(&error),
+            (None, _) => {}
+        }
+    }
+}
+
+impl Router {
+    /// Changes the filters of a sink. The sink misses no message that both `before` and `now` match.
+    pub fn set_sink_filters(&self, sink: Arc<dyn Sink>, before: &[TopicFilter], now: &[TopicFilter]) {
+        self.has_sinks.store(true, Ordering::Release);
+        let entry = Entry::Sink(Arc::new(sink));
+        for filter in now.iter().filter(|filter| !before.contains(filter)) {
+            self.tables.insert(filter, entry.clone());
+        }
+        for filter in before.iter().filter(|filter| !now.contains(filter)) {
+            self.tables.remove(filter, &entry);
+        }
+    }
+
+    /// The sinks of type `S` that have a filter for `topic`.
+    pub fn sinks_of<S: Sink>(&self, topic: &TopicName, cache: &mut RouteCache) -> Vec<Arc<S>> {
+        let matches = cache.look_up(&self.tables, topic);
+        let downcast =
+            |sink: &Arc<dyn Sink>| Arc::downcast(Arc::clone(sink) as Arc<dyn Any + Send + Sync>).ok();
+        matches.sinks.iter().filter_map(downcast).collect()
+    }
+
+    /// The back-pressure of the sinks of a topic. See [`Sink::back_pressure`].
+    pub fn sink_back_pressure(
+        &self,
+        qos: QoS,
+        topic: impl FnOnce() -> Option<TopicName>,
+        cache: &mut RouteCache,
+    ) -> Option<BoxFuture<'static, ()>> {
+        if !self.has_sinks.load(Ordering::Acquire) {
+            return None;
+        }
+        cache.look_up(&self.tables, &topic()?).sinks.iter().find_map(|sink| sink.back_pressure(qos))
+    }
+}
