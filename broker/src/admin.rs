@@ -45,6 +45,7 @@ use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
 use tidemill_runtime::format::FormatGate;
+use tidemill_runtime::lifecycle::{Lifecycle, Phase};
 use tidemill_runtime::sockets;
 use tidemill_server::metrics::Metrics;
 use tidemill_server::router::{Router, RouterProbe};
@@ -85,14 +86,9 @@ pub type ListTroubles = dyn Fn() -> Vec<Trouble> + Send + Sync;
 /// Whether a link to a member is up.
 pub type IsReachable = dyn Fn(&Member) -> bool + Send + Sync;
 
-/// The parts of the broker that the admin port reports on.
-pub struct AdminParts {
-    pub partitioning: Partitioning,
-    pub validity: Arc<Validity>,
-    pub format: FormatGate,
-    /// Readiness asks it whether the routes of all partitions are known.
-    pub router: Arc<Router>,
-    pub metrics: Metrics,
+/// Where the admin API gets its information about the cluster.
+#[derive(Clone)]
+pub struct ClusterSources {
     pub view: watch::Receiver<Arc<ClusterView>>,
     /// What else readiness waits for; called for each request.
     pub waiting_for: Arc<WaitingFor>,
@@ -103,6 +99,18 @@ pub struct AdminParts {
     pub sessions: Arc<dyn SessionDirectory>,
     pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
+}
+
+/// The parts of the broker that the admin port reports on.
+pub struct AdminParts {
+    pub partitioning: Partitioning,
+    pub validity: Arc<Validity>,
+    pub format: FormatGate,
+    /// Readiness asks it whether the routes of all partitions are known.
+    pub router: Arc<Router>,
+    pub metrics: Metrics,
+    pub lifecycle: Lifecycle,
+    pub cluster: ClusterSources,
     pub streams: Arc<StreamApi>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
@@ -242,7 +250,7 @@ async fn metrics(State(state): State<Arc<AdminState>>) -> Response {
 }
 
 async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
-    let view = state.parts.view.borrow().clone();
+    let view = state.parts.cluster.view.borrow().clone();
     let waiting_for = state.waiting_for();
     Json(BrokerStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -255,10 +263,10 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
         members: view
             .members
             .values()
-            .map(|info| member_status(info, &view, &*state.parts.is_reachable))
+            .map(|info| member_status(info, &view, &*state.parts.cluster.is_reachable))
             .collect(),
         connections: state.parts.metrics.connections(),
-        troubles: (state.parts.troubles)(),
+        troubles: (state.parts.cluster.troubles)(),
         storage_format: Some(state.parts.format.status()),
     })
 }
@@ -275,12 +283,17 @@ async fn wrong_method(request: axum::extract::Request) -> Response {
 
 impl AdminState {
     fn waiting_for(&self) -> Vec<String> {
-        let mut waiting_for = (self.parts.waiting_for)();
+        let mut waiting_for = (self.parts.cluster.waiting_for)();
+        match self.parts.lifecycle.phase() {
+            Phase::Starting => waiting_for.push("listeners".to_owned()),
+            Phase::Serving => {}
+            Phase::Draining | Phase::Stopping => waiting_for.push("the shutdown to finish".to_owned()),
+        }
         if !self.parts.validity.is_valid() {
             waiting_for.push("membership".to_owned());
         }
         let unknown = self.parts.router.unknown_partitions();
-        let troubles = (self.parts.troubles)();
+        let troubles = (self.parts.cluster.troubles)();
         if self.retained.lasts(self.parts.router.has_loaded_retained(), &troubles) {
             waiting_for.push("retained messages".to_owned());
         }

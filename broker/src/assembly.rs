@@ -1,6 +1,6 @@
-//! Builds the broker that the config describes: which log, which coordination, with peers or alone. The order is `data
-//! directory -> log and state -> membership -> data path -> owner, peers`; clients are served once all of it is
-//! running.
+//! Builds the broker that the config describes. This is the only place that connects its parts.
+//!
+//! The order is: data directory, store, membership, data path, owners and peers, admin port, listeners.
 
 mod absent_owners;
 mod adapters;
@@ -16,13 +16,29 @@ mod running;
 pub mod storage;
 mod watermark;
 
-use crate::assembly::{DataPath, Foundation, PeerWiring, Running, StartError, Wiring, running};
+pub use data_path::{DataPath, Foundation, PeerWiring, Wiring};
+pub use running::Running;
+
+use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, Token};
 use crate::config_file::Environment;
+use futures::FutureExt;
+use std::io;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster_api::{Coordination, LocalParts};
+use tidemill_contract::config::ConfigError;
 use tidemill_owner::stream_state::Home;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
+use tidemill_runtime::lifecycle::Phase;
+use tidemill_server::access::AccessControl;
+use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
+use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
+use tidemill_server::metrics::Metrics;
+use tidemill_server::reload::{FileError, Reloads};
+use tidemill_server::router::Router;
+use tidemill_server::sys::SysPublisher;
+use tidemill_store::retained::LoadError;
+use tidemill_streams::http::StreamApi;
 use tidemill_streams::owner::StreamOwner;
 use tidemill_streams::service::{Owners, Streams};
 
@@ -69,6 +85,33 @@ pub enum AssemblyError {
     Start(#[from] StartError),
 }
 
+/// A part of the broker cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The config contradicts itself.
+    #[error("config is not valid")]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// Certificates, users or rules cannot be used.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The stored retained messages cannot be read.
+    #[error(transparent)]
+    Retained(#[from] LoadError),
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    /// The system provides no threads, or no random bytes.
+    #[error("cannot start threads or read the system random number generator")]
+    Threads(#[source] io::Error),
+    /// A metric is registered twice, which is a bug.
+    #[error("cannot register metrics")]
+    Metrics(#[from] prometheus::Error),
+}
+
+/// Shared subscriptions notice the end of a member's session at most this much later.
+const SHARED_SWEEP_EVERY: Duration = Duration::from_secs(1);
+
 /// Starts the broker of `config`. Completes when it listens; with leases that is after it has joined.
 ///
 /// # Errors
@@ -102,8 +145,77 @@ pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Resu
         retained: Some(storage.retained.clone()),
     };
     let running =
-        app::start(config, foundation, |data_path| wire(config, data_path, storage, joined)).await?;
+        start_with(config, foundation, |data_path| wire(config, data_path, storage, joined)).await?;
     Ok(running)
+}
+
+/// Starts a broker on `foundation`: `wire` builds its owner and its peers around the router and the registry.
+///
+/// # Errors
+///
+/// [`StartError`] says what to change; nothing is left running.
+pub async fn start_with(
+    config: &Config,
+    foundation: Foundation,
+    wire: impl FnOnce(&DataPath) -> Result<Wiring, StartError>,
+) -> Result<Running, StartError> {
+    config.check()?;
+    let (logs, retained) = (Arc::clone(&foundation.logs), foundation.retained.clone());
+    let data_path = DataPath::new(config, foundation)?;
+    let listeners = bind_listeners(config, &data_path).await?;
+    data_path.prepare(config, retained).await?;
+    let wiring = wire(&data_path)?;
+    let services = data_path.connect(config, &wiring);
+    let count = config.threads.map_or_else(default_count, usize::from);
+    let threads = Arc::new(ConnectionThreads::start(count, &services).map_err(StartError::Threads)?);
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn({
+        let (threads, services) = (Arc::clone(&threads), Arc::clone(&services));
+        async move { threads.time_sweeps(&services).await }
+    });
+    let api = StreamApi::new(Arc::clone(&services), Arc::clone(&data_path.streams));
+    let admin = Admin::bind(config, admin_parts(config, &data_path, &wiring, &threads, &api)?).await?;
+    let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
+    tasks.spawn(admin.serve());
+    tasks.spawn(Arc::clone(&data_path.reloads).run());
+    tasks.spawn(Arc::clone(&data_path.gate).run());
+    tasks.spawn(watch_stream_access(&data_path, config));
+    tasks.spawn(watermark::watch(Arc::clone(&services), Arc::clone(&data_path.troubles)));
+    let following =
+        Arc::clone(&data_path.router).follow_retained(wiring.admin.view, Arc::clone(&data_path.validity));
+    // By a clock that is ahead, the copy would leave out messages as expired.
+    tasks.spawn(wiring.knows_time.then(|()| following));
+    tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
+    if config.mqtt.sys_interval_secs > 0 {
+        let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
+        tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, wiring.peer_figures).run());
+    }
+    let connections = ConnectionLimiter::new(
+        Arc::clone(&services),
+        descriptors::make_room_for_clients(config.limits.connections),
+    );
+    let dispatcher =
+        Dispatcher::new(&listeners, services, api, Arc::clone(&threads), Arc::clone(&connections));
+    let dispatcher = dispatcher.map_err(StartError::Threads)?;
+    let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
+    for listener in listeners {
+        tasks.spawn(listener.accept(Arc::clone(&dispatcher)));
+    }
+    data_path.lifecycle.advance(Phase::Serving);
+    tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
+    Ok(Running {
+        logs,
+        data_path,
+        threads,
+        addresses,
+        admin_address,
+        admin_tls_address,
+        connections,
+        tasks,
+        leave: wiring.leave,
+        failed: wiring.failed,
+    })
 }
 
 /// Builds the owner and the peers around the data path, and starts them.
@@ -153,7 +265,7 @@ fn wire(
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
     counts::register(registry, &node)?;
 
-    let stop = CancellationToken::new();
+    let stop = data_path.lifecycle.reached(Phase::Stopping);
     if let Some(commands) = coordination.take_group_commands() {
         tasks.spawn(Arc::clone(&owner).run(commands));
     }
@@ -173,16 +285,18 @@ fn wire(
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
-        view,
-        waiting_for,
-        sessions: Arc::clone(&survey) as _,
-        groups: Arc::clone(&survey) as _,
+        admin: ClusterSources {
+            view,
+            waiting_for,
+            is_reachable: Arc::new(move |member| links.to(member).is_some()),
+            troubles: Arc::new(move || troubles.borrow().clone()),
+            sessions: Arc::clone(&survey) as _,
+            groups: Arc::clone(&survey) as _,
+            partitions: Arc::new(OwnedPartitions(owner)),
+        },
         peer_figures: has_peers.then_some(survey),
-        partitions: Arc::new(OwnedPartitions(owner)),
-        is_reachable: Arc::new(move |member| links.to(member).is_some()),
-        troubles: Arc::new(move || troubles.borrow().clone()),
         knows_time: node.clocks().known(&coordination.view().borrow()),
-        leave: Box::pin(leave(Arc::clone(&coordination), stop)),
+        leave: Box::pin(leave(Arc::clone(&coordination))),
         failed: failed(coordination, tasks, directory),
     })
 }
@@ -263,9 +377,9 @@ fn waiting_for(
     })
 }
 
-async fn leave(coordination: Arc<dyn Coordination>, stop: CancellationToken) {
+/// `Coordination::leave` may start to leave when it is called, so the call waits for the shutdown.
+async fn leave(coordination: Arc<dyn Coordination>) {
     coordination.leave().await;
-    stop.cancel();
 }
 
 /// Completes when the process must exit. A task that panicked takes the process with it; one that ended while the
@@ -287,5 +401,76 @@ fn failed(
                 Err(error) => format!("a cluster task failed: {error}"),
             },
         }
+    })
+}
+
+/// Reads the certificates, users and rules that the config names, as a start would.
+///
+/// # Errors
+///
+/// [`StartError::File`] for the first that cannot be used.
+pub fn check_files(config: &Config) -> Result<(), StartError> {
+    let metrics = Metrics::new()?;
+    let reloads = Reloads::new(metrics.clone(), Arc::default());
+    AccessControl::open(config, &reloads, &metrics)?;
+    Token::open(&config.admin, &reloads)?;
+    tidemill_streams::service::Streams::check(config, &reloads)?;
+    Ok(config
+        .listeners
+        .0
+        .iter()
+        .try_for_each(|one| Acceptor::open(one, &config.auth, &reloads, &metrics).map(drop))?)
+}
+
+async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    for listener in config.listeners.0.iter().filter(|listener| !config.displaces(listener)) {
+        let acceptor = Acceptor::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
+        match Listener::bind(listener, acceptor).await {
+            Err(error) if listener.is_optional() && !listeners.is_empty() => {
+                tracing::warn!(%error, cause = %error.source, "cannot bind a default listener; skipping it")
+            }
+            bound => listeners.push(bound?),
+        }
+    }
+    Ok(listeners)
+}
+
+fn admin_parts(
+    config: &Config,
+    data_path: &DataPath,
+    wiring: &Wiring,
+    threads: &ConnectionThreads,
+    api: &Arc<StreamApi>,
+) -> Result<AdminParts, FileError> {
+    Ok(AdminParts {
+        partitioning: data_path.partitioning,
+        validity: Arc::clone(&data_path.validity),
+        format: data_path.format.clone(),
+        router: Arc::clone(&data_path.router),
+        metrics: data_path.metrics.clone(),
+        lifecycle: data_path.lifecycle.clone(),
+        cluster: wiring.admin.clone(),
+        streams: Arc::clone(api),
+        threads: threads.handles().to_vec(),
+        token: Token::open(&config.admin, &data_path.reloads)?,
+    })
+}
+
+/// Removes expired sessions from shared subscriptions, and delivers what waits for their members. Runs until it is
+/// dropped.
+async fn sweep_shared(router: Arc<Router>) {
+    let mut every = tidemill_runtime::tick::every(SHARED_SWEEP_EVERY);
+    loop {
+        every.tick().await;
+        router.sweep_shared();
+    }
+}
+
+/// The streams of the config file were checked when the ACL was read.
+fn watch_stream_access(data_path: &DataPath, config: &Config) -> impl Future<Output = ()> + use<> {
+    let (streams, checked) = (Arc::clone(&data_path.streams), config.streams.clone());
+    Arc::clone(&data_path.gate).watch_streams(move || {
+        streams.definitions().into_iter().filter(|stream| !checked.contains(stream)).collect()
     })
 }

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
 use tidemill_broker::assembly;
-use tidemill_broker::assembly::running;
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_contract::config::{Config, Coordination};
@@ -162,7 +161,7 @@ fn end_process_on_panic() {
 
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     log_warnings();
-    app::check_files(&config_file::load(Some(file), &Overrides::default(), &Environment::read())?)?;
+    assembly::check_files(&config_file::load(Some(file), &Overrides::default(), &Environment::read())?)?;
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 

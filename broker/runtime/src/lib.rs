@@ -6,6 +6,7 @@ pub mod clock;
 pub mod data_directory;
 pub mod format;
 pub mod health;
+pub mod lifecycle;
 pub mod random;
 pub mod sockets;
 pub mod tick;

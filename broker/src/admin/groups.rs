@@ -30,7 +30,7 @@ async fn list(
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Json<GroupPage>, Refusal> {
     let span = Span::parse(query)?;
-    let mut groups = state.parts.groups.list(span.clone()).await?;
+    let mut groups = state.parts.cluster.groups.list(span.clone()).await?;
     let next = span.end_page(&mut groups, |group| &group.name);
     Ok(Json(GroupPage { groups, next }))
 }
@@ -43,5 +43,5 @@ async fn show(
     let Some(target) = SharedFilter::parse(&name.as_str().into()) else {
         return Err(Refusal::BadRequest(format!("{name:?} is not of the form $share/<ShareName>/<filter>")));
     };
-    state.parts.groups.show(target).await.map(Json)
+    state.parts.cluster.groups.show(target).await.map(Json)
 }

@@ -60,7 +60,7 @@ pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
 }
 
 async fn refused(State(state): State<Arc<AdminState>>) -> Json<RefusedPartitions> {
-    let mut refused = state.parts.partitions.refused().await;
+    let mut refused = state.parts.cluster.partitions.refused().await;
     let of_stream =
         |(home, reason): (Partition, _)| RefusedPartition { partition: home.0, reason, accepted: false };
     refused.partitions.extend(streams(&state).log_losses().into_iter().map(of_stream));
@@ -76,7 +76,7 @@ async fn accept_loss(
     let partition = parts.partitioning.partitions().find(|partition| partition.0 == number);
     let partition =
         partition.ok_or_else(|| Refusal::NoPartition(format!("partition {number} does not exist")))?;
-    if let Some(owner) = owner_elsewhere(parts.partitioning, &parts.view.borrow(), partition) {
+    if let Some(owner) = owner_elsewhere(parts.partitioning, &parts.cluster.view.borrow(), partition) {
         return Err(Refusal::Elsewhere(format!(
             "partition {number} is served by broker {owner}; send the request to that broker"
         )));
@@ -85,7 +85,7 @@ async fn accept_loss(
 }
 
 async fn accept_all_losses(State(state): State<Arc<AdminState>>) -> Result<StatusCode, Refusal> {
-    let (partitioning, view) = (state.parts.partitioning, &state.parts.view);
+    let (partitioning, view) = (state.parts.partitioning, &state.parts.cluster.view);
     let is_own = |partition: &Partition| owner_elsewhere(partitioning, &view.borrow(), *partition).is_none();
     let own = partitioning.partitions().filter(is_own);
     let answers = join_all(own.map(|partition| accept(&state, partition))).await;
@@ -94,7 +94,7 @@ async fn accept_all_losses(State(state): State<Arc<AdminState>>) -> Result<Statu
 }
 
 async fn accept(state: &AdminState, partition: Partition) -> Result<StatusCode, Refusal> {
-    let of_sessions = state.parts.partitions.accept_loss(partition).await.map_err(Refusal::Loss)?;
+    let of_sessions = state.parts.cluster.partitions.accept_loss(partition).await.map_err(Refusal::Loss)?;
     let impossible = |reason| Refusal::Loss(AcceptLossError::Impossible { partition: partition.0, reason });
     let of_streams = streams(state).accept_log_losses(partition).await.map_err(impossible)?;
     match if of_streams { LossAccepted::Begun } else { of_sessions } {

@@ -36,7 +36,7 @@ async fn list(
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Json<SessionPage>, Refusal> {
     let span = Span::parse(query)?;
-    let mut sessions = state.parts.sessions.list(span.clone()).await?;
+    let mut sessions = state.parts.cluster.sessions.list(span.clone()).await?;
     let next = span.end_page(&mut sessions, |session| &session.client_id);
     Ok(Json(SessionPage { sessions, next }))
 }
@@ -46,7 +46,7 @@ async fn show(
     client_id: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Session>, Refusal> {
     let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    state.parts.sessions.show(client_id).await.map(Json)
+    state.parts.cluster.sessions.show(client_id).await.map(Json)
 }
 
 async fn end(
@@ -54,7 +54,7 @@ async fn end(
     client_id: Result<Path<String>, PathRejection>,
 ) -> Result<StatusCode, Refusal> {
     let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    state.parts.sessions.end(client_id.clone()).await?;
+    state.parts.cluster.sessions.end(client_id.clone()).await?;
     tracing::info!(%client_id, "session deleted by an administrator");
     Ok(StatusCode::NO_CONTENT)
 }

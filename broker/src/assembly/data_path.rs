@@ -1,19 +1,17 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
 use super::StartError;
-use crate::admin::groups::GroupDirectory;
-use crate::admin::partitions::PartitionDirectory;
-use crate::admin::sessions::SessionDirectory;
-use crate::admin::{IsReachable, ListTroubles, WaitingFor};
+use crate::admin::ClusterSources;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
 use tidemill_cluster_api::OwnerSide;
-use tidemill_cluster_api::{ClusterView, Forwarder, RouteExchange, Validity};
+use tidemill_cluster_api::{Forwarder, RouteExchange, Validity};
 use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::Troubles;
+use tidemill_runtime::lifecycle::Lifecycle;
 use tidemill_server::access::AccessControl;
 use tidemill_server::connection::{ServiceParts, Services};
 use tidemill_server::metrics::Metrics;
@@ -28,7 +26,6 @@ use tidemill_streams::owner::monitor::Monitor;
 use tidemill_streams::service::{StreamParts, Streams};
 
 use tidemill_core::partition::Partitioning;
-use tokio::sync::watch;
 
 /// What a broker is built on.
 #[derive(Clone)]
@@ -48,6 +45,7 @@ pub struct Foundation {
 /// The parts that owner and peers work with.
 #[derive(Clone, Debug)]
 pub struct DataPath {
+    pub lifecycle: Lifecycle,
     pub own: Member,
     pub validity: Arc<Validity>,
     pub format: FormatGate,
@@ -70,19 +68,9 @@ pub struct Wiring {
     pub owner: Arc<dyn OwnerSide>,
     /// `None` for a broker that has no peers.
     pub peers: Option<PeerWiring>,
-    pub view: watch::Receiver<Arc<ClusterView>>,
-    /// What readiness still waits for, besides listeners, validity and routes of partitions. Called for each `/readyz`.
-    pub waiting_for: Arc<WaitingFor>,
-    pub is_reachable: Arc<IsReachable>,
-    pub troubles: Arc<ListTroubles>,
-    /// The persistent sessions of the cluster, for the admin API.
-    pub sessions: Arc<dyn SessionDirectory>,
-    /// The shared subscriptions of the cluster, for the admin API.
-    pub groups: Arc<dyn GroupDirectory>,
+    pub admin: ClusterSources,
     /// For `$SYS`; `None` for a broker that has no peers.
     pub peer_figures: Option<Arc<dyn PeerFigures>>,
-    /// The partitions that this broker owns, for the admin API.
-    pub partitions: Arc<dyn PartitionDirectory>,
     /// Completes when this broker goes by the cluster's time. Has its own time limit.
     pub knows_time: BoxFuture<'static, ()>,
     /// Gives back groups and membership when the broker stops. Has its own time limit.
@@ -122,6 +110,7 @@ impl DataPath {
         };
         let streams = Streams::open(config, parts, &reloads)?;
         Ok(Self {
+            lifecycle: Lifecycle::default(),
             own,
             validity,
             format,
@@ -158,6 +147,7 @@ impl DataPath {
         Services::new(
             config,
             ServiceParts {
+                lifecycle: self.lifecycle.clone(),
                 own: self.own.clone(),
                 validity: Arc::clone(&self.validity),
                 router: Arc::clone(&self.router),

@@ -16,6 +16,7 @@ use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::member::Member;
 use tidemill_core::session::streams::stream_of;
 use tidemill_core::topic::levels;
+use tidemill_runtime::lifecycle::{Lifecycle, Phase};
 
 use tidemill_core::session::inbound::PayloadFormat;
 
@@ -40,8 +41,7 @@ pub struct Services {
 
     pub mailboxes: Arc<MailboxContext>,
     pub metrics: Metrics,
-    /// Set once, when the broker stops.
-    pub stopping: AtomicBool,
+    pub lifecycle: Lifecycle,
     /// Set while the process is above its watermark.
     pub short_of_memory: AtomicBool,
     pub gate: Arc<AccessControl>,
@@ -67,6 +67,7 @@ impl std::ops::Deref for OwnerHandle {
 
 /// What [`Services`] needs besides the config.
 pub struct ServiceParts {
+    pub lifecycle: Lifecycle,
     pub own: Member,
     pub validity: Arc<Validity>,
     pub router: Arc<Router>,
@@ -81,7 +82,7 @@ impl Services {
     /// Builds the services with the limits of `config`.
     #[must_use]
     pub fn new(config: &Config, parts: ServiceParts) -> Arc<Self> {
-        let ServiceParts { own, validity, router, registry, owner, streams, gate } = parts;
+        let ServiceParts { lifecycle, own, validity, router, registry, owner, streams, gate } = parts;
 
         let limits = Self::mailbox_limits(config);
         let metrics = router.metrics().clone();
@@ -108,7 +109,7 @@ impl Services {
             streams,
             mailboxes: Arc::new(MailboxContext { limits, metrics: metrics.clone(), may_acknowledge }),
             metrics,
-            stopping: AtomicBool::new(false),
+            lifecycle,
             short_of_memory: AtomicBool::new(false),
             gate,
         })
@@ -154,6 +155,6 @@ impl Services {
     /// Whether the broker is stopping: no more clients are accepted.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
+        self.lifecycle.phase() >= Phase::Draining
     }
 }
