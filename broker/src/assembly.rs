@@ -226,10 +226,9 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format, embedded, kafka } = storage;
+    let Storage { logs, log, state, retained, directory, format } = storage;
     let registry = data_path.metrics.registry();
-    embedded.map_or(Ok(()), |metrics| metrics.register(registry))?;
-    kafka.map_or(Ok(()), |metrics| metrics.register(registry))?;
+    logs.register_metrics(registry)?;
 
     let has_peers = peers.is_some();
     let node =

@@ -40,9 +40,15 @@ impl Fence {
     #[must_use]
     pub fn to_record(&self, origin: Origin, now_ms: u64) -> Record {
         let filler = Record::filler(origin, now_ms);
-        let topic = TopicName::parse(TOPIC).expect("it has no wildcard");
-        let message = Message { topic, payload: self.encode(), ..Message::clone(&filler.message) };
+        let message =
+            Message { topic: Self::topic(), payload: self.encode(), ..Message::clone(&filler.message) };
         Record { message: Arc::new(message), ..filler }
+    }
+
+    /// The topic of the message in a fence record.
+    #[must_use]
+    pub fn topic() -> TopicName {
+        TopicName::parse(TOPIC).expect("it has no wildcard")
     }
 
     /// `None` for any other record.

@@ -10,7 +10,7 @@ use tidemill_core::fence::{ATTEMPTS_MAX, Fence, Fences};
 use tidemill_core::partition::Partition;
 use tidemill_core::record::Record;
 use tidemill_core::session::in_flight::{Found, IncomingPublish};
-use tidemill_store::retained::RETAINED_PARTITION;
+use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::seek::offset_before;
 use tidemill_store::{AppendError, Log, ReadError, ReadEvent, Sequence};
 use tokio::sync::{Notify, oneshot};
@@ -37,6 +37,13 @@ struct Search<'a> {
     parts: &'a OwnerParts,
     wanted: BTreeSet<u128>,
     since_ms: u64,
+}
+
+/// A partition that is searched.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Partition(&'a dyn Log, Partition),
+    Retained(&'a dyn CompactedLog),
 }
 
 impl FenceSearch {
@@ -80,8 +87,8 @@ impl Search<'_> {
             .parts
             .partitioning
             .partitions()
-            .map(|partition| self.in_partition(&*self.parts.log, partition));
-        let retained = self.parts.retained.as_deref().map(|log| self.in_partition(log, RETAINED_PARTITION));
+            .map(|partition| self.in_partition(Target::Partition(&*self.parts.log, partition)));
+        let retained = self.parts.retained.as_deref().map(|log| self.in_partition(Target::Retained(log)));
         let (partitions, retained) = join(join_all(partitions), OptionFuture::from(retained)).await;
         let mut findings = Findings::new();
         for (number, ids) in partitions.into_iter().enumerate() {
@@ -92,8 +99,12 @@ impl Search<'_> {
     }
 
     /// Tries for as long as the log is away: the publishes could not be repeated meanwhile anyway.
-    async fn in_partition(&self, log: &dyn Log, partition: Partition) -> Vec<u128> {
-        while let Err(error) = self.fence(log, partition).await {
+    async fn in_partition(&self, target: Target<'_>) -> Vec<u128> {
+        let (log, partition): (&dyn Log, _) = match target {
+            Target::Partition(log, partition) => (log, partition),
+            Target::Retained(log) => (log, RETAINED_PARTITION),
+        };
+        while let Err(error) = self.fence(target).await {
             warn!(
                 partition = partition.0,
                 %error,
@@ -116,7 +127,7 @@ impl Search<'_> {
         }
     }
 
-    async fn fence(&self, log: &dyn Log, partition: Partition) -> Result<(), AppendError> {
+    async fn fence(&self, target: Target<'_>) -> Result<(), AppendError> {
         // The newest first, so that no publish counts whose predecessor does not.
         let ids: Vec<u128> = self.wanted.iter().rev().copied().collect();
         for attempts in ids.chunks(ATTEMPTS_MAX) {
@@ -125,7 +136,11 @@ impl Search<'_> {
             let build =
                 &mut |place: Sequence| fence.to_record(place.origin(&self.parts.member), now_ms).encode();
             let (done, appended) = oneshot::channel();
-            log.append(partition, build, Box::new(move |outcome| drop(done.send(outcome))));
+            let done = Box::new(move |outcome| drop(done.send(outcome)));
+            match target {
+                Target::Partition(log, partition) => log.append(partition, build, done),
+                Target::Retained(log) => log.append_keyed(CompactionKey::of_fences(), build, done),
+            }
             appended.await.unwrap_or(Err(AppendError::Closed))?;
         }
         Ok(())

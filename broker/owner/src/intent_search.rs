@@ -42,7 +42,7 @@ impl Default for Read {
 impl IntentSearch {
     pub(super) fn new(log: Arc<dyn Log>, partitioning: Partitioning) -> Self {
         // Where other brokers append as well, what was read for one group may be outdated when another one opens.
-        let groups = partitioning.groups().filter(|_| !log.is_shared());
+        let groups = partitioning.groups().filter(|_| !log.capabilities().multi_writer);
         Self {
             opening: parking_lot::Mutex::new(groups.collect()),
             read: partitioning.partitions().map(|_| Mutex::new(None)).collect(),

@@ -22,6 +22,7 @@ use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::Troubles;
 use tidemill_store::Log;
+use tidemill_store::retained::CompactedLog;
 use tidemill_store::state::State;
 use tokio::sync::mpsc;
 
@@ -102,7 +103,7 @@ pub struct OwnerParts {
     pub index_block_offsets: Offset,
     pub log: Arc<dyn Log>,
     /// The retained messages, if they are in a log that all brokers share.
-    pub retained: Option<Arc<dyn Log>>,
+    pub retained: Option<Arc<dyn CompactedLog>>,
     pub state: Arc<dyn State>,
     pub hosts: Arc<dyn HostSide>,
     pub dead_letters: Arc<dyn DeadLetters>,

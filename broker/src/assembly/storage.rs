@@ -14,8 +14,8 @@ use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError};
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::State;
-use tidemill_store_embedded::{Durability, EmbeddedMetrics, EmbeddedStorage, OpenStorageError};
-use tidemill_store_kafka::{KafkaMetrics, KafkaSettings, KafkaStorage};
+use tidemill_store_embedded::{Durability, EmbeddedStorage, OpenStorageError};
+use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 /// The logs or the state cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,10 +44,6 @@ pub struct Storage {
     /// accident.
     pub(super) directory: DataDirectory,
     pub(super) format: FormatGate,
-    /// `None` with Kafka.
-    pub(super) embedded: Option<EmbeddedMetrics>,
-    /// `None` without Kafka.
-    pub(super) kafka: Option<KafkaMetrics>,
 }
 
 /// Opens the configured storage. Kafka may be away: a broker serves what needs no log without it.
@@ -67,16 +63,15 @@ pub(super) async fn open(
     if let Some(kafka) = &config.kafka {
         format.raise(wanted);
         let storage = connect(config, kafka, environment, format.clone()).await?;
-        let metrics = Some(storage.metrics().clone());
         let retained = RetainedStorage::Shared(storage.retained());
-        return Ok(Storage { kafka: metrics, format, ..Storage::new(storage, retained, directory).await? });
+        return Ok(Storage { format, ..Storage::new(storage, retained, directory).await? });
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
     format.raise(EmbeddedStorage::raise_format(&directory, wanted)?);
     storage.hold_appends();
-    let (retained, embedded) = (RetainedStorage::Own(storage.retained()), Some(storage.metrics().clone()));
-    Ok(Storage { embedded, format, ..Storage::new(storage, retained, directory).await? })
+    let retained = RetainedStorage::Own(storage.retained());
+    Ok(Storage { format, ..Storage::new(storage, retained, directory).await? })
 }
 
 impl Storage {
@@ -93,7 +88,7 @@ impl Storage {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
         let format = FormatGate::at(StorageFormat::LATEST);
-        Ok(Self { logs, log, state: storage, retained, directory, format, embedded: None, kafka: None })
+        Ok(Self { logs, log, state: storage, retained, directory, format })
     }
 }
 

@@ -1,6 +1,6 @@
-//! The contract of [`tidemill_store`], tested with the implementations that need nothing but this machine.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! The embedded store passes the conformance suite with each durability setting.
 
+use crate::{Durability, EmbeddedStorage};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -9,62 +9,10 @@ use tidemill_core::partition::Partitioning;
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_store::conformance::retained::RetainingStore;
 use tidemill_store::conformance::{Handles, Store};
-use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::retained::RetainedLog;
-use tidemill_store_embedded::{Durability, EmbeddedStorage};
 
 fn partitioning() -> Partitioning {
     Partitioning::new(6, 3).expect("three groups of two partitions")
-}
-
-struct Memory {
-    first: MemoryLog,
-    brokers: Mutex<Vec<Arc<MemoryLog>>>,
-}
-
-impl Memory {
-    fn new(offsets: Offsets) -> Self {
-        Self { first: MemoryLog::new(partitioning(), offsets), brokers: Mutex::default() }
-    }
-}
-
-impl Store for Memory {
-    fn partitioning(&self) -> Partitioning {
-        partitioning()
-    }
-
-    fn open(&self) -> BoxFuture<'_, Handles> {
-        let broker = Arc::new(self.first.another_broker());
-        self.brokers.lock().push(Arc::clone(&broker));
-        Box::pin(Handles::of(broker))
-    }
-
-    fn restart(&self) -> BoxFuture<'_, Handles> {
-        self.brokers.lock().clear();
-        self.open()
-    }
-}
-
-impl RetainingStore for Memory {
-    fn retained(&self) -> Arc<dyn RetainedLog> {
-        let mut brokers = self.brokers.lock();
-        if brokers.is_empty() {
-            brokers.push(Arc::new(self.first.another_broker()));
-        }
-        brokers.last().expect("there is one now").retained()
-    }
-}
-
-mod memory {
-    use super::*;
-    tidemill_store::log_conformance!(Memory::new(Offsets::Contiguous));
-    tidemill_store::retained_conformance!(Memory::new(Offsets::Contiguous));
-    tidemill_store::index_conformance!(Memory::new(Offsets::Contiguous));
-}
-
-mod memory_with_gaps {
-    use super::*;
-    tidemill_store::log_conformance!(Memory::new(Offsets::WithGaps));
 }
 
 /// The data directory belongs to one process, so all brokers of a test share one store.

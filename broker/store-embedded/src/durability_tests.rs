@@ -200,8 +200,8 @@ async fn offsets_that_were_lost_with_the_power_are_given_up_and_passed_over() {
     let mut waiting = log.reader(PARTITION, 10);
     assert_eq!(waiting.next().await, Ok(tidemill_store::ReadEvent::End(10)));
 
-    log.give_up(PARTITION, 100, Loss::Foreseen).await.unwrap();
-    log.give_up(PARTITION, 50, Loss::Foreseen).await.unwrap();
+    log.local_recovery().unwrap().skip_lost(PARTITION, 100, Loss::Foreseen).await.unwrap();
+    log.local_recovery().unwrap().skip_lost(PARTITION, 50, Loss::Foreseen).await.unwrap();
     assert_eq!(log.bounds(PARTITION).await, Ok(Bounds { start: 0, end: 100 }));
     assert_eq!(append(&*log, PARTITION, b"next"), 100);
 

@@ -42,6 +42,7 @@ use open::{
     remove_stream_directory,
 };
 use parking_lot::{Mutex, RwLock};
+use prometheus::Registry;
 use state::{StateParts, StateStore};
 use std::sync::Arc;
 use tail::Tail;
@@ -274,6 +275,10 @@ impl Logs for EmbeddedStorage {
         logs.iter().filter_map(|(id, log)| Some(id.trouble(log.inner.intake.congestion.trouble()?))).collect()
     }
 
+    fn register_metrics(&self, registry: &Registry) -> Result<(), prometheus::Error> {
+        self.metrics().register(registry)
+    }
+
     fn failed(&self) -> BoxFuture<'static, String> {
         self.parts.health.failed()
     }
@@ -309,6 +314,8 @@ impl State for EmbeddedStorage {
     }
 }
 
+#[cfg(test)]
+mod conformance_tests;
 #[cfg(test)]
 mod copy_forward_tests;
 #[cfg(test)]

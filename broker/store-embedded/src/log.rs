@@ -18,6 +18,7 @@ use std::thread::JoinHandle;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_store::intake::Intake;
 use tidemill_store::{AppendDone, Bounds, BuildRecord, LEAP, Log, LogReader, Loss, ReadError};
+use tidemill_store::{Capabilities, LocalRecovery};
 use tokio::sync::{oneshot, watch};
 
 /// Offsets are contiguous, but for those that were lost with the power ([`Log::give_up`], [`Log::leap`]). An append is
@@ -152,8 +153,12 @@ impl Log for EmbeddedLog {
         self.inner.intake.append(partition, build, done);
     }
 
-    fn is_shared(&self) -> bool {
-        false
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::EXCLUSIVE
+    }
+
+    fn local_recovery(&self) -> Option<&dyn LocalRecovery> {
+        Some(self)
     }
 
     fn is_congested(&self) -> bool {
@@ -191,8 +196,10 @@ impl Log for EmbeddedLog {
             inner.answered(replied).await
         })
     }
+}
 
-    fn give_up(
+impl LocalRecovery for EmbeddedLog {
+    fn skip_lost(
         &self,
         partition: Partition,
         until: Offset,
@@ -202,7 +209,11 @@ impl Log for EmbeddedLog {
         Box::pin(async move { inner.skip(partition, until, Some(loss)).await })
     }
 
-    fn leap(&self, partition: Partition, known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+    fn skip_unsynced(
+        &self,
+        partition: Partition,
+        known_end: Offset,
+    ) -> BoxFuture<'static, Result<(), ReadError>> {
         let inner = Arc::clone(&self.inner);
         let synced = inner.leaps.is_due(partition).then(|| self.sync_state());
         Box::pin(async move {
@@ -225,7 +236,7 @@ impl Log for EmbeddedLog {
         self.inner.intake.admit(partition);
     }
 
-    fn refuse(&self, partition: Partition, reason: &str) {
+    fn reject(&self, partition: Partition, reason: &str) {
         self.inner.intake.refuse(partition, reason);
     }
 }

@@ -19,7 +19,7 @@ async fn open(scene: &Scene) -> (OpenScene, Arc<dyn Log>) {
 async fn load(scene: &Scene) -> (OpenScene, Arc<dyn Log>) {
     let (cluster, stream) = open(scene).await;
     for partition in [Partition(0), PARTITION] {
-        stream.leap(partition, 0).await.unwrap();
+        stream.local_recovery().unwrap().skip_unsynced(partition, 0).await.unwrap();
         stream.admit(partition);
     }
     (cluster, stream)
@@ -45,7 +45,7 @@ async fn offsets_that_a_power_cut_took_are_not_used_again_although_this_run_sync
     let mut reader = stream.reader(PARTITION, 1);
     assert_eq!(reader.next().await, Ok(ReadEvent::End(1)));
     for partition in [PARTITION, PARTITION, Partition(0)] {
-        stream.leap(partition, 2).await.unwrap();
+        stream.local_recovery().unwrap().skip_unsynced(partition, 2).await.unwrap();
     }
     assert_eq!(reader.next().await, Ok(ReadEvent::End(2 + LEAP)));
     stream.admit(PARTITION);

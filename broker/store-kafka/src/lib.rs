@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use index::KafkaIndex;
 use log::KafkaLog;
 pub use metrics::KafkaMetrics;
+use prometheus::Registry;
 use rdkafka::error::KafkaError;
 use reach::Reach;
 use renewal::Renewal;
@@ -40,6 +41,7 @@ use tidemill_runtime::health::{Affected, Trouble};
 use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use tidemill_store::queue_index::Index;
+use tidemill_store::retained::CompactedLog;
 use tidemill_store::state::{OpenError, OpenedGroup, State};
 use tokio::task::JoinSet;
 use topic_check::TopicCheck;
@@ -213,7 +215,7 @@ impl KafkaStorage {
 
     /// The log of the retained messages.
     #[must_use]
-    pub fn retained(&self) -> Arc<dyn Log> {
+    pub fn retained(&self) -> Arc<dyn CompactedLog> {
         Arc::clone(&self.retained) as _
     }
 
@@ -303,6 +305,10 @@ impl Logs for KafkaStorage {
     }
 
     /// Only for wrong topics: what else fails in Kafka is repeated or answered, and nothing of it is stored in this process.
+    fn register_metrics(&self, registry: &Registry) -> Result<(), prometheus::Error> {
+        self.metrics().register(registry)
+    }
+
     fn failed(&self) -> BoxFuture<'static, String> {
         self.check.refusal()
     }

@@ -14,6 +14,8 @@ use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::Isolation;
 use tidemill_runtime::health::Trouble;
+use tidemill_store::Capabilities;
+use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::{AppendDone, Bounds, BuildRecord, Log, LogReader, ReadError};
 use tokio::sync::watch;
 use tracing::warn;
@@ -108,7 +110,11 @@ impl KafkaLog {
 
 impl Log for KafkaLog {
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
-        self.appender.append(partition, build, self.topics.hold(done));
+        self.appender.append(partition, None, build, self.topics.hold(done));
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::EXTERNALLY_MANAGED
     }
 
     fn is_congested(&self) -> bool {
@@ -139,5 +145,11 @@ impl Log for KafkaLog {
             }
             Ok(())
         })
+    }
+}
+
+impl CompactedLog for KafkaLog {
+    fn append_keyed(&self, key: CompactionKey, build: BuildRecord<'_>, done: AppendDone) {
+        self.appender.append(RETAINED_PARTITION, Some(Box::new(key)), build, self.topics.hold(done));
     }
 }

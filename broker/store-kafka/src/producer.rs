@@ -36,6 +36,7 @@ use tidemill_kafka::{
 };
 use tidemill_runtime::health::Trouble;
 use tidemill_store::congestion::Congestion;
+use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
 use watch::Patience;
 
@@ -50,8 +51,6 @@ pub(super) struct Appender {
 struct Shared {
     settings: Arc<KafkaSettings>,
     topic: String,
-    /// The topic is that of the retained messages.
-    has_keys: bool,
     /// One for each partition. Locked while a record is built and sent, which keeps the partition's order. Locked before the
     /// signals.
     lanes: Vec<Mutex<Lane>>,
@@ -123,7 +122,6 @@ impl Appender {
         let lane =
             |_| Mutex::new(Lane { queue: Queue::default(), producer: 1, producer_from: 0, client: None });
         Arc::new(Shared {
-            has_keys: topic == settings.topics.retained(),
             topic,
             lanes: settings.partitioning.partitions().map(lane).collect(),
             signals: Signals::new(),
@@ -152,8 +150,14 @@ impl Appender {
         Ok(Self { shared, closed, pump: Some(pump) })
     }
 
-    pub(super) fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
-        self.shared.append(partition, build, done);
+    pub(super) fn append(
+        &self,
+        partition: Partition,
+        key: Option<Box<CompactionKey>>,
+        build: BuildRecord<'_>,
+        done: AppendDone,
+    ) {
+        self.shared.append(partition, key, build, done);
     }
 
     /// Lets a dormant appender append: its topic is as it must be.
@@ -220,7 +224,13 @@ impl Client {
 }
 
 impl Shared {
-    fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
+    fn append(
+        &self,
+        partition: Partition,
+        key: Option<Box<CompactionKey>>,
+        build: BuildRecord<'_>,
+        done: AppendDone,
+    ) {
         let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
         let Some(lane) = self.lanes.get(usize::from(partition.0)) else {
             return self.signals.answer(done, refused(0, "the partition does not exist".to_owned()));
@@ -233,11 +243,11 @@ impl Shared {
         let record = build(Sequence { producer: lane.producer, sequence });
         let bytes = record.len();
         let bytes_max = self.record_bytes_max.load(Ordering::Relaxed);
-        if bytes + self.key_of(&record).map_or(0, |(key, _)| key.as_str().len()) > bytes_max {
+        if bytes + key.as_ref().map_or(0, |key| key.topic.as_str().len()) > bytes_max {
             return self.signals.answer(done, refused(bytes, format!("larger than {bytes_max} bytes")));
         }
         self.congestion.add(bytes);
-        lane.queue.push(Append { record, done });
+        lane.queue.push(Append { key, record, done });
         self.hand_over(partition, &mut lane);
         if sequence == 0 {
             // The pump may be dormant.
@@ -251,27 +261,24 @@ impl Shared {
         waiting.into_iter().for_each(|append| self.answer(append, Err(error.clone())));
     }
 
-    fn key_of(&self, record: &Bytes) -> Option<(TopicName, bool)> {
-        self.has_keys.then(|| super::retained::key_of(record))?
-    }
-
     /// Gives the client what it may have.
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), .. } = lane else { return };
         let id = i32::from(partition.0);
-        let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, record| {
-            match self.key_of(record) {
-                None => client.producer.send(&self.topic, id, sequence as usize, record),
-                Some((key, deletes)) => client.producer.send_keyed(
-                    &self.topic,
-                    id,
-                    sequence as usize,
-                    key.as_str(),
-                    record,
-                    deletes,
-                ),
-            }
-        });
+        let handed =
+            queue.hand_over(self.pipeline.room(), Instant::now, |sequence, Append { key, record, .. }| {
+                match key {
+                    None => client.producer.send(&self.topic, id, sequence as usize, record),
+                    Some(key) => client.producer.send_keyed(
+                        &self.topic,
+                        id,
+                        sequence as usize,
+                        key.topic.as_str(),
+                        record,
+                        key.deletes,
+                    ),
+                }
+            });
         self.pipeline.note_partition(partition, queue.is_with_client());
         if let Err(error) = handed {
             self.signals.fail(client.number, &error.to_string());

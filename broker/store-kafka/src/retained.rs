@@ -9,12 +9,6 @@ use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;
 use tidemill_kafka::RECORD_HEADER;
 
-/// The key of a record, and whether the record deletes it.
-pub(super) fn key_of(record: &Bytes) -> Option<(TopicName, bool)> {
-    let message = Record::decode(record.clone()).ok()?.message;
-    Some((message.topic.clone(), message.payload.is_empty()))
-}
-
 /// The record of a deletion, also of one that somebody made with Kafka's tools. `None` in other topics.
 pub(super) fn of_deletion(deletion: &BorrowedMessage<'_>) -> Option<Bytes> {
     let key = deletion.key().filter(|_| deletion.topic().ends_with(".retained"))?;

@@ -2,13 +2,9 @@
 //!
 //! An implementation gives a [`Store`] and calls [`crate::log_conformance!`], which makes one test of each promise.
 //! The functions panic where a promise is broken.
-//!
-//! Two things a log does only if no other broker appends to it, so they are tested with that log: the embedded one holds appends
-//! back until a partition is admitted, and refuses them when its log and its state do not fit together. In Kafka every broker
-//! appends to every partition, and none knows what the owner has found. There the records wait in the log until the owner can go
-//! on.
 
 pub mod append;
+pub mod capabilities;
 pub mod logs;
 pub mod owner;
 pub mod queue_index;
@@ -55,6 +51,11 @@ pub trait Store: Send + Sync {
 
     /// Stops all brokers and starts one anew, on what is stored.
     fn restart(&self) -> BoxFuture<'_, Handles>;
+
+    /// Removes the records of the cluster's log from `from` on. False if the test cannot do that to this store.
+    fn truncate(&self, _partition: Partition, _from: Offset) -> bool {
+        false
+    }
 }
 
 /// Makes one `#[tokio::test]` of every promise. `$open` is an expression that makes a [`Store`]; it may await.
@@ -71,7 +72,6 @@ macro_rules! log_conformance {
             append: a_restart_keeps_everything_committed
             append: after_a_flood_the_log_is_relieved
             append: a_closed_log_commits_what_it_took_and_answers_closed
-            append: a_refused_partition_takes_no_append_unless_other_brokers_write_to_it
             read: the_end_is_yielded_once_then_the_reader_waits_and_wakes
             read: a_reader_starts_in_the_middle_across_gaps
             read: a_dropped_read_loses_nothing
@@ -83,7 +83,6 @@ macro_rules! log_conformance {
             trim: trim_forgets_below_the_floor_and_never_above
             trim: a_lower_floor_changes_nothing
             trim: a_floor_above_the_end_is_refused
-            trim: lost_offsets_are_refused_or_given_up_and_never_come_again
             trim: a_trimmed_log_keeps_its_bounds_over_a_restart
             logs: two_logs_do_not_disturb_each_other
             logs: each_log_keeps_its_own_records_and_bounds_over_a_restart
@@ -91,8 +90,14 @@ macro_rules! log_conformance {
             logs: a_closed_storage_opens_no_log_and_takes_no_append
             logs: a_storage_that_has_committed_everything_is_in_no_trouble
             logs: streams_have_their_own_partitions_and_are_read_side_by_side
-            logs: a_leap_loses_no_record_and_is_made_once
             logs: a_deleted_stream_ends_its_readers_and_appends_and_the_others_go_on
+            capabilities: a_second_broker_is_a_separate_writer_or_the_log_has_local_recovery
+            capabilities: records_disappear_only_with_external_deletion
+            capabilities: offsets_are_reused_only_if_declared
+            capabilities: a_foreign_record_hides_no_later_one
+            capabilities: a_rejected_partition_takes_no_append_until_it_is_admitted
+            capabilities: lost_offsets_are_skipped_only_if_the_loss_is_allowed
+            capabilities: skipping_unsynced_offsets_loses_no_record_and_happens_once
             owner: a_new_group_is_empty
             owner: open_loads_the_last_values_only_and_no_deleted_key
             owner: a_commit_is_all_or_nothing

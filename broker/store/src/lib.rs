@@ -1,19 +1,27 @@
-//! The log: ordered, durable, partitioned records, and beside it the mutable state and the retained messages. One
-//! contract, three implementations (memory, embedded, Kafka), one conformance suite. Implementations do not know each
-//! other and treat records, state entries and messages as opaque bytes.
+//! The storage contract: ordered and durable logs, the state of partition groups, and retained messages.
+//!
+//! A store implements [`logs::Logs`], [`Log`] and [`state::State`], and declares its [`Capabilities`]. It treats records,
+//! state entries and messages as opaque bytes. Every store passes the suite in `conformance`.
+//! `docs/internals/stores.md` explains how to add one.
 
+mod capabilities;
 pub mod congestion;
 pub mod intake;
+mod local_recovery;
 pub mod logs;
 pub mod queue_index;
 pub mod retained;
 pub mod seek;
 pub mod state;
+pub mod truncation;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
+
+pub use capabilities::{Capabilities, ReadFault};
+pub use local_recovery::{LEAP, LocalRecovery, Loss};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -81,9 +89,6 @@ pub const READ_RECORDS_MAX: usize = 1_024;
 /// Bytes after which [`ReadEvent::Records`] takes no further record (one record may be larger).
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
-/// How far [`Log::leap`] moves the end: more records than a segment has, which is the most that a power cut takes.
-pub const LEAP: Offset = 1 << 26;
-
 /// Reading failed. Nothing is skipped: the reader stands where it stood.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -134,15 +139,6 @@ pub struct Bounds {
     pub end: Offset,
 }
 
-/// Who says that acknowledged records are lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
-    /// The log itself, if its settings allow that.
-    Foreseen,
-    /// An administrator.
-    Accepted,
-}
-
 /// Ordered, durable, partitioned records.
 ///
 /// Order: two appends to one partition from one thread get offsets in the order of the calls. Durability: an append is
@@ -152,9 +148,12 @@ pub trait Log: Send + Sync + 'static {
     /// what it cannot send yet it keeps in order, bounded by the callers' windows; see [`Log::is_congested`].
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone);
 
-    /// Whether other brokers read the records. Then each record has to name the broker that wrote it.
-    fn is_shared(&self) -> bool {
-        true
+    /// The properties of this log that its users must take into account.
+    fn capabilities(&self) -> Capabilities;
+
+    /// The recovery operations of a log that has one writer. `None` if [`Capabilities::multi_writer`] is set.
+    fn local_recovery(&self) -> Option<&dyn LocalRecovery> {
+        None
     }
 
     /// Whether too many appends wait (back-pressure). Connections stop reading publishes from their sockets while it is
@@ -174,51 +173,18 @@ pub trait Log: Send + Sync + 'static {
     /// Lets the log delete everything below `floor`. A floor below an earlier one changes nothing. The caller passes only a
     /// floor that is committed in the state.
     fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>>;
+}
 
-    /// Moves the end of `partition` up to `until`, an offset that the state knows of, because the records between were lost.
-    /// Their offsets are never used again, and readers skip them. Without a loss nothing changes.
-    ///
-    /// # Errors
-    ///
-    /// `OutOfRange` if the loss is not [`Loss::Accepted`], and this log never loses what was acknowledged: then it is another
-    /// log than the one that the state belongs to, or was tampered with, and the partition must not be served. Always if the
-    /// end of this log moves only with records, as in Kafka.
-    fn give_up(
-        &self,
-        partition: Partition,
-        until: Offset,
-        _loss: Loss,
-    ) -> BoxFuture<'static, Result<(), ReadError>> {
-        let bounds = self.bounds(partition);
-        Box::pin(async move {
-            let Bounds { start, end } = bounds.await?;
-            if until <= end {
-                return Ok(());
-            }
-            Err(ReadError::OutOfRange { partition: partition.0, offset: until, start, end })
-        })
+impl dyn Log {
+    /// [`LocalRecovery::admit`], if the log has it. A log with several writers always accepts appends.
+    pub fn admit(&self, partition: Partition) {
+        self.local_recovery().inspect(|recovery| recovery.admit(partition));
     }
 
-    /// If a power cut may have taken the tail of `partition`, moves its end far beyond both the present end and `known_end`, so
-    /// that no offset is used again that a reader has seen. The state is synced first. Called before [`Log::admit`].
-    /// A further call changes nothing, nor does any to a log that never loses what was acknowledged.
-    fn leap(&self, _partition: Partition, _known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
-        Box::pin(async { Ok(()) })
+    /// [`LocalRecovery::reject`], if the log has it. A log with several writers continues to accept appends.
+    pub fn reject(&self, partition: Partition, reason: &str) {
+        self.local_recovery().inspect(|recovery| recovery.reject(partition, reason));
     }
-
-    /// Completes when all that is committed in the state would survive a power cut; at once if every commit does.
-    fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
-        Box::pin(async { Ok(()) })
-    }
-
-    /// Lets appends to `partition` be committed. A log that only one broker uses may hold them back from its start until the
-    /// owner has found that log and state fit together.
-    fn admit(&self, _partition: Partition) {}
-
-    /// Answers every further append to `partition` with [`AppendError::Refused`] and `reason`, until the process ends. Called
-    /// when log and state do not fit together or are damaged: new records would hide what is missing. A log that other
-    /// brokers append to cannot do this and goes on.
-    fn refuse(&self, _partition: Partition, _reason: &str) {}
 }
 
 impl Sequence {

@@ -4,6 +4,7 @@
 use super::Log;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use prometheus::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -129,7 +130,7 @@ pub trait Logs: Send + Sync + 'static {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>>;
 
     /// Opens the log of a stream, as [`Self::open_log`] does; `partitions` never change. It does not wait for Kafka: until
-    /// the topic is there and right, appends wait and reads are `Unavailable`. Appends may also wait for [`Log::admit`].
+    /// the topic is there and right, appends wait and reads are `Unavailable`. Appends may also wait for [`crate::LocalRecovery::admit`].
     fn open_stream(
         self: Arc<Self>,
         name: StreamName,
@@ -146,6 +147,15 @@ pub trait Logs: Send + Sync + 'static {
     /// Answers all appends that wait with [`AppendError::ProducerFailed`](super::AppendError::ProducerFailed): the storage
     /// answers other brokers, where their publishers are better off. A storage of one broker has no reason for it.
     fn give_up_appends(&self, _reason: &str) {}
+
+    /// Adds the metrics of this store to `registry`.
+    ///
+    /// # Errors
+    ///
+    /// [`prometheus::Error`] if a name is registered already.
+    fn register_metrics(&self, _registry: &Registry) -> Result<(), prometheus::Error> {
+        Ok(())
+    }
 
     /// Completes with the reason when the storage failed in a way that must end the process (failed fsync).
     fn failed(&self) -> BoxFuture<'static, String>;

@@ -1,6 +1,9 @@
 //! The log in memory, for tests. It keeps every promise but durability, can leave gaps between offsets as
 //! transactions and compaction do in Kafka, and fails on request.
 //!
+//! A new log has [`Capabilities::SHARED`]: several brokers use it, and it never reuses an offset.
+//! [`MemoryLog::set_capabilities`] makes it behave like another store.
+//!
 //! One [`MemoryLog`] is what one broker has: the log of the cluster, by [`Logs`] those of streams, and the state.
 //! [`MemoryLog::another_broker`] is a second broker on the same storage.
 
@@ -19,6 +22,8 @@ use super::logs::{LogId, Logs, OpenLogError, StreamName};
 use super::queue_index::Index;
 use super::state::{OpenError, OpenedGroup, State};
 use super::{AppendDone, AppendError, Bounds, BuildRecord, Log, LogReader, Loss, ReadError};
+use crate::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
+use crate::{Capabilities, LocalRecovery};
 use faults::{Faults, Gate};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -162,8 +167,12 @@ impl Log for MemoryLog {
         self.inner.intake.append(partition, build, done);
     }
 
-    fn is_shared(&self) -> bool {
-        !self.inner.store.is_of_one_broker()
+    fn capabilities(&self) -> Capabilities {
+        self.inner.store.capabilities()
+    }
+
+    fn local_recovery(&self) -> Option<&dyn LocalRecovery> {
+        (!self.capabilities().multi_writer).then_some(self)
     }
 
     fn is_congested(&self) -> bool {
@@ -193,8 +202,17 @@ impl Log for MemoryLog {
             inner.store.trim(partition, floor)
         })
     }
+}
 
-    fn give_up(
+/// It never compacts.
+impl CompactedLog for MemoryLog {
+    fn append_keyed(&self, _key: CompactionKey, build: BuildRecord<'_>, done: AppendDone) {
+        self.append(RETAINED_PARTITION, build, done);
+    }
+}
+
+impl LocalRecovery for MemoryLog {
+    fn skip_lost(
         &self,
         partition: Partition,
         until: Offset,
@@ -207,7 +225,11 @@ impl Log for MemoryLog {
         })
     }
 
-    fn leap(&self, partition: Partition, known_end: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
+    fn skip_unsynced(
+        &self,
+        partition: Partition,
+        known_end: Offset,
+    ) -> BoxFuture<'static, Result<(), ReadError>> {
         let inner = Arc::clone(&self.inner);
         Box::pin(async move {
             inner.check_readable(partition)?;
@@ -220,10 +242,12 @@ impl Log for MemoryLog {
         self.inner.intake.admit(partition);
     }
 
-    fn refuse(&self, partition: Partition, reason: &str) {
-        if !self.inner.store.has_other_writers() {
-            self.inner.intake.refuse(partition, reason);
-        }
+    fn sync_state(&self) -> BoxFuture<'static, Result<(), ReadError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn reject(&self, partition: Partition, reason: &str) {
+        self.inner.intake.refuse(partition, reason);
     }
 }
 
@@ -308,5 +332,7 @@ impl State for MemoryLog {
     }
 }
 
+#[cfg(test)]
+mod conformance_tests;
 #[cfg(test)]
 mod tests;

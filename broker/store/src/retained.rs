@@ -1,12 +1,15 @@
 //! Retained messages beside the log: the last one of each topic, with a version that grows with every change. A log
 //! that is compacted by topic.
 
-use super::{AppendError, Log};
+use super::{AppendDone, AppendError, BuildRecord, Log};
 use bytes::Bytes;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::sync::Arc;
+use tidemill_core::fence::Fence;
+use tidemill_core::message::Message;
 use tidemill_core::partition::Partition;
+use tidemill_core::topic::TopicName;
 
 /// Where a broker's retained messages are stored.
 #[derive(Clone)]
@@ -14,16 +17,44 @@ pub enum RetainedStorage {
     /// Only this broker uses it, so the order in memory is the order on disk.
     Own(Arc<dyn RetainedLog>),
     /// A compacted log that all brokers append to and read, in [`RETAINED_PARTITION`]. Its order counts.
-    Shared(Arc<dyn Log>),
+    Shared(Arc<dyn CompactedLog>),
 }
 
 impl RetainedStorage {
     #[must_use]
-    pub fn shared(self) -> Option<Arc<dyn Log>> {
+    pub fn shared(self) -> Option<Arc<dyn CompactedLog>> {
         match self {
             Self::Own(_) => None,
             Self::Shared(log) => Some(log),
         }
+    }
+}
+
+/// A log that may drop a record once a later record has the same key.
+pub trait CompactedLog: Log {
+    /// Appends a record to [`RETAINED_PARTITION`], like [`Log::append`].
+    fn append_keyed(&self, key: CompactionKey, build: BuildRecord<'_>, done: AppendDone);
+}
+
+/// The key of a record in a [`CompactedLog`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CompactionKey {
+    pub topic: TopicName,
+    /// The record deletes its key. The log may also drop this record, after readers have had time to see it.
+    pub deletes: bool,
+}
+
+impl CompactionKey {
+    /// The key of a record that contains `message`. An empty payload deletes the retained message.
+    #[must_use]
+    pub fn of(message: &Message) -> Self {
+        Self { topic: message.topic.clone(), deletes: message.payload.is_empty() }
+    }
+
+    /// The key that all fence records have.
+    #[must_use]
+    pub fn of_fences() -> Self {
+        Self { topic: Fence::topic(), deletes: false }
     }
 }
 

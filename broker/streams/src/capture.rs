@@ -152,7 +152,7 @@ impl Capture {
         let build = &mut |place: Sequence| {
             let record = Record { retry, origin: place.origin(own), unique_id, message: Arc::clone(message) };
             random = Timestamp::random_of(&record.origin);
-            if log.is_shared() { record.encode() } else { record.encode_compact() }
+            log.capabilities().encode(&record)
         };
         let stats = Arc::clone(&self.stats);
         log.append(partition, build, Box::new(move |outcome| done(stats.count(outcome))));

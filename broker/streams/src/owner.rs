@@ -105,7 +105,9 @@ impl StreamOwner {
         let mut served: Vec<_> = self.served.lock().values().cloned().collect();
         served.retain(|served| served.address.home(self.parts.partitioning) == home);
         // Searching Kafka for corrupt records would delay the recovery of sessions.
-        served.retain(|served| served.log_loss().is_some() || (self.is_v2() && !served.log.is_shared()));
+        served.retain(|served| {
+            served.log_loss().is_some() || (self.is_v2() && !served.log.capabilities().multi_writer)
+        });
         let accepted =
             try_join_all(served.iter().map(|served| served.in_time(served.accept_log_loss()))).await?;
         Ok(accepted.contains(&true))

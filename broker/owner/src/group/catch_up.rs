@@ -16,6 +16,7 @@ use tidemill_core::queue::partition::QueueSlot;
 use tidemill_core::queue::partition::offer::{CatchUp, ReadBehind};
 use tidemill_core::queue::progress::Progress;
 use tidemill_core::record::Record;
+use tidemill_store::ReadFault;
 use tidemill_store::{ReadError, StoredRecord};
 use tracing::{error, warn};
 
@@ -252,33 +253,36 @@ impl CatchUpPass<'_> {
             {
                 served.run.catch_ups.forget(slot);
             }
-            Err(ReadError::OutOfRange { offset, start, .. })
-                if self.parts.log.is_shared() && offset < start =>
-            {
-                served.run.catch_ups.forget(slot);
-                served.lose_below(start);
-            }
-            Err(error @ ReadError::OutOfRange { .. }) if !self.parts.log.is_shared() => {
-                served.run.catch_ups.forget(slot);
-                served.refuse(&error.to_string(), self.parts);
-            }
-            Err(error @ ReadError::Damaged { offset, .. }) => {
-                if !self.parts.log.is_shared() && offset >= served.run.may_be_damaged_below {
-                    return stop(served, slot, &error.to_string());
+            Err(error) => match self.parts.log.capabilities().classify(&error) {
+                ReadFault::Deleted { start } => {
+                    served.run.catch_ups.forget(slot);
+                    served.lose_below(start);
                 }
-                reader.pass_over(offset);
-                let abort =
-                    self.jobs.read_behind(served.run.partition, reading.ticket, reader, Duration::ZERO);
-                reading.abort = Some(abort);
-                served.run.name_unreadable(offset, &error, None, self.parts);
-            }
-            // If a log that others write seems to end below the reader, the reader at the head finds out whether it does.
-            Err(error @ (ReadError::Unavailable { .. } | ReadError::OutOfRange { .. })) => {
-                warn!(partition = served.run.partition.0, %error, "catch-up read from the message log failed");
-                let abort = self.jobs.read_behind(served.run.partition, reading.ticket, reader, READ_RETRY);
-                reading.abort = Some(abort);
-            }
-            Err(ReadError::Closed) => served.run.catch_ups.forget(slot),
+                ReadFault::Lost => {
+                    served.run.catch_ups.forget(slot);
+                    served.refuse(&error.to_string(), self.parts);
+                }
+                ReadFault::Corrupt { offset } if offset >= served.run.may_be_damaged_below => {
+                    stop(served, slot, &error.to_string());
+                }
+                ReadFault::Corrupt { offset } | ReadFault::Skippable { offset } => {
+                    reader.pass_over(offset);
+                    reading.abort = Some(self.jobs.read_behind(
+                        served.run.partition,
+                        reading.ticket,
+                        reader,
+                        Duration::ZERO,
+                    ));
+                    served.run.name_unreadable(offset, &error, None, self.parts);
+                }
+                // The reader at the head checks for a truncation.
+                ReadFault::Unavailable | ReadFault::MaybeTruncated => {
+                    warn!(partition = served.run.partition.0, %error, "catch-up read from the message log failed");
+                    reading.abort =
+                        Some(self.jobs.read_behind(served.run.partition, reading.ticket, reader, READ_RETRY));
+                }
+                ReadFault::Closed => served.run.catch_ups.forget(slot),
+            },
         }
     }
 

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::{Origin, Record};
+use tidemill_store::ReadFault;
 use tidemill_store::{LogReader, ReadError, ReadEvent, StoredRecord};
 use tracing::{info, warn};
 
@@ -36,7 +37,7 @@ impl Group {
             return;
         };
         let (head, start) = (owned.queues.head(), owned.queues.log_start().max(owned.stored().trim_floor));
-        let back = if self.parts.log.is_shared() { LOOK_BACK } else { 0 };
+        let back = if self.parts.log.capabilities().multi_writer { LOOK_BACK } else { 0 };
         let from = head.saturating_sub(back).max(start).min(head);
         run.looked_back = 0;
         self.jobs.read(partition, self.parts.log.reader(partition, from), Duration::ZERO);
@@ -51,42 +52,40 @@ impl Group {
     ) {
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let mut pause = Duration::ZERO;
-        let is_shared = self.parts.log.is_shared();
         match event {
             Ok(ReadEvent::Records(records)) => {
                 served.run.at_head = Some(AtHead { reader, records: records.into() });
                 return;
             }
             Ok(ReadEvent::End(end)) => served.owned.queues.handle_end(end),
-            Err(ReadError::OutOfRange { offset, start, .. }) if is_shared && offset < start => {
-                served.lose_below(start);
-                return self.read_head(partition);
-            }
-            Err(error @ ReadError::OutOfRange { offset, start, .. }) if !is_shared || offset < start => {
-                return served.refuse(&error.to_string(), &self.parts);
-            }
-            Err(error @ ReadError::OutOfRange { .. }) => {
-                warn!(partition = partition.0, %error, "the message log may have been truncated; checking");
-                let head = served.owned.queues.head();
-                return self.find_cut(partition, head, Suspicion::TooShort);
-            }
-            Err(error @ ReadError::Damaged { offset, .. }) => {
-                if !is_shared && offset >= served.run.may_be_damaged_below {
+            Err(error) => match self.parts.log.capabilities().classify(&error) {
+                ReadFault::Deleted { start } => {
+                    served.lose_below(start);
+                    return self.read_head(partition);
+                }
+                ReadFault::Lost => return served.refuse(&error.to_string(), &self.parts),
+                ReadFault::MaybeTruncated => {
+                    warn!(partition = partition.0, %error, "the message log may have been truncated; checking");
+                    let head = served.owned.queues.head();
+                    return self.find_cut(partition, head, Suspicion::TooShort);
+                }
+                ReadFault::Corrupt { offset } if offset >= served.run.may_be_damaged_below => {
                     return served.refuse(&error.to_string(), &self.parts);
                 }
-                served.run.name_unreadable(offset, &error, None, &self.parts);
-                served.owned.queues.handle_end(offset + 1);
-                let reader = self.parts.log.reader(partition, offset + 1);
-                return self.jobs.read(partition, reader, Duration::ZERO);
-            }
-            Err(error @ ReadError::Unavailable { .. }) => {
-                warn!(partition = partition.0, %error, "cannot read the message log; deliveries are paused");
-                pause = READ_RETRY;
-            }
-            Err(ReadError::Closed) => {
-                info!(partition = partition.0, "message log is closed; deliveries have stopped");
-                return;
-            }
+                ReadFault::Corrupt { offset } | ReadFault::Skippable { offset } => {
+                    served.run.name_unreadable(offset, &error, None, &self.parts);
+                    served.owned.queues.handle_end(offset + 1);
+                    let reader = self.parts.log.reader(partition, offset + 1);
+                    return self.jobs.read(partition, reader, Duration::ZERO);
+                }
+                ReadFault::Unavailable => {
+                    warn!(partition = partition.0, %error, "cannot read the message log; deliveries are paused");
+                    pause = READ_RETRY;
+                }
+                ReadFault::Closed => {
+                    return info!(partition = partition.0, "message log is closed; deliveries have stopped");
+                }
+            },
         }
         self.jobs.read(partition, reader, pause);
     }
@@ -142,7 +141,7 @@ impl Served<'_> {
         self.run.origins.note_time(append_time_ms);
         let head = self.owned.queues.head();
         if offset < head {
-            if !parts.log.is_shared() {
+            if !parts.log.capabilities().multi_writer {
                 return Err(format!("the message log is out of order: offset {offset} came after {head}"));
             }
             self.run.looked_back += bytes.len();
@@ -187,7 +186,7 @@ impl Served<'_> {
     fn check_origin(&mut self, offset: Offset, origin: &Origin, parts: &OwnerParts) -> Place {
         let place = self.run.origins.follow(origin);
         if let Place::Behind { expected } = place {
-            self.run.missing_below = parts.log.is_shared().then_some(offset);
+            self.run.missing_below = parts.log.capabilities().reuses_offsets.then_some(offset);
             parts.metrics.sequence_faults.inc_by(origin.sequence - expected);
             warn!(
                 partition = self.run.partition.0,

@@ -21,6 +21,7 @@ use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_runtime::health::{Affected, Trouble};
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
+use tidemill_store::truncation::{LogEnd, reconcile};
 use tidemill_store::{Loss, ReadError};
 use tokio::time::sleep;
 use tracing::{debug, error};
@@ -88,7 +89,7 @@ impl Group {
                 let refused = i64::try_from(self.partition_count()).unwrap_or(i64::MAX);
                 self.parts.metrics.partitions_refused.add(refused);
                 for partition in self.parts.partitioning.partitions_of(self.group) {
-                    self.parts.log.refuse(partition, "the state of the partition group is corrupt");
+                    self.parts.log.reject(partition, "the state of the partition group is corrupt");
                 }
                 let now = self.now();
                 self.owner.handle_damaged(now);
@@ -169,7 +170,7 @@ async fn open(
     give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
     let mut lost = Vec::new();
     for (partition, log) in &logs {
-        if parts.log.is_shared() && !stored.has(*partition) {
+        if parts.log.capabilities().external_deletion && !stored.has(*partition) {
             lost.extend(was_in_use(parts, *partition, log).await.map_err(unavailable)?.then_some(*partition));
         }
     }
@@ -221,9 +222,9 @@ async fn give_up_what_is_lost(
     let known_ends: Vec<_> = stored.known_ends().collect();
     for (partition, known_end) in known_ends {
         let Some(log) = logs.get_mut(&partition).filter(|log| log.end < known_end) else { continue };
-        match parts.log.give_up(partition, known_end, Loss::Foreseen).await {
-            Ok(()) => log.end = known_end,
-            Err(ReadError::OutOfRange { .. }) if parts.log.is_shared() => {
+        match reconcile(&*parts.log, partition, known_end, Loss::Foreseen).await.map_err(unavailable)? {
+            LogEnd::Consistent => log.end = known_end,
+            LogEnd::MaybeTruncated => {
                 let unknown = |reason| {
                     let reason =
                         format!("the log of partition {} may have been truncated: {reason}", partition.0);
@@ -241,10 +242,7 @@ async fn give_up_what_is_lost(
                     log.end = known_end;
                 }
             }
-            Err(ReadError::OutOfRange { .. }) => {}
-            Err(error @ (ReadError::Unavailable { .. } | ReadError::Damaged { .. } | ReadError::Closed)) => {
-                return Err(unavailable(error));
-            }
+            LogEnd::Lost => {}
         }
     }
     Ok(())

@@ -15,7 +15,8 @@ use tidemill_core::attach::OwnerError;
 use tidemill_core::owner::stored::end_lost;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_runtime::health::Affected;
-use tidemill_store::{Bounds, Loss, ReadError};
+use tidemill_store::truncation::reconcile;
+use tidemill_store::{Bounds, Loss};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -146,13 +147,9 @@ impl Group {
         let parts = Arc::clone(&self.parts);
         self.jobs.push(async move {
             loop {
-                let moved = match parts.log.give_up(partition, until, Loss::Accepted).await {
-                    // If it has lost its end in the meantime, the reader at the head finds out.
-                    Err(ReadError::OutOfRange { .. }) if parts.log.is_shared() => Ok(()),
-                    moved => moved,
-                };
-                let bounds = match moved {
-                    Ok(()) => parts.log.bounds(partition).await,
+                // If a shared log was truncated in the meantime, the reader at the head detects it.
+                let bounds = match reconcile(&*parts.log, partition, until, Loss::Accepted).await {
+                    Ok(_) => parts.log.bounds(partition).await,
                     Err(error) => Err(error),
                 };
                 match bounds {

@@ -93,7 +93,7 @@ impl PartitionRun {
         let trouble =
             format!("the partition is rejected until an administrator accepts the data loss: {reason}");
         parts.troubles.report(Trouble::new(Affected::Partition(self.partition), trouble));
-        parts.log.refuse(self.partition, reason);
+        parts.log.reject(self.partition, reason);
         error!(
             partition = self.partition.0,
             reason,

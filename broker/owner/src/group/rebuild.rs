@@ -34,7 +34,7 @@ pub(super) async fn parse(
 }
 
 fn parse_partition(parts: &OwnerParts, mut entries: Vec<StateEntry>) -> Result<StoredGroup, String> {
-    if parts.log.is_shared() {
+    if parts.log.capabilities().foreign_records {
         pass_foreign(&mut entries, parts);
     }
     // In order, each queue is found beside the one before, in memory that the processor has at hand.
@@ -57,7 +57,8 @@ pub(super) async fn build(
     lease_epoch: OwnerEpoch,
 ) -> Result<LoadedGroup<RandomState>, LoadOutcome> {
     let (epoch, limits) = (stored.next_epoch(lease_epoch), parts.queues.limits);
-    let deletion = if parts.log.is_shared() { Deletion::ByOthers } else { Deletion::ByOwner };
+    let deletion =
+        if parts.log.capabilities().external_deletion { Deletion::ByOthers } else { Deletion::ByOwner };
     let building = logs.into_iter().map(|(partition, log)| {
         let stored = stored.split_off(partition);
         run(stored.queue_count(), move || {

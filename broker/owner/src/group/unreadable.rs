@@ -68,7 +68,8 @@ impl PartitionRun {
     /// Whether the queues go on behind a record that cannot be read. A record of a newer release waits for a broker that
     /// can read it.
     pub(super) fn may_pass(&self, offset: Offset, error: &FormatError, parts: &OwnerParts) -> bool {
-        offset < self.may_be_damaged_below || parts.log.is_shared() && !is_of_newer_release(error)
+        offset < self.may_be_damaged_below
+            || parts.log.capabilities().foreign_records && !is_of_newer_release(error)
     }
 
     /// Counts and names a record that the queues pass over.

@@ -14,6 +14,7 @@ use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::meta::SessionMeta;
 use tidemill_core::state::value::PartitionOwner;
+use tidemill_store::Capabilities;
 use tidemill_store::memory::UnknownCommit;
 use tidemill_store::state::{CommitOutcome, State, StateEntry, StateWrite};
 use tidemill_store::{AppendError, Log};
@@ -209,6 +210,7 @@ async fn records_lost_with_the_power_do_not_keep_a_partition_from_being_served_a
     world.subscribe(&client, vec![subscription("b", options(QoS::AtLeastOnce))]).await.unwrap();
     world.stop().await;
     let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
     world.log.lose_from(partition, deliveries[10].offset);
 
     let log = Arc::new(world.log.another_broker());

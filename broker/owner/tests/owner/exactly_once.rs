@@ -11,6 +11,7 @@ use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::in_flight::{InFlight, SentFromQueue};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::SessionOut;
+use tidemill_store::Capabilities;
 use tidemill_store::Log;
 use tidemill_store::state::{CommitOutcome, State, StateWrite};
 use tokio::sync::oneshot;
@@ -214,6 +215,7 @@ async fn an_offset_that_only_an_exchange_names_is_known_too() {
     let other = world.log.another_broker();
     let mut opened = other.open(PartitionGroup(0), vec![partition]).await.unwrap();
     assert_eq!(opened.writer.commit(vec![write].into()).await, CommitOutcome::Committed);
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
     // This loses no record, but lets the log open although it ends below a known offset.
     world.log.lose_from(partition, before[0].1 + 1);
 

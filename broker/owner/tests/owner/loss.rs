@@ -11,6 +11,7 @@ use tidemill_core::packet::QoS;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::queue::limits::DropReason;
 use tidemill_owner::refused::Acceptance;
+use tidemill_store::Capabilities;
 use tidemill_store::memory::Offsets;
 use tidemill_store::{Log, Sequence};
 use tokio::sync::oneshot;
@@ -18,7 +19,7 @@ use tokio::sync::oneshot;
 /// On a log like that of Kafka.
 async fn world() -> World {
     let world = World::new().await;
-    world.log.share_with_others();
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     world
 }
 
@@ -182,7 +183,7 @@ async fn a_log_that_was_made_again_is_read_from_its_beginning_by_every_session()
 async fn the_packet_id_of_a_lost_message_is_released_before_another_message_gets_it() {
     // One record is lost, and the next one takes its place.
     let world = World::with_offsets(Offsets::Contiguous).await;
-    world.log.share_with_others();
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     let client = world.attach(request("c")).await.unwrap();
     let partition = partition_of(&world, "c");
     world.subscribe(&client, vec![subscription("a", options(QoS::ExactlyOnce))]).await.unwrap();
@@ -215,7 +216,7 @@ async fn the_packet_id_of_a_lost_message_is_released_before_another_message_gets
 #[tokio::test]
 async fn the_index_of_lost_records_hides_no_new_one() {
     let world = World::with_blocks_of(8).await;
-    world.log.share_with_others();
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     away(&world, "c", "a").await;
     let partition = partition_of(&world, "c");
     let offsets = publish(&world, 60).await;

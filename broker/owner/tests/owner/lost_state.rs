@@ -5,13 +5,14 @@ use super::world::World;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::partition::{Partition, Partitioning, QueueKind};
+use tidemill_store::Capabilities;
 use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::{Log, Sequence};
 
 /// No owner yet, and one record in the partition of the session `c`.
 async fn with_a_record() -> (World, Partition) {
     let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
-    log.share_with_others();
+    log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     let world = World::on(Arc::new(log), Arc::default(), Arc::default());
     let partition = world.partitioning.partition_of(QueueKind::Session, "c");
     world.try_append(partition, message("a", "early")).await.unwrap();

@@ -15,6 +15,7 @@ use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_owner::parts::QueueRules;
+use tidemill_store::Capabilities;
 use tidemill_store::state::State;
 
 async fn away(world: &World, client_id: &str, filter: &str) {
@@ -222,7 +223,7 @@ async fn a_long_backlog_comes_whole_and_in_order_through_the_index_and_blocks_be
 #[tokio::test]
 async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_session_goes() {
     let world = World::new().await;
-    world.log.belong_to_one_broker();
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
     let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
     let other = (0..).map(|number| format!("other-{number}"));
     let other = other.filter(|id| partition_of(id) == partition_of("hurt")).take(1).next().unwrap();

@@ -326,11 +326,8 @@ impl Router {
             }
         });
         self.metrics.count_append();
-        let is_shared = self.log.is_shared();
-        let build = &mut |sequence| {
-            let record = self.record(message, unique_id, sequence);
-            if is_shared { record.encode() } else { record.encode_compact() }
-        };
+        let capabilities = self.log.capabilities();
+        let build = &mut |sequence| capabilities.encode(&self.record(message, unique_id, sequence));
         self.log.append(partition, build, done);
     }
 

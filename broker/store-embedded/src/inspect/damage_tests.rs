@@ -184,10 +184,10 @@ async fn offsets_that_were_given_up_are_not_missing() {
     let mut scene = Scene::with_segments_of(1_000);
     scene.durability = Durability::None;
     let log = scene.open();
-    log.give_up(PARTITION, 100, Loss::Foreseen).await.unwrap();
+    log.local_recovery().unwrap().skip_lost(PARTITION, 100, Loss::Foreseen).await.unwrap();
     let slow = Partition(2);
     append(&*log, slow, b"needed for long");
-    log.give_up(slow, 50, Loss::Foreseen).await.unwrap();
+    log.local_recovery().unwrap().skip_lost(slow, 50, Loss::Foreseen).await.unwrap();
     append(&*log, slow, b"needed for long, too");
     while log.storage.metrics().copied_bytes.get() == 0 {
         append(&*log, Partition(0), &[7; 90]);

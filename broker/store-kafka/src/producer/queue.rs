@@ -7,6 +7,7 @@ use std::time::Instant;
 use tidemill_core::partition::Offset;
 use tidemill_kafka::{LINGER, UNCONFIRMED_RECORDS_MAX};
 use tidemill_store::AppendDone;
+use tidemill_store::retained::CompactionKey;
 
 /// Most records and bytes of one partition that the client has at a time. It keeps copies.
 const HANDED_RECORDS_MAX: usize = 4_096;
@@ -14,6 +15,8 @@ const HANDED_BYTES_MAX: usize = 2 << 20;
 
 /// An append that Kafka has not confirmed.
 pub(super) struct Append {
+    /// Only records of a compacted topic have one.
+    pub(super) key: Option<Box<CompactionKey>>,
     pub(super) record: Bytes,
     pub(super) done: AppendDone,
 }
@@ -59,7 +62,7 @@ impl Queue {
         &mut self,
         room: Room,
         now: impl FnOnce() -> Instant,
-        mut send: impl FnMut(u64, &Bytes) -> Result<(), E>,
+        mut send: impl FnMut(u64, &Append) -> Result<(), E>,
     ) -> Result<(), E> {
         if room == Room::Left
             && self.handed < self.appends.len()
@@ -76,7 +79,7 @@ impl Queue {
             && let Some(append) = self.appends.get(self.handed)
         {
             if let Some(append) = append {
-                send(self.first + self.handed as u64, &append.record)?;
+                send(self.first + self.handed as u64, append)?;
                 self.handed_bytes += append.record.len();
             }
             self.handed += 1;
@@ -137,7 +140,7 @@ mod tests {
     use std::convert::Infallible;
 
     fn append() -> Append {
-        Append { record: Bytes::from_static(b"x"), done: Box::new(|_| {}) }
+        Append { key: None, record: Bytes::from_static(b"x"), done: Box::new(|_| {}) }
     }
 
     fn queue(records: u64) -> Queue {

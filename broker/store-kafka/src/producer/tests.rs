@@ -39,7 +39,7 @@ impl Scene {
             place = Some(sequence);
             Bytes::copy_from_slice(record)
         };
-        self.appender.append(PARTITION, build, Box::new(move |result| answer.send(result).unwrap()));
+        self.appender.append(PARTITION, None, build, Box::new(move |result| answer.send(result).unwrap()));
         (place.unwrap(), answered)
     }
 

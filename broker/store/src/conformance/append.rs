@@ -203,29 +203,3 @@ pub async fn a_closed_log_commits_what_it_took_and_answers_closed(store: &dyn St
         (0..100).collect::<Vec<_>>()
     );
 }
-
-/// Refusing concerns one partition and no record that is there. A log that other brokers write to may go on, because refusing
-/// here alone would not keep their records out.
-pub async fn a_refused_partition_takes_no_append_unless_other_brokers_write_to_it(store: &dyn Store) {
-    let log = store.open().await.log;
-    log.admit(PARTITION);
-    append(&*log, PARTITION, "0").await;
-
-    log.refuse(PARTITION, "it is damaged");
-    let answer =
-        within("append", start_append(&*log, PARTITION, "1")).await.expect("every append is answered");
-
-    let left = match answer {
-        Err(AppendError::Refused { partition, reason, .. }) => {
-            assert_eq!((partition, reason.as_str()), (PARTITION.0, "it is damaged"));
-            vec![0]
-        }
-        Err(error) => panic!("{error}"),
-        Ok(_) => {
-            assert!(log.is_shared(), "nobody else writes to it");
-            vec![0, 1]
-        }
-    };
-    assert_eq!(numbers(&read_records(&mut *log.reader(PARTITION, 0), left.len()).await), left);
-    append(&*log, Partition(0), "2").await;
-}

@@ -12,7 +12,7 @@ use tidemill_core::partition::Partition;
 
 const PARTITION: Partition = Partition(1);
 
-fn stream(name: &str) -> LogId {
+pub(super) fn stream(name: &str) -> LogId {
     LogId::Stream(named(name))
 }
 
@@ -20,7 +20,7 @@ fn named(name: &str) -> StreamName {
     StreamName::parse(name).expect("the test has a valid name")
 }
 
-async fn open(logs: &Arc<dyn Logs>, id: LogId) -> Arc<dyn Log> {
+pub(super) async fn open(logs: &Arc<dyn Logs>, id: LogId) -> Arc<dyn Log> {
     let opening = match id {
         LogId::Cluster => Arc::clone(logs).open_log(id),
         LogId::Stream(name) => Arc::clone(logs).open_stream(name, 2),
@@ -40,7 +40,7 @@ async fn bounds(log: &dyn Log) -> Bounds {
     within("bounds", log.bounds(PARTITION)).await.expect("bounds can be asked")
 }
 
-async fn contents(log: &dyn Log) -> Vec<u32> {
+pub(super) async fn contents(log: &dyn Log) -> Vec<u32> {
     let Bounds { start, .. } = bounds(log).await;
     numbers(&read_to_end(&mut *log.reader(PARTITION, start)).await.0)
 }
@@ -151,22 +151,6 @@ pub async fn streams_have_their_own_partitions_and_are_read_side_by_side(store: 
     for (reader, number) in readers.iter_mut().zip([1, 2]) {
         assert_eq!(numbers(&super::read_records(&mut **reader, 1).await), [number]);
     }
-}
-
-/// Whether the end moves is up to the log.
-pub async fn a_leap_loses_no_record_and_is_made_once(store: &dyn Store) {
-    append(&*open(&store.open().await.logs, stream("orders")).await, PARTITION, "1").await;
-    let logs = store.restart().await.logs;
-    let log = open(&logs, stream("orders")).await;
-
-    within("leap", log.leap(PARTITION, 1)).await.expect("the log can leap");
-    let after = bounds(&*log).await;
-    within("leap", log.leap(PARTITION, 1)).await.expect("the log can leap");
-    within("sync", log.sync_state()).await.expect("the state can be synced");
-
-    assert_eq!(bounds(&*log).await, after);
-    assert!(append(&*log, PARTITION, "2").await >= after.end);
-    assert_eq!(contents(&*log).await, [1, 2]);
 }
 
 /// Deleting can be repeated, also of a stream that never was.

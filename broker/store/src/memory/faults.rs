@@ -1,6 +1,7 @@
 //! What a test can make go wrong.
 
 use super::MemoryLog;
+use crate::Capabilities;
 use parking_lot::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, Partition};
@@ -122,15 +123,9 @@ impl MemoryLog {
         self.inner.faults.switch(|switches| switches.unreadable_since = None);
     }
 
-    /// From now on the log behaves like one of Kafka: other programs append to it and delete from it, so it refuses no
-    /// partition, and its end moves only with records.
-    pub fn share_with_others(&self) {
-        self.inner.store.share();
-    }
-
-    /// From now on the log says that one broker alone uses it, as the embedded log does.
-    pub fn belong_to_one_broker(&self) {
-        self.inner.store.belong_to_one_broker();
+    /// Changes the capabilities of the log for all brokers. Streams that are created later get them too.
+    pub fn set_capabilities(&self, capabilities: Capabilities) {
+        self.inner.store.set_capabilities(capabilities);
     }
 
     /// The power fails: records of `partition` from `from` on are lost although they were acknowledged, and the state is

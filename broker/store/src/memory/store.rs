@@ -1,6 +1,7 @@
 //! The storage that all brokers of a test share.
 
 use super::retained::RetainedMessages;
+use crate::Capabilities;
 use crate::logs::StreamName;
 use crate::{Bounds, LEAP, Loss, READ_BYTES_MAX, READ_RECORDS_MAX, ReadError, StoredRecord};
 use bytes::Bytes;
@@ -28,10 +29,7 @@ pub(super) struct Store {
     partitions: Vec<Mutex<PartitionLog>>,
     /// Whether records may be lost, as with a power cut.
     loses: AtomicBool,
-    /// Whether it behaves like Kafka, where a log cannot refuse a partition, nor move its end without records.
-    has_other_writers: AtomicBool,
-    /// Whether one broker alone uses it, as the embedded log.
-    is_of_one_broker: AtomicBool,
+    capabilities: Mutex<Capabilities>,
     pub(super) groups: Mutex<BTreeMap<PartitionGroup, GroupState>>,
     pub(super) retained: Mutex<RetainedMessages>,
     /// The logs of streams; only their records are used.
@@ -81,8 +79,7 @@ impl Store {
             offsets,
             partitions: partitioning.partitions().map(empty).collect(),
             loses: AtomicBool::new(false),
-            has_other_writers: AtomicBool::new(false),
-            is_of_one_broker: AtomicBool::new(false),
+            capabilities: Mutex::new(Capabilities::SHARED),
             groups: Mutex::default(),
             retained: Mutex::default(),
             streams: Mutex::default(),
@@ -94,8 +91,7 @@ impl Store {
         let mut streams = self.streams.lock();
         let empty = || {
             Arc::new(Self {
-                has_other_writers: self.has_other_writers().into(),
-                is_of_one_broker: self.is_of_one_broker().into(),
+                capabilities: Mutex::new(self.capabilities()),
                 ..Self::new(partitioning, self.offsets)
             })
         };
@@ -176,10 +172,10 @@ impl Store {
         let mut log = self.partition(partition).lock();
         log.records.split_off(&from);
         log.end.send_replace(from);
-        log.must_leap = !self.has_other_writers();
+        log.must_leap = true;
     }
 
-    /// See [`crate::Log::leap`].
+    /// See [`crate::LocalRecovery::skip_unsynced`].
     pub(super) fn leap(&self, partition: Partition, known_end: Offset) {
         let mut log = self.partition(partition).lock();
         if std::mem::take(&mut log.must_leap) {
@@ -195,20 +191,12 @@ impl Store {
         }
     }
 
-    pub(super) fn belong_to_one_broker(&self) {
-        self.is_of_one_broker.store(true, Ordering::Relaxed);
+    pub(super) fn capabilities(&self) -> Capabilities {
+        *self.capabilities.lock()
     }
 
-    pub(super) fn is_of_one_broker(&self) -> bool {
-        self.is_of_one_broker.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn share(&self) {
-        self.has_other_writers.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn has_other_writers(&self) -> bool {
-        self.has_other_writers.load(Ordering::Relaxed)
+    pub(super) fn set_capabilities(&self, capabilities: Capabilities) {
+        *self.capabilities.lock() = capabilities;
     }
 
     /// See [`super::MemoryLog::damage`].
@@ -216,12 +204,12 @@ impl Store {
         self.partition(partition).lock().damaged.insert(offset);
     }
 
-    /// See [`crate::Log::give_up`].
+    /// See [`crate::LocalRecovery::skip_lost`].
     pub(super) fn give_up(&self, partition: Partition, until: Offset, loss: Loss) -> Result<(), ReadError> {
         let log = self.partition(partition).lock();
         let (start, end) = (log.start, *log.end.borrow());
         let may_lose = loss == Loss::Accepted || self.loses.load(Ordering::Relaxed);
-        if until > end && (!may_lose || self.has_other_writers()) {
+        if until > end && !may_lose {
             return Err(ReadError::OutOfRange { partition: partition.0, offset: until, start, end });
         }
         log.end.send_replace(until.max(end));

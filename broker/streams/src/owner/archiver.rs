@@ -157,7 +157,8 @@ async fn probe(served: &Served, archive: &Archive) -> Result<(), ArchiveError> {
 
 async fn make_durable(served: &Served) -> Result<(), FetchError> {
     served.commit().await;
-    served.log.sync_state().await.map_err(|error| FetchError::Unavailable(error.to_string()))
+    let Some(recovery) = served.log.local_recovery() else { return Ok(()) };
+    recovery.sync_state().await.map_err(|error| FetchError::Unavailable(error.to_string()))
 }
 
 fn plan_sweep(partition: &StreamPartition, listed: &[Listed]) -> Sweep {

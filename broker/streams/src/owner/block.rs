@@ -54,7 +54,7 @@ impl BlockReader {
             .as_ref()
             .is_ok_and(|run| run.entries.last().map_or(block.before, |one| one.timestamp) == block.last);
         // Only a log that other brokers append to can have new records at old offsets.
-        if served.log.is_shared() && !is_same {
+        if served.log.capabilities().reuses_offsets && !is_same {
             let (first_new, has_gap) = served.with(|partition| {
                 let first_new = records.iter().position(|record| !partition.was_folded(block, record));
                 (first_new, partition.has_gap_in(block.first..block.end))

@@ -8,12 +8,11 @@ use std::time::Duration;
 use tidemill_core::binary::FormatError;
 use tidemill_core::partition::Offset;
 use tidemill_core::stream::partition::StreamPartition;
+use tidemill_store::truncation::stays_below;
 use tidemill_store::{ReadError, ReadEvent, StoredRecord};
 use tokio::time::sleep;
 
 const RETRY: Duration = Duration::from_millis(500);
-/// A former leader in Kafka may tell an end that is too low, but not so often.
-const SHORT_LOOKS: usize = 6;
 
 /// What stops the reader at the head of the log.
 #[derive(Default)]
@@ -28,19 +27,21 @@ pub(super) struct Head {
 pub(super) async fn prepare(served: &Served) {
     let number = served.address.partition;
     let attempt = || async {
-        // A log that several brokers share has no tail to lose, and may be away.
-        if !served.log.is_shared() {
-            let end = served.bounds().await?.end;
-            served.with(|partition| partition.handle_cut(end));
-        }
+        // A shared log has no unsynced records, and it may be unavailable.
+        let Some(recovery) = served.log.local_recovery() else {
+            served.commit().await;
+            return Ok(());
+        };
+        let end = served.bounds().await?.end;
+        served.with(|partition| partition.handle_cut(end));
         served.commit().await;
         // A leap would hide what is lost.
         if served.with(|partition| partition.is_end_lost()) {
             return Ok(());
         }
         let (folded, shift) = served.with(|partition| (partition.folded(), partition.shift()));
-        served.log.leap(number, folded - shift).await?;
-        if !served.log.is_shared() && served.bounds().await?.end < folded {
+        recovery.skip_unsynced(number, folded - shift).await?;
+        if served.bounds().await?.end < folded {
             lose_end(served).await;
         }
         Ok::<_, ReadError>(())
@@ -54,7 +55,7 @@ pub(super) async fn prepare(served: &Served) {
         sleep(RETRY).await;
     }
     if served.with(|partition| partition.is_end_lost()) {
-        served.log.refuse(number, &served.with_remedy(END_LOST));
+        served.log.reject(number, &served.with_remedy(END_LOST));
     } else {
         served.log.admit(number);
     }
@@ -138,7 +139,7 @@ async fn has_other_records(served: &Served) -> Result<bool, String> {
         Ok(read) if read.is_replaced => Ok(true),
         Ok(read) => {
             if let Err(error) = read.into_whole()
-                && !served.log.is_shared()
+                && !served.log.capabilities().foreign_records
             {
                 served.fetcher.note_damage(served, &error.to_string());
             }
@@ -153,7 +154,7 @@ async fn has_other_records(served: &Served) -> Result<bool, String> {
 }
 
 fn may_follow_truncation(served: &Served, records: &[StoredRecord]) -> bool {
-    let first = records.first().filter(|_| served.log.is_shared());
+    let first = records.first().filter(|_| served.log.capabilities().reuses_offsets);
     first.is_some_and(|first| served.with(|partition| partition.skips_a_sequence(first.bytes.clone())))
 }
 
@@ -191,13 +192,10 @@ async fn go_on(served: &Served, offset: Offset, start: Offset) {
         tracing::error!(stream = served.name, offset, start, "stream records were deleted externally");
         return served.with(|partition| partition.handle_trimmed(start));
     }
-    for _ in 0..SHORT_LOOKS {
-        sleep(RETRY).await;
-        if !served.bounds().await.is_ok_and(|bounds| bounds.end < offset) {
-            return;
-        }
+    let shift = served.with(|partition| partition.shift());
+    if stays_below(&*served.log, served.address.partition, offset - shift).await {
+        lose_end(served).await;
     }
-    lose_end(served).await;
 }
 
 async fn lose_end(served: &Served) {

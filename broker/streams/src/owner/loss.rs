@@ -12,7 +12,8 @@ use tidemill_core::partition::Offset;
 use tidemill_core::stream::call::Refusal;
 use tidemill_core::stream::entry::Place;
 use tidemill_core::stream::manifest::Block;
-use tidemill_store::{ReadError, ReadEvent};
+use tidemill_store::truncation::find_first_unread;
+use tidemill_store::{ReadError, StoredRecord};
 use tokio::time::timeout;
 
 pub(super) const END_LOST: &str =
@@ -132,13 +133,13 @@ impl Served {
             let read = self.blocks.read(self, &block).await?;
             let end = self.with(|partition| partition.end_before_gaps(&block));
             let cut = read.holes.last().filter(|hole| hole.end >= end).map_or(end, |hole| hole.start);
-            if cut > block.first && !self.log.is_shared() {
+            if cut > block.first && !self.log.capabilities().reuses_offsets {
                 return Ok((cut, bounds.end));
             } else if cut > block.first && !read.run.entries.is_empty() {
                 return Ok((cut, (cut - shift).min(bounds.end)));
             }
         }
-        let log_offset = if self.log.is_shared() {
+        let log_offset = if self.log.capabilities().reuses_offsets {
             self.first_unfolded(bounds.start..bounds.end).await?
         } else {
             bounds.end
@@ -149,17 +150,13 @@ impl Served {
     /// The log has none of the blocks, but it may have archived records that were not trimmed yet.
     async fn first_unfolded(&self, log_offsets: Range<Offset>) -> Result<Offset, FetchError> {
         let last = self.with(|partition| partition.standing().last.unwrap_or_default());
-        let (any, mut reader) =
-            (Block { last, ..Block::default() }, self.log.reader(self.address.partition, log_offsets.start));
-        while let ReadEvent::Records(records) = reader.next().await? {
-            let mut records = records.into_iter().map(|record| logged(record, 0));
-            if let Some(new) =
-                self.with(|partition| records.find(|record| !partition.was_folded(&any, record)))
-            {
-                return Ok(new.offset);
-            }
-        }
-        Ok(log_offsets.end)
+        let (any, end) = (Block { last, ..Block::default() }, log_offsets.end);
+        let was_folded = |record: &StoredRecord| {
+            self.with(|partition| partition.was_folded(&any, &logged(record.clone(), 0)))
+        };
+        Ok(find_first_unread(&*self.log, self.address.partition, log_offsets, was_folded)
+            .await?
+            .unwrap_or(end))
     }
 
     /// Checks the segments that the listing lacks, and those in which a reader has found damage.

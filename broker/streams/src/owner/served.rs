@@ -168,7 +168,9 @@ impl Served {
                 .archive
                 .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
             // The log of a single broker rejects the appends itself.
-            self.owner.monitor.set_full(&self.address, is_full || (is_end_lost && self.log.is_shared()));
+            self.owner
+                .monitor
+                .set_full(&self.address, is_full || (is_end_lost && self.log.capabilities().multi_writer));
             self.tell(
                 Work::Append,
                 is_full.then_some("the stream is full: publishers are blocked until archiving catches up"),

@@ -14,7 +14,9 @@ use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_server::stream_service::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
+use tidemill_store::Capabilities;
 use tidemill_store::logs::StreamName;
+use tidemill_store::memory::MemoryLog;
 use tidemill_streams::capture::Capture;
 use tidemill_streams::capture::Intake;
 use tidemill_streams::service::Streams;
@@ -340,7 +342,7 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
     for group in 0..3 {
         cluster.take(group).await;
     }
-    cluster.nodes[0].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().lose_from(Partition(0), 1);
+    truncatable_log(&cluster, 0).lose_from(Partition(0), 1);
     for payload in ["b", "c", "d"] {
         super::publish(&mut client, crate::message(payload, QoS::AtLeastOnce, false)).await;
     }
@@ -372,7 +374,7 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
 async fn a_log_that_is_truncated_twice_while_it_is_read_continues_each_time() {
     let cluster = Cluster::start(&chat("")).await;
     let (streams, troubles) = (of(&cluster.nodes[1].running), &cluster.nodes[1].running.data_path().troubles);
-    let log = cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
+    let log = truncatable_log(&cluster, 1);
     let (router, topic) = (&cluster.nodes[1].running.data_path().router, TopicName::parse("t").unwrap());
     let intake = || router.sinks_of::<Capture>(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
     give_all(&cluster, 1).await;
@@ -417,7 +419,7 @@ async fn a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_acc
 async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[1].running);
-    let log = cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
+    let log = truncatable_log(&cluster, 1);
     give_all(&cluster, 1).await;
     send(streams, vec![outgoing("t", "kept"), outgoing("t", "lost")]).await;
 
@@ -429,4 +431,11 @@ async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
     assert_eq!(streams.accept_loss("chat").await, Ok(true));
     streams.receive("chat", reading("latest", 0)).await.unwrap();
     assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept", "a", "b", "c"]);
+}
+
+/// The log of the stream `chat` at one broker. It behaves like a Kafka topic from now on.
+fn truncatable_log(cluster: &Cluster, node: usize) -> Arc<MemoryLog> {
+    let log = cluster.nodes[node].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
+    log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+    log
 }

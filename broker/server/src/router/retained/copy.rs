@@ -21,7 +21,8 @@ use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::clock::boot_time_nanos;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::retained::RETAINED_PARTITION;
-use tidemill_store::{AppendDone, Bounds, Log, ReadError, ReadEvent, Sequence, StoredRecord};
+use tidemill_store::retained::{CompactedLog, CompactionKey};
+use tidemill_store::{AppendDone, Bounds, ReadError, ReadEvent, Sequence, StoredRecord};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, info, warn};
@@ -37,7 +38,7 @@ const RETRY: Duration = Duration::from_millis(200);
 const NAMED_MAX: u64 = 100;
 
 pub(super) struct SharedLog {
-    log: Arc<dyn Log>,
+    log: Arc<dyn CompactedLog>,
     pub(super) line: Line,
     /// Locked before the store.
     versions: Mutex<Versions>,
@@ -49,7 +50,7 @@ pub(super) struct SharedLog {
 }
 
 impl SharedLog {
-    pub(super) fn new(log: Arc<dyn Log>) -> Self {
+    pub(super) fn new(log: Arc<dyn CompactedLog>) -> Self {
         Self {
             log,
             line: Line::default(),
@@ -60,8 +61,9 @@ impl SharedLog {
         }
     }
 
-    pub(super) fn append(&self, record: impl Fn(Sequence) -> Record, done: AppendDone) {
-        self.log.append(RETAINED_PARTITION, &mut |place| record(place).encode(), done);
+    /// Appends the record of `message`.
+    pub(super) fn append(&self, message: &Message, record: impl Fn(Sequence) -> Record, done: AppendDone) {
+        self.log.append_keyed(CompactionKey::of(message), &mut |place| record(place).encode(), done);
     }
 
     pub(super) fn is_overtaken(&self, version: Offset) -> bool {
@@ -265,6 +267,7 @@ impl Router {
             let message = message.unwrap_or_else(|| Arc::new(Message::clearing(topic, unix_ms())));
             let read_to = Some(versions.read_to().into());
             shared.append(
+                &message,
                 |place| Record { retry: true, ..self.record(&message, read_to, place) },
                 Box::new(drop),
             );
@@ -285,7 +288,9 @@ impl Router {
             let fence =
                 Fence { attempts: Vec::new(), brokers: known.difference(&members).copied().collect() };
             if !fence.brokers.is_empty() && members.contains(&self.own.incarnation) && validity.is_valid() {
-                shared.append(|place| fence.to_record(place.origin(&self.own), unix_ms()), Box::new(drop));
+                let build =
+                    &mut |place: Sequence| fence.to_record(place.origin(&self.own), unix_ms()).encode();
+                shared.log.append_keyed(CompactionKey::of_fences(), build, Box::new(drop));
             }
             known = members;
             if view.changed().await.is_err() {

@@ -143,7 +143,11 @@ impl Router {
         };
         self.metrics.count_retained_store();
         let record = |place| self.record(&change, stored.map(|stored| stored.attempt_id), place);
-        shared.append(record, Box::new(move |result| end(result.map(|offset| fits.then_some(offset)))));
+        shared.append(
+            &change,
+            record,
+            Box::new(move |result| end(result.map(|offset| fits.then_some(offset)))),
+        );
         true
     }
 

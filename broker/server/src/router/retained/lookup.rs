@@ -87,6 +87,7 @@ impl Router {
             let clearing = Arc::new(Message::clearing(topic.clone(), unix_ms()));
             let (done, cleared) = oneshot::channel();
             shared.append(
+                &clearing,
                 |place| self.record(&clearing, None, place),
                 Box::new(move |outcome| drop(done.send(outcome))),
             );
