@@ -10,6 +10,7 @@ use tidemill_core::fence::{ATTEMPTS_MAX, Fence, Fences};
 use tidemill_core::partition::Partition;
 use tidemill_core::record::Record;
 use tidemill_core::session::in_flight::{Found, IncomingPublish};
+use tidemill_runtime::backoff::Backoff;
 use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::seek::offset_before;
 use tidemill_store::{AppendError, Log, ReadError, ReadEvent, Sequence};
@@ -104,13 +105,14 @@ impl Search<'_> {
             Target::Partition(log, partition) => (log, partition),
             Target::Retained(log) => (log, RETAINED_PARTITION),
         };
+        let mut backoff = Backoff::up_to(RETRY);
         while let Err(error) = self.fence(target).await {
             warn!(
                 partition = partition.0,
                 %error,
                 "cannot append a fence record; retried publishes are blocked"
             );
-            sleep(RETRY).await;
+            backoff.wait().await;
         }
         loop {
             match self.read(log, partition).await {
@@ -123,7 +125,7 @@ impl Search<'_> {
                     )
                 }
             }
-            sleep(RETRY).await;
+            backoff.wait().await;
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod background;
+pub mod backoff;
 pub mod clock;
 pub mod data_directory;
 pub mod format;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tidemill_cluster_api::GroupOwner;
 use tidemill_core::attach::{HostAttachments, OwnerReply, OwnerRequest};
 use tidemill_core::partition::PartitionGroup;
+use tidemill_runtime::backoff::Backoff;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +61,7 @@ impl Inner {
         let mut view = self.view.clone();
         let mut links = self.links.changes();
         let mut told = None;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut attaching = Vec::new();
         loop {
             view.borrow_and_update();
@@ -69,10 +70,9 @@ impl Inner {
             if target.is_some() && target != told {
                 if let Some(unlisted) = self.reattach(group).await {
                     (told, attaching) = (target, unlisted);
-                    pause = PAUSE_MIN;
+                    backoff.reset();
                 } else {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    backoff.wait().await;
                 }
                 continue;
             }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Coordination, MemberInfo};
 use tidemill_core::member::{Member, MemberId};
 use tidemill_runtime::admission::{Admission, AdmissionLimits, Admitted};
+use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::random::random_u64;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
@@ -151,13 +152,13 @@ impl Mesh {
 
     async fn keep_dialing(self: Arc<Self>, info: MemberInfo) {
         let peer = &info.member.id;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         // Ends when the view no longer has this incarnation: aborted, or noticed here.
         loop {
             match timeout(HANDSHAKE, self.dial(&info)).await {
                 Ok(Ok((link, streams))) => {
                     self.run_link(link, streams).await;
-                    backoff = BACKOFF_MIN;
+                    backoff.reset();
                 }
                 Ok(Err(DialError::Handshake(error @ HandshakeError::Release { .. }))) => {
                     self.config.other_releases.report(info.member.clone(), &error);
@@ -168,8 +169,7 @@ impl Mesh {
             if !self.is_member(&info.member) {
                 return;
             }
-            sleep(jittered(backoff)).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            backoff.wait().await;
         }
     }
 
@@ -340,13 +340,6 @@ fn certificate_names(stream: &Stream, member: &MemberId) -> Result<(), Handshake
         Some(certificate) if names_member(certificate, member) => Ok(()),
         Some(_) | None => Err(HandshakeError::Certificate(member.clone())),
     }
-}
-
-/// A random pause from half of `backoff` up to all of it.
-fn jittered(backoff: Duration) -> Duration {
-    let half = backoff / 2;
-    let span = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1);
-    half + Duration::from_nanos(random_u64() % span)
 }
 
 fn prepare(socket: TcpStream) -> Result<BufReader<TcpStream>, HandshakeError> {

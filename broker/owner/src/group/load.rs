@@ -19,6 +19,7 @@ use tidemill_core::owner::partition::OwnedPartition;
 use tidemill_core::owner::stored::{LoadedGroup, StoredGroup};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
+use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::{Affected, Trouble};
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use tidemill_store::truncation::{LogEnd, reconcile};
@@ -192,6 +193,7 @@ async fn open(
     if !parts.has_peers {
         writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
     }
+    let mut backoff = Backoff::up_to(COMMIT_RETRY);
     // Until the outcome is known. Stopping the group drops this future.
     loop {
         match writer.commit(writes.clone().into()).await {
@@ -199,7 +201,7 @@ async fn open(
             CommitOutcome::Fenced => return Err(LoadOutcome::Fenced),
             CommitOutcome::Unknown => {
                 parts.metrics.commits_unknown.inc();
-                sleep(COMMIT_RETRY).await;
+                backoff.wait().await;
             }
         }
     }

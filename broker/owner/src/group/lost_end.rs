@@ -14,6 +14,7 @@ use std::time::Duration;
 use tidemill_core::attach::OwnerError;
 use tidemill_core::owner::stored::end_lost;
 use tidemill_core::partition::{Offset, Partition};
+use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::Affected;
 use tidemill_store::truncation::reconcile;
 use tidemill_store::{Bounds, Loss};
@@ -146,6 +147,7 @@ impl Group {
     fn move_on(&mut self, partition: Partition, until: Offset) {
         let parts = Arc::clone(&self.parts);
         self.jobs.push(async move {
+            let mut backoff = Backoff::up_to(RETRY);
             loop {
                 // If a shared log was truncated in the meantime, the reader at the head detects it.
                 let bounds = match reconcile(&*parts.log, partition, until, Loss::Accepted).await {
@@ -158,7 +160,7 @@ impl Group {
                         warn!(partition = partition.0, %error, "cannot resume the partition yet");
                     }
                 }
-                sleep(RETRY).await;
+                backoff.wait().await;
             }
         });
     }

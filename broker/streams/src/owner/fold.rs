@@ -8,6 +8,7 @@ use std::time::Duration;
 use tidemill_core::binary::FormatError;
 use tidemill_core::partition::Offset;
 use tidemill_core::stream::partition::StreamPartition;
+use tidemill_runtime::backoff::Backoff;
 use tidemill_store::truncation::stays_below;
 use tidemill_store::{ReadError, ReadEvent, StoredRecord};
 use tokio::time::sleep;
@@ -46,13 +47,14 @@ pub(super) async fn prepare(served: &Served) {
         }
         Ok::<_, ReadError>(())
     };
+    let mut backoff = Backoff::up_to(RETRY);
     loop {
         let failure = attempt().await.err();
         served.tell(Work::Load, failure.as_ref());
         if failure.is_none() {
             break;
         }
-        sleep(RETRY).await;
+        backoff.wait().await;
     }
     if served.with(|partition| partition.is_end_lost()) {
         served.log.reject(number, &served.with_remedy(END_LOST));

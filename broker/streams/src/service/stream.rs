@@ -18,6 +18,7 @@ use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::token::TokenError;
 use tidemill_core::topic::TopicFilter;
+use tidemill_runtime::backoff::Backoff;
 use tidemill_server::stream_service::{PartitionStatus, StreamError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -96,9 +97,10 @@ impl Asking<'_> {
     /// Waits for an owner, if need be.
     pub(super) async fn ask(&self, partition: Partition, request: &Request) -> Result<Reply, Refusal> {
         let (address, began) = (self.address(partition), Instant::now());
+        let mut backoff = Backoff::new(Duration::from_millis(2), PAUSE_MAX);
         while began.elapsed() < OWNER_WAIT && self.stream.capture.intake() != Intake::Deleted {
             match self.owners.ask(&address, request).await {
-                Err(Refusal::NotOwner) => sleep(began.elapsed().min(PAUSE_MAX)).await,
+                Err(Refusal::NotOwner) => backoff.wait().await,
                 answer => return answer,
             }
         }

@@ -14,7 +14,8 @@ use tidemill_core::session::streams::{
     MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, STREAM_PREFIX, StreamTarget,
 };
 use tidemill_core::stream::receipt::{Receipt, Verdict};
-use tokio::time::{Instant, sleep};
+use tidemill_runtime::backoff::Backoff;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How long a session has a message. It is extended while the client is connected: nobody else could take it.
@@ -142,8 +143,9 @@ impl Source {
     pub(super) async fn settle(self: Arc<Self>, verdicts: Vec<(Receipt, Verdict)>) {
         let Some(name) = self.target.consumer().filter(|_| !verdicts.is_empty()) else { return };
         let settle = || self.services.streams.settle(&self.target.stream, name, verdicts.clone());
+        let mut backoff = Backoff::up_to(PAUSE);
         while let Err(StreamError::Unavailable { .. }) = settle().await {
-            sleep(PAUSE).await;
+            backoff.wait().await;
         }
     }
 }
@@ -152,9 +154,10 @@ async fn patiently<T, F: Future<Output = Result<T, StreamError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StreamError> {
     let deadline = Instant::now() + SUBSCRIBE_WAIT;
+    let mut backoff = Backoff::up_to(PAUSE);
     loop {
         match call().await {
-            Err(StreamError::Unavailable { .. }) if Instant::now() < deadline => sleep(PAUSE).await,
+            Err(StreamError::Unavailable { .. }) if Instant::now() < deadline => backoff.wait().await,
             outcome => return outcome,
         }
     }
