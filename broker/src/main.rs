@@ -6,14 +6,13 @@ use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
-use tidemill_broker::assembly;
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
+use tidemill_broker::{assembly, log_filter};
 use tidemill_contract::config::{Config, Coordination};
 use tidemill_runtime::clock::ExpiryClock;
 use tidemill_store::logs::{LogId, StreamName};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 /// rustls warns of each odd handshake, with which anybody could fill the log. The clients of archives report each retry.
@@ -291,7 +290,7 @@ impl Signals {
 /// Lines for people on a terminal, JSON elsewhere. `TIDEMILL_LOG` filters; the default is `info`.
 fn start_logging() -> anyhow::Result<()> {
     let directives = std::env::var("TIDEMILL_LOG").ok().filter(|directives| !directives.trim().is_empty());
-    let filter = log_filter(directives.as_deref().unwrap_or(USUAL_LINES))?;
+    let filter = log_filter::parse(directives.as_deref().unwrap_or(USUAL_LINES))?;
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -304,39 +303,4 @@ fn start_logging() -> anyhow::Result<()> {
         subscriber.json().init();
     }
     Ok(())
-}
-
-/// A single word must be a level: the filter would take any other for a module, and log nothing else.
-fn log_filter(directives: &str) -> anyhow::Result<EnvFilter> {
-    let words = directives.split(',').map(str::trim);
-    let mut words = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ']', '{', '}']));
-    if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
-        anyhow::bail!(
-            "TIDEMILL_LOG: '{word}' is not a log level; expected off, error, warn, info, debug or trace; \
-             to select a module, use {word}=debug"
-        );
-    }
-    EnvFilter::builder().parse(directives).context("TIDEMILL_LOG is not a valid log filter")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_word_that_is_no_log_level_is_refused_by_name() {
-        for (directives, word) in [
-            ("inof", "inof"),
-            ("info, debig", "debig"),
-            ("tidemill_broker", "tidemill_broker"),
-            ("a=b=c", ""),
-        ] {
-            let refused = format!("{:#}", log_filter(directives).unwrap_err());
-            assert!(refused.starts_with("TIDEMILL_LOG") && refused.contains(word), "{refused}");
-        }
-        let taken = ["off", "Info", "trace", "info,", "warn,tidemill_owner=debug", "no_module=trace"];
-        for directives in taken.into_iter().chain(["info,[serve{member=a}]=debug", "[{member}]=trace"]) {
-            assert!(log_filter(directives).is_ok(), "{directives}");
-        }
-    }
 }

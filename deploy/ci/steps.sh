@@ -117,7 +117,7 @@ step_fuzz() {
   export PROPTEST_MAX_LOCAL_REJECTS=10000000 PROPTEST_MAX_GLOBAL_REJECTS=100000
   # Simulations and property tests run three times as fast when their crate is optimised.
   PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=1 test --locked --quiet -p tidemill-core
-  cargo test --workspace --locked --quiet --lib --test owner_promises
+  cargo test --workspace --locked --quiet --lib --test owner
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
   TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test standalone_fuzz -- --nocapture

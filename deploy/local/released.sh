@@ -35,9 +35,9 @@ build() {
   mkdir -p "$work/source" "$work/bin"
   git -C "$repo" archive "$commit" | tar -x -C "$work/source"
   copy_dependencies "$own_target/debug" "$work/target/debug"
-  # --workspace and --examples select the dependency features that the tests use, so the copied crates fit.
+  # --workspace, --examples and --config select the dependency features and flags that the tests use, so the copied crates fit.
   (cd "$work/source" && CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0 \
-    cargo build --locked --workspace --examples --bin tidemill-broker --bin tidemill-operator)
+    cargo --config 'profile.dev.package."*".debug=false' build --locked --workspace --examples --bin tidemill-broker --bin tidemill-operator)
   cp "$work"/target/debug/tidemill-{broker,operator} "$work/bin/"
   mv -T "$work/bin" "$result"
 }
