@@ -3,13 +3,10 @@
 use super::credentials::TokenSource;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use hyper::{Request, Response, StatusCode};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::{BodyExt, Limited};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
 use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
 use std::error::Error;
@@ -38,10 +35,21 @@ impl fmt::Debug for Token {
 
 /// There is no token.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("cannot get a token from {endpoint}: {reason}")]
+#[error("cannot get a token from {origin}: {reason}")]
 pub(super) struct TokenError {
-    pub(super) endpoint: String,
-    pub(super) reason: String,
+    /// Scheme, host and port of the endpoint. The rest of the URL can contain a secret.
+    origin: String,
+    reason: String,
+}
+
+impl TokenError {
+    pub(super) fn new(source: &TokenSource, reason: String) -> Self {
+        let origin = match Url::parse(&source.endpoint) {
+            Ok(url) => url.origin().ascii_serialization(),
+            Err(_) => "kafka.sasl.tokenEndpoint".to_owned(),
+        };
+        Self { origin, reason }
+    }
 }
 
 #[derive(Deserialize)]
@@ -66,25 +74,24 @@ struct Claims {
 
 /// Asks the endpoint of `source` for a token.
 pub(super) async fn request(source: &TokenSource) -> Result<Token, TokenError> {
-    let failed = |reason: String| TokenError { endpoint: source.endpoint.clone(), reason };
+    let failed = |reason: String| TokenError::new(source, reason);
     match tokio::time::timeout(REQUEST_MAX, exchange(source)).await {
-        Ok(answer) => answer.and_then(|(status, body)| read_answer(status, &body)).map_err(failed),
+        Ok(token) => token.map_err(failed),
         Err(_) => Err(failed(format!("no response within {} s", REQUEST_MAX.as_secs()))),
     }
 }
 
-async fn exchange(source: &TokenSource) -> Result<(StatusCode, Bytes), String> {
-    let connector =
-        HttpsConnectorBuilder::new().with_tls_config(tls(source)?).https_or_http().enable_http1().build();
-    let client = Client::builder(TokioExecutor::new()).build(connector);
-    let answer: Response<_> =
-        client.request(build_request(source)?).await.map_err(|error| with_causes(&error))?;
-    let status = answer.status();
-    let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-    Ok((status, body.map_err(|error| with_causes(&*error))?.to_bytes()))
+async fn exchange(source: &TokenSource) -> Result<Token, String> {
+    let failed = |error: reqwest::Error| with_causes(&error.without_url());
+    let builder = Client::builder().tls_backend_preconfigured(tls(source)?);
+    let client = builder.redirect(Policy::none()).no_proxy().build().map_err(failed)?;
+    let response = build_request(&client, source).send().await.map_err(failed)?;
+    let status = response.status();
+    let body = Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await;
+    read_answer(status, &body.map_err(|error| with_causes(&*error))?.to_bytes())
 }
 
-fn build_request(source: &TokenSource) -> Result<Request<Full<Bytes>>, String> {
+fn build_request(client: &Client, source: &TokenSource) -> RequestBuilder {
     let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
     let mut form = "grant_type=client_credentials".to_owned();
     if let Some(scope) = &source.scope {
@@ -94,12 +101,13 @@ fn build_request(source: &TokenSource) -> Result<Request<Full<Bytes>>, String> {
     let mut authorization = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair)))
         .expect("base64 is valid in a header");
     authorization.set_sensitive(true);
-    Request::post(&source.endpoint)
-        .header(AUTHORIZATION, authorization)
-        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-        .header(ACCEPT, "application/json")
-        .body(Full::new(Bytes::from(form)))
-        .map_err(|error| error.to_string())
+    let headers = HeaderMap::from_iter([
+        (AUTHORIZATION, authorization),
+        (CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded")),
+        (ACCEPT, HeaderValue::from_static("application/json")),
+    ]);
+    // Unlike `header`, this replaces the Authorization header that reqwest derives from a password in the URL.
+    client.post(source.endpoint.as_str()).headers(headers).body(form)
 }
 
 fn tls(source: &TokenSource) -> Result<ClientConfig, String> {
@@ -169,4 +177,74 @@ fn with_causes(error: &dyn Error) -> String {
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::Secret;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    /// Requests a token from a server that sends `response`. Returns the result and the request.
+    async fn request_with(response: &str) -> (Result<Token, TokenError>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let source = TokenSource {
+            endpoint: format!("http://user:hush@{}/hush?key=hush", listener.local_addr().unwrap()),
+            client_id: "tidemill".to_owned(),
+            client_secret: Secret::parse(b"s3cret").unwrap(),
+            scope: None,
+            authorities: None,
+        };
+        let serve = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            let mut received = Vec::new();
+            while !received.ends_with(b"grant_type=client_credentials") {
+                received.push(connection.read_u8().await.unwrap());
+            }
+            // The client closes the connection when it reaches the size limit.
+            let _ = connection.write_all(response.as_bytes()).await;
+            String::from_utf8(received).unwrap()
+        };
+        tokio::join!(request(&source), serve)
+    }
+
+    async fn error_with(response: &str) -> String {
+        request_with(response).await.0.unwrap_err().to_string()
+    }
+
+    fn ok(body: &str) -> String {
+        format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    }
+
+    #[tokio::test]
+    async fn only_the_client_credentials_authenticate_the_request() {
+        let (token, received) = request_with(&ok(r#"{"access_token": "abc", "expires_in": 600}"#)).await;
+
+        assert_eq!(token.unwrap().value, "abc");
+        let sent: Vec<_> = received.lines().filter_map(|line| line.strip_prefix("authorization: ")).collect();
+        assert_eq!(sent, [format!("Basic {}", STANDARD.encode("tidemill:s3cret"))]);
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        let error = error_with("HTTP/1.1 307 Moved\r\nlocation: /moved\r\ncontent-length: 0\r\n\r\n").await;
+
+        assert!(error.contains("the endpoint returned 307"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_response_above_the_size_limit_is_rejected() {
+        let error = error_with(&ok(&" ".repeat(ANSWER_BYTES_MAX + 1))).await;
+
+        assert!(error.contains("length limit exceeded"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_error_contains_only_the_origin_of_the_url() {
+        let error = error_with("").await;
+
+        assert!(error.starts_with("cannot get a token from http://127.0.0.1:"), "{error}");
+        assert!(!error.contains("hush"), "{error}");
+    }
 }

@@ -71,7 +71,7 @@ impl Tokens {
     }
 
     fn failed(&self, reason: String) -> TokenError {
-        TokenError { endpoint: self.source.endpoint.clone(), reason }
+        TokenError::new(&self.source, reason)
     }
 
     /// Stores the answer; returns how long to wait until the next request.

@@ -3,7 +3,7 @@
 use super::web::Web;
 use super::{Credentials, Finding, Login, LoginError};
 use crate::reload::{Current, FileError, Reloads, read_secret};
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::call::{self, Answer, CallTemplate, Values, values_of};

@@ -4,12 +4,10 @@ use crate::reload::{Current, FileError, Reloads};
 use crate::transport::hints::explained;
 use crate::transport::pem;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http_body_util::{BodyExt, Limited};
+use reqwest::header::{ACCEPT, HeaderName, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Body, Client, Method, Request, Url};
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
 use std::path::PathBuf;
@@ -22,11 +20,13 @@ use tokio::time::timeout;
 const REQUESTS_MAX: usize = 64;
 const TURN_WAITS: u32 = 4;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The limit of `http::Uri`. reqwest checks it only when it sends, where a failure counts as an outage of the service.
+const URL_BYTES_MAX: usize = 65_534;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Web {
-    client: Current<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>,
+    client: Current<Client>,
     turns: Semaphore,
     wait: Duration,
 }
@@ -52,48 +52,70 @@ impl Web {
                 return Err(FileError::new("a CA file is required", "no trusted CA certificates were found"));
             }
             let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-            let connector =
-                HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-            Ok(Client::builder(TokioExecutor::new())
-                .pool_timer(TokioTimer::new())
-                .pool_idle_timeout(IDLE_MAX)
-                .build(connector))
+            let builder =
+                Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none()).no_proxy();
+            let client = builder.pool_idle_timeout(IDLE_MAX).build();
+            client.map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
         })?;
         Ok(Self { client, turns: Semaphore::new(REQUESTS_MAX), wait })
     }
 
     /// `None` if HTTP cannot carry it.
-    pub(super) fn request_of(call: Call) -> Option<Request<Full<Bytes>>> {
+    pub(super) fn request_of(call: Call) -> Option<Request> {
         let method = if call.body.is_some() { Method::POST } else { Method::GET };
-        let request = Request::builder().method(method).uri(call.url).header("accept", "application/json");
-        let request =
-            call.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
-        request.body(call.body.unwrap_or_default().into()).ok()
+        let url = Url::parse(&call.url).ok().filter(|url| url.as_str().len() <= URL_BYTES_MAX)?;
+        let mut request = Request::new(method, url);
+        let headers = request.headers_mut();
+        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+        for (name, value) in call.headers {
+            headers.append(HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?);
+        }
+        *request.body_mut() = call.body.map(Body::from);
+        Some(request)
     }
 
     /// Status and body of the answer, or in words why there is none.
-    pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> Result<(u16, Bytes), String> {
+    pub(super) async fn send(&self, request: Request) -> Result<(u16, Bytes), String> {
         let turn = timeout(TURN_WAITS * self.wait, self.turns.acquire()).await;
         let _turn = turn.map_err(
             |_| "the request timed out in the queue because the service is too slow for the request rate",
         )?;
         let client = self.client.get();
-        let exchange = async {
-            let answer = match client.request(request.clone()).await {
-                // It may have closed an idle connection at this moment.
-                Err(error) if !error.is_connect() => client.request(request).await?,
-                answer => answer?,
-            };
-            let status = answer.status().as_u16();
-            Ok((status, Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes()))
-        };
-        let answer = timeout(self.wait, exchange)
+        let answer = timeout(self.wait, exchange(&client, request))
             .await
             .map_err(|_| format!("no response within {} s", self.wait.as_secs()))?;
-        answer.map_err(|error: Box<dyn Error + Send + Sync>| root_cause(&*error))
+        answer.map_err(|error| root_cause(&*error))
     }
+}
+
+async fn exchange(client: &Client, request: Request) -> Result<(u16, Bytes), Box<dyn Error + Send + Sync>> {
+    let retry = request.try_clone();
+    let response = match (client.execute(request).await, retry) {
+        // The service may have closed an idle connection at this moment.
+        (Err(error), Some(retry)) if !error.is_connect() => client.execute(retry).await,
+        (response, _) => response,
+    };
+    let response = response.map_err(reqwest::Error::without_url)?;
+    let status = response.status().as_u16();
+    Ok((status, Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await?.to_bytes()))
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {
     error.source().map_or_else(|| explained(error), root_cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_that_is_too_long_to_send_gives_no_request() {
+        let request = |bytes: usize| {
+            let url = "http://service.example/".chars().chain(std::iter::repeat('a')).take(bytes).collect();
+            Web::request_of(Call { url, headers: Vec::new(), body: None })
+        };
+
+        assert!(request(URL_BYTES_MAX).is_some());
+        assert!(request(URL_BYTES_MAX + 1).is_none());
+    }
 }

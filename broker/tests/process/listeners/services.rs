@@ -41,7 +41,7 @@ impl Service {
             if status == HANGS {
                 std::future::pending::<()>().await;
             }
-            (StatusCode::from_u16(status).unwrap(), body.to_string())
+            (StatusCode::from_u16(status).unwrap(), [("location", "/moved")], body.to_string())
         });
         tokio::spawn(axum::serve(socket, routes).into_future());
         service
@@ -141,6 +141,23 @@ async fn a_login_service_gets_the_template_and_is_used_again_after_it_failed_or_
         [anna.put("up").await, anna.put("down").await, site.answer(user("..")).await],
         [0, 0x87, 0x87]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_login_request_uses_no_proxy_follows_no_redirect_and_limits_the_response() {
+    let (service, proxy) = (Service::start().await, Service::start().await);
+    let config = format!("auth: {{http: {{login: {{url: '{}'}}}}}}", service.url);
+    let variables = [("TIDEMILL_LOG", "info"), ("HTTP_PROXY", proxy.url.as_str()), ("NO_PROXY", "")];
+    let site = Folder::with(&[]).serve_with_env(&config, &variables).await;
+
+    service.says(307, Value::Null);
+    assert_eq!(site.answer(user("anna")).await, 0x88);
+    assert_eq!([service.requests.lock().len(), proxy.requests.lock().len()], [1, 0]);
+
+    service.says(200, json!({"result": "allow", "padding": " ".repeat(1 << 20)}));
+    assert_eq!(site.answer(user("anna")).await, 0x88);
+    service.says(200, json!({"result": "allow"}));
+    assert_eq!(site.answer(user("anna")).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -52,11 +52,15 @@ impl Folder {
     }
 
     pub(crate) async fn serve_logging(self, yaml: &str, level: &str) -> Site {
+        self.serve_with_env(yaml, &[("TIDEMILL_LOG", level)]).await
+    }
+
+    pub(crate) async fn serve_with_env(self, yaml: &str, variables: &[(&str, &str)]) -> Site {
         let unless = |key, text| if yaml.contains(key) { "" } else { text };
         let (listeners, admin) =
             (unless("listeners:", PLAIN), unless("admin:", "admin: {address: '127.0.0.1:0'}\n"));
         self.write("config", &format!("{listeners}{admin}embedded: {{partitions: 1}}\n{yaml}"));
-        let mut child = self.command("--config config").env("TIDEMILL_LOG", level).spawn().unwrap();
+        let mut child = self.command("--config config").envs(variables.iter().copied()).spawn().unwrap();
         let (mut lines, (writer, mut log)) =
             (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(String::new()));
         tokio::spawn(async move {
