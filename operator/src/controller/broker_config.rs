@@ -31,6 +31,7 @@ pub(crate) fn broker_config(
     namespace: &str,
     name: &str,
     spec: &MqttClusterSpec,
+    coordination: Coordination,
     access: access::Sections,
 ) -> Config {
     let mut config = Config {
@@ -42,6 +43,7 @@ pub(crate) fn broker_config(
             token_file: None,
         },
         data: config::Data { directory: PathBuf::from(DATA_DIRECTORY) },
+        coordination,
         auth: access.auth,
         acl: access.acl,
         ..Config::default()
@@ -57,12 +59,13 @@ pub(crate) fn broker_config(
             min_in_sync_replicas: kafka.min_in_sync_replicas,
             ..kafka::access(kafka)
         });
-        config.coordination = Coordination::Kubernetes;
-        config.membership = membership(namespace, spec);
-        config.peers = Some(peers());
     }
     if let Some(embedded) = &spec.embedded {
         config.embedded = Some(settings::embedded(embedded));
+    }
+    if coordination == Coordination::Kubernetes {
+        config.membership = membership(namespace, spec);
+        config.peers = Some(peers());
     }
     config.sessions = settings::sessions(spec);
     config.shared_subscriptions = settings::shared_subscriptions(spec);

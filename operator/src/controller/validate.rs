@@ -9,7 +9,7 @@ use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use tidemill_access::call::{CallTemplate, LOGIN, RIGHTS};
 use tidemill_access::token::Terms;
-use tidemill_contract::config::{Auth, Config, ConfigError};
+use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
 use tidemill_contract::names;
 use tidemill_contract::rules::RulesFile;
 use tidemill_crds::{Embedded, Kafka, Listener, MqttCluster, Storage};
@@ -58,6 +58,17 @@ pub enum Store {
     },
     /// On the volume of the only broker.
     Embedded(Embedded),
+}
+
+impl Store {
+    /// Whether the store is outside the pods, so that several brokers can use it at the same time.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        match self {
+            Self::Kafka { .. } => true,
+            Self::Embedded(_) => false,
+        }
+    }
 }
 
 /// A cluster whose spec has passed [`validate`].
@@ -119,13 +130,13 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
                 kafka.topic_prefix.clone().unwrap_or_else(|| names::default_topic_prefix(&namespace, &name));
             Store::Kafka { kafka: Box::new(kafka.clone()), topics: names::Topics::new(prefix) }
         }
-        (None, Some(embedded)) if spec.replicas == 1 => Store::Embedded(embedded.clone()),
-        (None, Some(_)) => return Err(Refusal::EmbeddedReplicas(spec.replicas)),
+        (None, Some(embedded)) => Store::Embedded(embedded.clone()),
         (Some(_), Some(_)) | (None, None) => return Err(Refusal::StoreChoice),
     };
+    let coordination = choose_coordination(&store, spec.replicas)?;
     let mut mounts = Mounts::default();
     let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
-    let config = broker_config(&namespace, &name, spec, access);
+    let config = broker_config(&namespace, &name, spec, coordination, access);
     config.check()?;
     check_placeholders(&config.auth)?;
     Ok(ValidatedCluster {
@@ -151,6 +162,17 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         paused: spec.paused,
         gives_user_ids: false,
     })
+}
+
+/// A single broker on a shared store also uses leases, so that scaling up does not change its config.
+fn choose_coordination(store: &Store, replicas: i32) -> Result<Coordination, Refusal> {
+    if store.is_shared() {
+        Ok(Coordination::Kubernetes)
+    } else if replicas == 1 {
+        Ok(Coordination::Local)
+    } else {
+        Err(Refusal::EmbeddedReplicas(replicas))
+    }
 }
 
 fn check_placeholders(auth: &Auth) -> Result<(), Refusal> {
@@ -199,9 +221,9 @@ impl ValidatedCluster {
     /// Whether the brokers coordinate through leases.
     #[must_use]
     pub fn has_leases(&self) -> bool {
-        match self.store {
-            Store::Kafka { .. } => true,
-            Store::Embedded(_) => false,
+        match self.config.coordination {
+            Coordination::Kubernetes => true,
+            Coordination::Local => false,
         }
     }
 
@@ -249,6 +271,15 @@ mod tests {
         cluster.spec.replicas = 2;
 
         assert_eq!(validate(&cluster), Err(Refusal::EmbeddedReplicas(2)));
+    }
+
+    #[test]
+    fn a_single_broker_uses_leases_only_on_a_shared_store() {
+        let on_kafka = validate(&with(kafka_cluster(), json!({"replicas": 1}))).unwrap();
+        let embedded = validate(&embedded_cluster()).unwrap();
+
+        assert!(on_kafka.has_leases() && on_kafka.config.peers.is_some());
+        assert!(!embedded.has_leases() && embedded.config.peers.is_none());
     }
 
     #[test]

@@ -119,6 +119,12 @@ impl Config {
         self.check_access()
     }
 
+    /// Whether several brokers can use the configured store at the same time.
+    #[must_use]
+    pub fn has_shared_store(&self) -> bool {
+        self.kafka.is_some()
+    }
+
     /// Partitions of the log, in Kafka or embedded.
     #[must_use]
     pub fn partition_count(&self) -> u16 {
@@ -271,7 +277,7 @@ impl Config {
 
     fn check_membership(&self) -> Result<(), ConfigError> {
         if self.coordination == Coordination::Kubernetes {
-            if self.kafka.is_none() {
+            if !self.has_shared_store() {
                 return Err(ConfigError::Missing {
                     key: "kafka",
                     reason: "coordination: kubernetes requires a message log that all brokers share",

@@ -250,16 +250,15 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
     volumes.extend(cluster.admin_port.map(|_| secret_volume("admin-tls", cluster.admin_server_secret())));
     volumes.extend(kafka_secrets(cluster));
     volumes.extend(build_file_volumes(cluster).into_iter().map(|files| files.volume));
-    match cluster.store {
-        Store::Kafka { .. } => volumes.push(Volume {
+    if cluster.store.is_shared() {
+        volumes.push(Volume {
             name: "data".to_owned(),
             empty_dir: Some(EmptyDirVolumeSource {
                 size_limit: Some(volume_size(cluster)),
                 ..EmptyDirVolumeSource::default()
             }),
             ..Volume::default()
-        }),
-        Store::Embedded(_) => {}
+        });
     }
     volumes
 }
@@ -296,26 +295,26 @@ fn kafka_secrets(cluster: &ValidatedCluster) -> Option<Volume> {
 }
 
 fn volume_claims(cluster: &ValidatedCluster) -> Option<Vec<PersistentVolumeClaim>> {
-    match cluster.store {
-        Store::Kafka { .. } => None,
-        Store::Embedded(_) => Some(vec![PersistentVolumeClaim {
-            metadata: ObjectMeta {
-                name: Some("data".to_owned()),
-                labels: Some(cluster.selector()),
-                ..ObjectMeta::default()
-            },
-            spec: Some(PersistentVolumeClaimSpec {
-                access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
-                storage_class_name: cluster.storage.storage_class_name.clone(),
-                resources: Some(VolumeResourceRequirements {
-                    requests: Some(BTreeMap::from([("storage".to_owned(), volume_size(cluster))])),
-                    ..VolumeResourceRequirements::default()
-                }),
-                ..PersistentVolumeClaimSpec::default()
-            }),
-            ..PersistentVolumeClaim::default()
-        }]),
+    if cluster.store.is_shared() {
+        return None;
     }
+    Some(vec![PersistentVolumeClaim {
+        metadata: ObjectMeta {
+            name: Some("data".to_owned()),
+            labels: Some(cluster.selector()),
+            ..ObjectMeta::default()
+        },
+        spec: Some(PersistentVolumeClaimSpec {
+            access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
+            storage_class_name: cluster.storage.storage_class_name.clone(),
+            resources: Some(VolumeResourceRequirements {
+                requests: Some(BTreeMap::from([("storage".to_owned(), volume_size(cluster))])),
+                ..VolumeResourceRequirements::default()
+            }),
+            ..PersistentVolumeClaimSpec::default()
+        }),
+        ..PersistentVolumeClaim::default()
+    }])
 }
 
 fn volume_size(cluster: &ValidatedCluster) -> Quantity {

@@ -217,10 +217,13 @@ fn a_quoted_boolean_is_refused() {
 }
 
 #[test]
-fn leases_need_kafka_and_peers() {
-    let config = parse("coordination: kubernetes\n").unwrap();
+fn leases_need_a_shared_store_and_peers() {
+    let check = |keys: &str| parse(&format!("coordination: kubernetes\n{keys}")).unwrap().check();
 
-    assert!(matches!(config.check(), Err(ConfigError::Missing { key: "kafka", .. })));
+    assert!(matches!(check(""), Err(ConfigError::Missing { key: "kafka", .. })));
+    assert!(matches!(check("embedded: {}"), Err(ConfigError::Missing { key: "kafka", .. })));
+    let on_kafka = check("kafka: {bootstrapServers: 'kafka:9092'}");
+    assert!(matches!(on_kafka, Err(ConfigError::Missing { key: "peers", .. })));
 }
 
 #[test]
