@@ -23,7 +23,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The Tidemill MQTT broker.
 #[derive(Debug, Parser)]
-#[command(name = "tidemill-broker", version, args_conflicts_with_subcommands = true)]
+#[command(name = "tidemill-broker", version = env!("VERSION_AND_COMMIT"), args_conflicts_with_subcommands = true)]
 struct CommandLine {
     #[command(subcommand)]
     command: Option<Command>,

@@ -36,7 +36,7 @@ build() {
   git -C "$repo" archive "$commit" | tar -x -C "$work/source"
   copy_dependencies "$own_target/debug" "$work/target/debug"
   # --workspace, --examples and --config select the dependency features and flags that the tests use, so the copied crates fit.
-  (cd "$work/source" && CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0 \
+  (cd "$work/source" && CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0 TIDEMILL_COMMIT=${commit:0:7} \
     cargo --config 'profile.dev.package."*".debug=false' build --locked --workspace --examples --bin tidemill-broker --bin tidemill-operator)
   cp "$work"/target/debug/tidemill-{broker,operator} "$work/bin/"
   mv -T "$work/bin" "$result"

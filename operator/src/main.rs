@@ -23,7 +23,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The Tidemill operator for Kubernetes. It reconciles MqttCluster and MqttUser resources.
 #[derive(Debug, Parser)]
-#[command(version)]
+#[command(version = env!("VERSION_AND_COMMIT"))]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -206,4 +206,17 @@ async fn make_leases(file: &Path, members: &[String], history: History) -> anyho
     create_leases(&client, &namespace, &leases).await?;
     println!("{} leases of cluster {} exist in namespace {namespace}", leases.len(), config.cluster.0);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_version_line_has_the_name_the_version_and_the_commit() {
+        let expected = concat!("tidemill-operator ", env!("VERSION_AND_COMMIT"), "\n");
+
+        assert_eq!(Arguments::command().render_version(), expected);
+    }
 }

@@ -230,7 +230,7 @@ pub(crate) fn healthy(replicas: i32) -> Observed {
     let mut spec = kafka_cluster();
     spec.spec.replicas = replicas;
     let cluster = crate::controller::validate::validate(&spec).unwrap();
-    let plan = crate::controller::plan::plan(&cluster, &Observed::default(), "tidemill/broker:0.1.0", now());
+    let plan = crate::controller::plan::plan(&cluster, &Observed::default(), "tidemill/broker:0.2.0", now());
     let pods = cluster.pods();
     let identity = identity(&pods.iter().map(String::as_str).collect::<Vec<_>>());
     let mut stateful_set: StatefulSet =

@@ -1,4 +1,4 @@
-//! `passwd`, `check-acl` and `check-config`.
+//! `passwd`, `check-acl`, `check-config` and `--version`.
 
 use super::site::{Folder, login, user, users};
 use std::os::unix::fs::PermissionsExt;
@@ -83,5 +83,27 @@ async fn check_config_names_the_key_the_file_and_the_line() {
     ] {
         let answer = Folder::with(&[("config", config), ("f", file)]).run("check-config config", "").await;
         assert!(answer.0 == 1 && answer.1.contains(told), "{config}: {answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_version_line_has_the_name_the_version_and_the_commit() {
+    let git_succeeds = |arguments: &[&str]| {
+        let output = std::process::Command::new("git").args(arguments).output();
+        output.is_ok_and(|output| output.status.success())
+    };
+
+    let (status, line) = Folder::with(&[]).run("--version", "").await;
+
+    assert_eq!(status, 0);
+    let rest = line.strip_prefix(concat!("tidemill-broker ", env!("CARGO_PKG_VERSION"), " ("));
+    let commit = rest.and_then(|rest| rest.strip_suffix(")\n")).unwrap_or_else(|| panic!("{line}"));
+    if let Some(given) = option_env!("TIDEMILL_COMMIT").filter(|given| !given.is_empty()) {
+        assert_eq!(commit, given);
+    } else if git_succeeds(&["ls-files", "--error-unmatch", "Cargo.toml"]) {
+        // HEAD may have moved since the build.
+        assert!(git_succeeds(&["cat-file", "commit", commit]), "{line}");
+    } else {
+        assert_eq!(commit, "unknown");
     }
 }
