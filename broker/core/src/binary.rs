@@ -12,6 +12,9 @@ pub enum FormatError {
     /// A number or tag that this version does not know.
     #[error("{field} has the unknown value {value}")]
     Unknown { field: &'static str, value: u64 },
+    /// A log record has a version that this release cannot read.
+    #[error("record version has the unknown value {version}")]
+    RecordVersion { version: u8 },
     /// Text is not UTF-8, or not a topic.
     #[error("{field} is not valid text")]
     Text { field: &'static str },

@@ -188,7 +188,7 @@ impl Record {
 /// Whether a record that was not decoded may be of a release to come. What other programs write rarely begins like that.
 #[must_use]
 pub fn is_of_newer_release(error: &FormatError) -> bool {
-    matches!(error, FormatError::Unknown { field: "record version", value: 3..=7 })
+    matches!(error, FormatError::RecordVersion { version: 3..=7 })
 }
 
 /// The fields before the message.
@@ -206,7 +206,7 @@ impl Head {
         let version = reader.u8("record version")?;
         let is_compact = version == COMPACT_VERSION;
         if !is_compact && version != RECORD_VERSION {
-            return Err(FormatError::Unknown { field: "record version", value: version.into() });
+            return Err(FormatError::RecordVersion { version });
         }
         let kind = reader.u8("record kind")?;
         if kind != KIND_MESSAGE {
@@ -370,6 +370,15 @@ mod tests {
 
             let unknown = FormatError::Unknown { field: "record kind", value: 2 };
             assert_eq!(Record::decode(bytes.into()), Err(unknown));
+        }
+    }
+
+    #[test]
+    fn only_the_next_record_versions_count_as_a_newer_release() {
+        for (version, is_newer) in [(0, false), (3, true), (7, true), (8, false)] {
+            let error = Record::decode(vec![version].into()).unwrap_err();
+
+            assert_eq!(is_of_newer_release(&error), is_newer, "{error}");
         }
     }
 
