@@ -1,10 +1,11 @@
-//! What the operator and the broker share: the config file, the names of topics, leases and labels, the ports, and the
-//! documents of the admin API. Plain types, no I/O.
+//! What the operator and the broker share: the config file, the names of topics, leases and labels, the ports, the
+//! documents of the admin API, and the formatting of errors. Plain types, no I/O.
 // These types are the reference of the config file and of the admin documents.
 #![warn(missing_docs)]
 
 pub mod admin;
 pub mod config;
+pub mod error_chain;
 pub mod names;
 pub mod network;
 pub mod ports;

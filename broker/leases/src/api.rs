@@ -9,9 +9,9 @@ use kube::api::{ListParams, PostParams};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Config};
-use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
+use tidemill_contract::error_chain::causes;
 use tidemill_contract::names::LABEL_CLUSTER;
 use tidemill_core::membership::lease::{LeaseContent, LeaseKey, WriteResult};
 use tokio::time::timeout;
@@ -152,15 +152,9 @@ fn result_of(error: &kube::Error) -> WriteResult {
 
 /// Only a connection that is being opened can be refused, so nothing was sent.
 fn is_connection_refused(error: &kube::Error) -> bool {
-    let mut cause: Option<&(dyn Error + 'static)> = Some(error);
-    while let Some(error) = cause {
-        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-        {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
-use std::error::Error;
 use std::str::FromStr;
 use std::time::Duration;
+use tidemill_contract::error_chain::causes;
 use tidemill_contract::streams::{Scheme, StreamArchive};
 
 type Built = Result<Box<dyn ObjectStore>, StoreError>;
@@ -126,8 +126,7 @@ impl Recipe<'_> {
 
 /// The library's credential error types are private, but the parser's error is among their sources.
 fn is_json_error(error: &object_store::Error) -> bool {
-    std::iter::successors(error.source(), |&cause| cause.source())
-        .any(|cause| cause.is::<serde_json::Error>())
+    causes(error).any(|cause| cause.is::<serde_json::Error>())
 }
 
 /// The library panics when it signs a request to what is no URL.

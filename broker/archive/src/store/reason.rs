@@ -1,18 +1,12 @@
 //! The error of a store as one line that logs and clients may see.
 
 use std::error::Error;
+use tidemill_contract::error_chain::with_causes;
 
 const CHARACTERS_MAX: usize = 400;
 
 pub(super) fn of(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    // Only the innermost error says "connection refused" or "unknown issuer".
-    let cause =
-        std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
-    if let Some(cause) = cause.filter(|cause| !text.contains(cause)) {
-        text = format!("{text}: {cause}");
-    }
-    shorten(&text)
+    shorten(&with_causes(error))
 }
 
 /// A URL may have a signature, and the document of a refusal may repeat the request with its token. Names of files and

@@ -9,10 +9,10 @@ use reqwest::redirect::Policy;
 use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
 use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
-use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tidemill_contract::error_chain::with_causes;
 
 /// Time limit of a request, with its connection.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -166,17 +166,6 @@ fn read_answer(status: StatusCode, body: &[u8]) -> Result<Token, String> {
 fn expiry_inside(token: &str) -> Option<Duration> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     Duration::try_from_secs_f64(serde_json::from_slice::<Claims>(&payload).ok()?.exp).ok()
-}
-
-/// The outermost error only says that a request failed.
-fn with_causes(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 use tidemill_access::call::Call;
+use tidemill_contract::error_chain::causes;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -101,7 +102,7 @@ async fn exchange(client: &Client, request: Request) -> Result<(u16, Bytes), Box
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| explained(error), root_cause)
+    explained(causes(error).last().unwrap_or(error))
 }
 
 #[cfg(test)]

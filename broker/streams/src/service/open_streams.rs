@@ -10,10 +10,10 @@ use crate::owner::monitor::Work;
 use futures::future::join_all;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_archive::Archive;
+use tidemill_contract::error_chain::with_causes;
 use tidemill_contract::streams::{Catalog, MadeStream};
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::key::Address;
@@ -160,10 +160,7 @@ impl OpenStreams {
         let outcome = timeout(LOG_WAIT, action(name)).await;
         let reason = match &outcome {
             Ok(Ok(_)) => None,
-            Ok(Err(error)) => {
-                let causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-                Some(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
-            }
+            Ok(Err(error)) => Some(with_causes(error)),
             Err(_) => Some("the stream log timed out".to_owned()),
         };
         self.parts.monitor.tell(
