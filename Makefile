@@ -33,7 +33,7 @@ check: ## Check formatting, lints and dependency rules, and run the unit tests; 
 unit: ## Run the unit tests whose name contains T; P=core selects the crate tidemill-core
 	cargo test --locked $(if $(P),-p tidemill-$(P),--workspace --exclude tidemill-e2e) -- $(T)
 
-e2e: ## Run e2e/tests/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
+e2e: ## Run e2e/tests/e2e/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
 test: ## Run check, then the end-to-end tests on real Kafka and Kubernetes (root)

@@ -4,7 +4,7 @@
 #   steps.sh check                 quick ones, no services
 #   steps.sh services              tests that need a broker process, Kafka, an API server, or Kubernetes (root)
 #   steps.sh check services        both; services only if check passed
-#   steps.sh file NAME [TEST...]   the tests of e2e/tests/NAME.rs, with the services that they need; those stay for the next time
+#   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
 #
 # A failed step does not hide the next ones, unless those need its result.
 # TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.
@@ -44,6 +44,10 @@ step_scripts() {
 step_dependencies() {
   deploy/local/tools.sh cargo-deny
   "$TOOLS/cargo-deny-$CARGO_DENY_VERSION/bin/cargo-deny" --locked check bans licenses sources
+}
+step_docs() {
+  python3 -B -m unittest discover --quiet --start-directory deploy/ci
+  python3 -B deploy/ci/check_docs.py
 }
 step_charts() {
   deploy/local/tools.sh helm
@@ -89,7 +93,7 @@ step_tools() {
 }
 step_binaries() {
   # With one test, so that dependencies have the same features as for the tests.
-  cargo build --workspace --bins --test standalone --locked
+  cargo build --workspace --bins --test import_rules --locked
   [ "${TIDEMILL_SOAK:-}" = 1 ] || return 0
   cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator
   # A copy, because the job quick-build replaces these files while tests run.
@@ -102,10 +106,12 @@ step_interop() {
   local modules=$TOOLS/interop-$INTEROP_VERSION/node_modules
   needs_interop
   e2e interop
-  # Not in `scripts`, so that `make check` needs neither Node.js nor Python.
-  deploy/local/tools.sh ruff
+  # Not in `scripts`, so that `make check` needs neither Node.js nor Python packages.
+  deploy/local/tools.sh ruff mypy
+  PYTHONPATH=$TOOLS/mypy-$MYPY_VERSION:$TOOLS/interop-$INTEROP_VERSION/python python3 -B -m mypy --strict --cache-dir /dev/null \
+    deploy/ci/check_docs.py docs/examples/clients/client.py
   cd e2e/interop
-  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../../docs/examples
+  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
   (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
 }
@@ -119,8 +125,9 @@ step_fuzz() {
   PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=1 test --locked --quiet -p tidemill-core
   cargo test --workspace --locked --quiet --lib --test owner
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
-  PROPTEST_CASES=10000 cargo test --workspace --locked --test access --test doors
-  TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test standalone_fuzz -- --nocapture
+  PROPTEST_CASES=10000 cargo test --workspace --locked --test access
+  PROPTEST_CASES=10000 cargo test --workspace --locked --test process listeners::
+  TIDEMILL_FUZZ_CASES=200000 cargo test --workspace --locked --test e2e standalone_fuzz:: -- --nocapture
 }
 # The tests start their own stores, and mostly wait for them.
 step_archives() { needs_archives; RUST_TEST_THREADS=4 e2e archives; }
@@ -211,7 +218,7 @@ needs_kafka_image() {
   $cluster load "$TIDEMILL_CACHE/images/tidemill-kafka.tar"
 }
 
-# Which test files of e2e/tests belong to which step; each matches one of these.
+# Which test files of e2e/tests/e2e belong to which step; each matches one of these.
 declare -A TESTS=(
   [standalone]='standalone*'
   [interop]='interop* rumqttd*'
@@ -234,7 +241,7 @@ EXCLUSIVE=(kafka_crash kafka_topics processes_crash leases)
 test_files() {
   local pattern file
   for pattern in ${TESTS[$1]}; do
-    for file in e2e/tests/$pattern.rs; do
+    for file in e2e/tests/e2e/$pattern.rs; do
       [ ! -e "$file" ] || basename "$file" .rs
     done
   done
@@ -244,36 +251,54 @@ test_files() {
 e2e() {
   local name waiting=() exclusive=() others=() status=0 output job
   for name in $(test_files "$1"); do
-    if [[ " ${WAITING[*]} " == *" $name "* ]]; then waiting+=("--test=$name")
-    elif [[ " ${EXCLUSIVE[*]} " == *" $name "* ]]; then exclusive+=("--test=$name")
-    else others+=("--test=$name"); fi
+    if [[ " ${WAITING[*]} " == *" $name "* ]]; then waiting+=("$name")
+    elif [[ " ${EXCLUSIVE[*]} " == *" $name "* ]]; then exclusive+=("$name")
+    else others+=("$name"); fi
   done
   [ ${#others[@]} -gt 0 ] || { echo "no test file matches ${TESTS[$1]}"; return 0; }
-  # Compiles all files first, so that no compiler competes with a test.
-  test_targets --no-run "${others[@]}" "${waiting[@]}" "${exclusive[@]}"
+  # Compiles first, so that no compiler competes with a test.
+  e2e_binary --list > /dev/null
   if [ ${#waiting[@]} -gt 0 ]; then
     output=$(mktemp)
     # A background command would ignore Ctrl-C.
-    (trap - INT; test_targets "${waiting[@]}") > "$output" 2>&1 &
+    (trap - INT; run_files "${waiting[@]}") > "$output" 2>&1 &
     job=$!
   fi
-  test_targets "${others[@]}" || status=1
+  run_files "${others[@]}" || status=1
   if [ ${#waiting[@]} -gt 0 ]; then
-    printf '\n--- these files ran beside the previous ones: %s\n' "${waiting[*]#--test=}"
+    printf '\n--- these files ran beside the previous ones: %s\n' "${waiting[*]}"
     tail --lines=+1 --follow --pid="$job" "$output"
     wait "$job" || status=1
     rm "$output"
   fi
-  [ ${#exclusive[@]} -eq 0 ] || test_targets "${exclusive[@]}" || status=1
+  [ ${#exclusive[@]} -eq 0 ] || run_files "${exclusive[@]}" || status=1
   return $status
 }
 
-# test_targets ARGUMENTS...: `cargo test` with what the tests read from the environment.
-test_targets() {
+# e2e_binary ARGUMENTS...: runs the test binary, which has one module for each test file.
+e2e_binary() {
   eval "$($cluster env)"
   export TIDEMILL_E2E_INTEROP=$TOOLS/interop-$INTEROP_VERSION
   # With --workspace, dependencies have the features they were built with and are not compiled again.
-  cargo test --workspace --locked --no-fail-fast "$@"
+  cargo test --workspace --locked --test e2e -- "$@"
+}
+
+# run_tests NAME [ARGUMENTS...]: the tests of one file. An argument is an option of the test binary or a part of a test's name.
+run_tests() {
+  local name=$1 argument tests options=()
+  for argument in "${@:2}"; do [[ $argument != -* ]] || options+=("$argument"); done
+  # A filter would match anywhere in a name, so the tests are listed and then named exactly.
+  mapfile -t tests < <(CARGO_TERM_QUIET=true e2e_binary --list "${@:2}" | sed -n "s/^\($name::.*\): test$/\1/p")
+  [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in e2e/tests/e2e/$name.rs" >&2; return 1; }
+  printf '\n--- %s\n' "$name"
+  e2e_binary --exact "${options[@]}" "${tests[@]}"
+}
+
+# run_files NAME...: runs the files one after the other, because tests of different files would disturb each other's services.
+run_files() {
+  local name status=0
+  for name in "$@"; do run_tests "$name" || status=1; done
+  return $status
 }
 
 # run_file NAME [TEST...]: one test file, for whoever works on it.
@@ -283,11 +308,12 @@ run_file() {
     if [ -n "$name" ] && grep -qxF -- "$name" <<< "$(test_files "$step")"; then
       step_binaries
       "needs_$step"
-      test_targets --test "$name" -- "${@:2}"
+      e2e_binary --list > /dev/null
+      run_tests "$name" "${@:2}"
       return
     fi
   done
-  echo "steps.sh: there is no test file '$name'; there are: $(basename -as .rs e2e/tests/*.rs | xargs)" >&2
+  echo "steps.sh: there is no test file '$name'; there are: $(basename -as .rs e2e/tests/e2e/!(main).rs | xargs)" >&2
   return 2
 }
 
@@ -295,10 +321,10 @@ run_file() {
 every_test_has_a_step() {
   local file step names=''
   for step in "${!TESTS[@]}"; do names+=" $(test_files "$step" | tr '\n' ' ')"; done
-  for file in e2e/tests/*.rs; do
+  for file in e2e/tests/e2e/!(main).rs; do
     [ -e "$file" ] || continue
     file=$(basename "$file" .rs)
-    [[ " $names " == *" $file "* ]] || { echo "steps.sh: no step runs e2e/tests/$file.rs; name it in TESTS" >&2; return 1; }
+    [[ " $names " == *" $file "* ]] || { echo "steps.sh: no step runs e2e/tests/e2e/$file.rs; name it in TESTS" >&2; return 1; }
   done
 }
 
@@ -370,8 +396,8 @@ run_step() {
 run_check() {
   local name failed=0
   run_step setup || return 1
-  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff seaweedfs hadoop azurite duckdb
-  for name in format scripts dependencies charts lints; do run_step "$name" || failed=1; done
+  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs hadoop azurite duckdb
+  for name in format scripts docs dependencies charts lints; do run_step "$name" || failed=1; done
   await_job downloads
   [ "$with_services" = no ] || start_quick_build
   run_step unit || failed=1

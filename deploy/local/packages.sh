@@ -27,7 +27,7 @@ for set in "$@"; do
     # librdkafka 2.12.1 includes a header of libcurl although nothing of it is linked.
     build) required+=(build-essential cmake pkg-config libssl-dev zlib1g-dev libcurl4-openssl-dev) ;;
     clients) optional+=(mosquitto-clients) ;;
-    check) required+=(git shellcheck) ;;
+    check) required+=(git python3 shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     doors) required+=(chromium curl haproxy openssl) ;;
     kafka) required+=(java) ;;

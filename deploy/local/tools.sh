@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
-#   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff interop
+#   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
 #                        seaweedfs hadoop azurite duckdb valkey
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
@@ -49,13 +49,14 @@ version() {
     cargo-deny) echo "$CARGO_DENY_VERSION" ;;
     actionlint) echo "$ACTIONLINT_VERSION" ;;
     ruff) echo "$RUFF_VERSION" ;;
+    mypy) echo "$MYPY_VERSION" ;;
     interop) echo "$INTEROP_VERSION" ;;
     seaweedfs) echo "$SEAWEEDFS_VERSION" ;;
     hadoop) echo "$HADOOP_VERSION" ;;
     azurite) echo "$AZURITE_VERSION" ;;
     duckdb) echo "$DUCKDB_VERSION" ;;
     valkey) echo "$VALKEY_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, interop, seaweedfs, hadoop, azurite, duckdb, valkey; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -209,6 +210,11 @@ build_ruff() {
     --only-binary :all: --target "$1" "ruff==$RUFF_VERSION"
 }
 
+build_mypy() {
+  python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-compile \
+    --only-binary :all: --target "$1" "mypy==$MYPY_VERSION"
+}
+
 # Installs exactly what the lock files name, checks the checksums, and runs no install scripts.
 build_interop() {
   local sources=$here/../../e2e/interop
@@ -261,7 +267,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff interop seaweedfs hadoop azurite duckdb valkey) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey) ;;
     *) wanted+=("$name") ;;
   esac
 done

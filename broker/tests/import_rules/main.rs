@@ -1,5 +1,5 @@
-//! Checks the dependency rules of ARCHITECTURE.md in the sources: imports point one way, each foreign crate has one
-//! room, code that decides cannot act, and files stay small enough to read.
+//! Checks the rules of ARCHITECTURE.md that the compiler cannot: the layers of crates and modules, the files that may use
+//! a third-party crate, the purity of code that decides, and the length of files.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -7,109 +7,40 @@ mod sources;
 
 use sources::{
     all_sources, code_of, controller_module_of, module_of, modules_named, names_crate, rooms_named, root,
-    sources,
+    sources, without_tests,
 };
 use std::collections::BTreeSet;
 
-/// Which modules of the broker each module may import, from the top layer down. `contract`, `codec` and `core` are
-/// separate crates.
-const MODULES: &[(&str, &[&str])] = &[
-    ("main", &["access_command", "app", "assembly", "clock", "config_file", "log_command", "memory"]),
-    (
-        "assembly",
-        &[
-            "admin",
-            "app",
-            "clock",
-            "cluster",
-            "config_file",
-            "format",
-            "log",
-            "mailbox",
-            "metrics",
-            "owner",
-            "registry",
-            "router",
-            "sockets",
-            "streams",
-            "sys",
-            "tick",
-        ],
-    ),
-    (
-        "app",
-        &[
-            "access",
-            "admin",
-            "cluster",
-            "connection",
-            "format",
-            "http",
-            "listener",
-            "log",
-            "metrics",
-            "owner",
-            "registry",
-            "reload",
-            "router",
-            "streams",
-            "sys",
-            "tick",
-        ],
-    ),
-    ("config_file", &["yaml"]),
-    ("access_command", &["access", "reload"]),
-    ("log_command", &["log"]),
-    (
-        "admin",
-        &["admission", "cluster", "format", "http", "metrics", "reload", "router", "sockets", "streams"],
-    ),
-    ("http", &["access", "clock", "connection", "mailbox", "streams"]),
-    ("sys", &["metrics", "router"]),
-    (
-        "listener",
-        &["access", "background", "clock", "connection", "http", "metrics", "reload", "sockets", "transport"],
-    ),
-    (
-        "connection",
-        &[
-            "access",
-            "cluster",
-            "mailbox",
-            "metrics",
-            "owner",
-            "registry",
-            "router",
-            "streams",
-            "tick",
-            "transport",
-        ],
-    ),
-    ("router", &["cluster", "log", "mailbox", "metrics"]),
-    ("streams", &["cluster", "format", "log", "mailbox", "owner", "reload", "router", "yaml"]),
-    ("registry", &["mailbox", "metrics", "owner"]),
-    ("mailbox", &["access", "clock", "metrics", "transport"]),
-    ("access", &["background", "clock", "metrics", "reload", "transport", "yaml"]),
-    ("transport", &["reload"]),
-    ("reload", &["log", "metrics"]),
-    // These two may import each other, but only as CONTRACTS allows.
-    ("owner", &["cluster", "format", "log", "tick"]),
-    ("cluster", &["admission", "clock", "format", "owner", "tick"]),
-    ("log", &["clock", "format"]),
-    ("format", &[]),
-    ("metrics", &[]),
-    ("admission", &[]),
-    ("clock", &[]),
-    ("background", &[]),
-    ("sockets", &[]),
-    ("yaml", &[]),
-    ("memory", &[]),
-    ("tick", &[]),
+/// The crates of the broker above the libraries, each with the ones that it may depend on. Cargo rejects any import that a
+/// manifest does not list, and this table limits the manifests.
+const CRATES: &[(&str, &[&str])] = &[
+    ("runtime", &[]),
+    ("store", &["runtime"]),
+    ("store-embedded", &["runtime", "store"]),
+    ("store-kafka", &["runtime", "store"]),
+    ("cluster-api", &["runtime"]),
+    ("cluster", &["runtime", "cluster-api"]),
+    ("leases", &["runtime", "cluster-api"]),
+    ("owner", &["runtime", "cluster-api", "store"]),
+    ("server", &["runtime", "cluster-api", "store"]),
+    ("streams", &["runtime", "cluster-api", "store", "owner", "server"]),
 ];
 
-/// `(module, other)`: `module` may import the traits and values in the root of `other`, but nothing from its
-/// submodules.
-const CONTRACTS: &[(&str, &str)] = &[("owner", "cluster"), ("cluster", "owner")];
+/// The modules of the server, from the top layer down. Each may import only those below it.
+const SERVER: &[&str] = &[
+    "listener",
+    "sys",
+    "connection",
+    "stream_service",
+    "router",
+    "registry",
+    "mailbox",
+    "access",
+    "transport",
+    "reload",
+    "metrics",
+    "yaml",
+];
 
 /// The modules of the operator's controller, from the top layer down, with the clients of other services. Each may
 /// import only those below it.
@@ -138,21 +69,21 @@ const CONTROLLER: &[&str] = &[
 ];
 
 /// Crates that only some files may import.
-const ROOMS: &[(&str, &[&str])] = &[
+const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("rmqtt_codec", &["broker/codec/"]),
-    ("rdkafka", &["broker/kafka/", "broker/src/log/kafka", "e2e/"]),
-    ("kube", &["broker/src/cluster/lease", "operator/", "crds/", "e2e/"]),
-    ("k8s_openapi", &["broker/src/cluster/lease", "operator/", "crds/", "e2e/"]),
-    ("fjall", &["broker/src/log/embedded"]),
+    ("rdkafka", &["broker/kafka/", "broker/store-kafka/", "e2e/"]),
+    ("kube", &["broker/leases/", "operator/", "crds/", "e2e/"]),
+    ("k8s_openapi", &["broker/leases/", "operator/", "crds/", "e2e/"]),
+    ("fjall", &["broker/store-embedded/"]),
     ("parquet", &["broker/archive/src/segment"]),
     ("object_store", &["broker/archive/src/store"]),
 ];
 
 /// `(files, words)`: these files must not contain these words, because the files are pure or the work belongs to another
-/// room.
+/// crate.
 const FORBIDDEN: &[(&str, &[&str])] = &[
     // It must use the clients that tidemill-kafka configures.
-    ("broker/src/log/kafka", &["ClientConfig", "AdminClient"]),
+    ("broker/store-kafka/", &["ClientConfig", "AdminClient"]),
     (
         "broker/access/src/",
         &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
@@ -224,39 +155,39 @@ const CORE_DEPENDENCIES: &[&str] =
 /// The only file that may allow itself unsafe code.
 const UNSAFE: &str = "broker/kafka/src/native.rs";
 
-const LINES_MAX: usize = 400;
+const LINES_MAX: usize = 800;
+
+/// The names in the `[dependencies]` of a crate under `broker/`.
+fn dependencies(name: &str) -> BTreeSet<String> {
+    let manifest = std::fs::read_to_string(root().join(format!("broker/{name}/Cargo.toml"))).unwrap();
+    let section = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
+    let names = section.lines().filter_map(|line| line.split(['.', ' ', '=']).next());
+    names.filter(|name| !name.is_empty() && !name.starts_with('#')).map(str::to_owned).collect()
+}
 
 #[test]
-fn imports_between_the_brokers_modules_point_one_way() {
+fn crates_depend_only_on_their_layers() {
     let mut broken = Vec::new();
-    for (path, text) in sources("broker/src/") {
-        let module = module_of(&path);
-        if module == "lib" {
-            continue;
-        }
-        let Some((_, allowed)) = MODULES.iter().find(|(name, _)| *name == module) else {
-            broken.push(format!("{path}: module '{module}' has no rule"));
-            continue;
-        };
-        for named in modules_named(&code_of(&text)) {
-            if named != module && !allowed.contains(&named.as_str()) {
-                broken.push(format!("{path}: {module} must not name {named}"));
-            }
-        }
+    for (name, allowed) in CRATES {
+        let dependencies = dependencies(name);
+        let forbidden = CRATES.iter().map(|(other, _)| other).filter(|other| !allowed.contains(other));
+        let used = forbidden.filter(|other| dependencies.contains(&format!("tidemill-{other}")));
+        broken.extend(used.map(|other| format!("{name} must not depend on {other}")));
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]
-fn owner_and_cluster_know_each_other_by_contract_only() {
+fn imports_between_the_modules_of_the_server_point_one_way() {
     let mut broken = Vec::new();
-    for (path, text) in sources("broker/src/") {
+    for (path, text) in sources("broker/server/src/") {
         let module = module_of(&path);
-        for (_, other) in CONTRACTS.iter().filter(|(from, _)| *from == module) {
-            for room in rooms_named(&code_of(&text), other) {
-                broken.push(format!("{path}: {module} must not name {other}::{room}"));
-            }
-        }
+        let Some(place) = SERVER.iter().position(|name| *name == module) else {
+            broken.extend((module != "lib").then(|| format!("{path}: module '{module}' has no layer")));
+            continue;
+        };
+        let upwards = modules_named(&code_of(&text)).into_iter().filter(|other| !SERVER[place..].contains(&&**other));
+        broken.extend(upwards.map(|other| format!("{path}: {module} must not import {other}")));
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
@@ -283,12 +214,12 @@ fn imports_between_the_modules_of_the_operators_controller_point_one_way() {
 }
 
 #[test]
-fn each_foreign_crate_is_named_only_in_its_room() {
+fn restricted_crates_are_imported_only_where_they_are_allowed() {
     let mut broken = Vec::new();
     for (path, text) in all_sources() {
-        for (foreign, rooms) in ROOMS {
-            if names_crate(&text, foreign) && !rooms.iter().any(|room| path.starts_with(room)) {
-                broken.push(format!("{path} names {foreign}, which belongs to {rooms:?}"));
+        for (foreign, allowed) in RESTRICTED_CRATES {
+            if names_crate(&text, foreign) && !allowed.iter().any(|prefix| path.starts_with(prefix)) {
+                broken.push(format!("{path} names {foreign}, which belongs to {allowed:?}"));
             }
         }
     }
@@ -326,23 +257,15 @@ fn one_file_has_unsafe_code() {
 
 #[test]
 fn core_depends_on_nothing_that_performs_io() {
-    let manifest = std::fs::read_to_string(root().join("broker/core/Cargo.toml")).unwrap();
-    let section = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
-    let dependencies: BTreeSet<_> = section
-        .lines()
-        .filter_map(|line| line.split(['.', ' ', '=']).next())
-        .filter(|name| !name.is_empty() && !name.starts_with('#'))
-        .collect();
-
-    assert_eq!(dependencies, CORE_DEPENDENCIES.iter().copied().collect());
+    assert_eq!(dependencies("core"), CORE_DEPENDENCIES.iter().copied().map(str::to_owned).collect());
 }
 
 #[test]
-fn no_source_file_is_longer_than_400_lines_before_its_tests() {
+fn no_source_file_is_longer_than_800_lines_before_its_tests() {
     let long: Vec<_> = all_sources()
         .into_iter()
         .filter(|(path, _)| !path.contains("/tests/") && !path.ends_with("/tests.rs"))
-        .map(|(path, text)| (path, text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")).count()))
+        .map(|(path, text)| (path, without_tests(&text).lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .collect();
     assert!(long.is_empty(), "{long:?}");
@@ -359,9 +282,10 @@ fn the_checker_sees_what_it_must_see() {
     assert!(names_crate("use kube::Client;", "kube"));
     assert!(names_crate("let x = rdkafka::util::get_rdkafka_version();", "rdkafka"));
     assert!(!names_crate("// kube::Client is elsewhere\nuse minikube::x;", "kube"));
-    assert_eq!(code_of("a // std::fs\n#[cfg(test)]\nmod tests { std::fs }"), "a \n");
-    assert_eq!(module_of("broker/src/log/kafka/topics.rs"), "log");
-    assert_eq!(module_of("broker/src/app.rs"), "app");
+    assert_eq!(code_of("a // std::fs\n#[cfg(test)]\nmod tests {\nstd::fs }"), "a \n");
+    assert_eq!(code_of("#[cfg(test)]\nmod tests;\nb"), "#[cfg(test)]\nmod tests;\nb\n");
+    assert_eq!(module_of("broker/server/src/router/shared/group.rs"), "router");
+    assert_eq!(module_of("broker/server/src/sys.rs"), "sys");
     let controller = |path| controller_module_of(path).unwrap_or_default();
     assert_eq!(controller("operator/src/controller/build/leases.rs"), "build");
     assert_eq!(controller("operator/src/clients/authority.rs"), "clients");

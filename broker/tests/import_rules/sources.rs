@@ -65,19 +65,24 @@ pub(crate) fn names_crate(text: &str, foreign: &str) -> bool {
     })
 }
 
+/// The file up to its inline test module.
+pub(crate) fn without_tests(text: &str) -> &str {
+    text.find("#[cfg(test)]\nmod tests {").map_or(text, |end| &text[..end])
+}
+
 /// The file without its tests and line comments.
 pub(crate) fn code_of(text: &str) -> String {
     let mut code = String::new();
-    for line in text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")) {
+    for line in without_tests(text).lines() {
         code.push_str(line.split("//").next().unwrap_or_default());
         code.push('\n');
     }
     code
 }
 
-/// `broker/src/log/kafka.rs` -> `log`.
+/// `broker/server/src/router/live.rs` -> `router`.
 pub(crate) fn module_of(path: &str) -> String {
-    let inner = path.trim_start_matches("broker/src/");
+    let inner = path.trim_start_matches("broker/server/src/");
     inner.split(['/', '.']).next().unwrap_or_default().to_owned()
 }
 
@@ -112,7 +117,7 @@ pub(crate) fn sources(folder: &str) -> Vec<(String, String)> {
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let relative = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
                 // This file contains all the forbidden words.
-                if !relative.ends_with("import_rules.rs") {
+                if !relative.ends_with("import_rules/main.rs") {
                     found.push((relative, std::fs::read_to_string(&path).unwrap()));
                 }
             }

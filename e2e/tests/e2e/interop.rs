@@ -1,6 +1,7 @@
 //! Third-party clients against the broker of `make run`.
 
 mod examples;
+#[allow(clippy::duplicate_mod, reason = "the suite runs against one broker and against a cluster")]
 mod suite;
 
 use tempfile::TempDir;

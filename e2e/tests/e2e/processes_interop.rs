@@ -1,5 +1,6 @@
 //! Third-party clients against three broker processes. Each connection goes to another broker than the one before.
 
+#[allow(clippy::duplicate_mod, reason = "the suite runs against one broker and against a cluster")]
 #[path = "interop/suite.rs"]
 mod suite;
 

@@ -17,7 +17,7 @@
 //! `the_listed_differences_are_still_there` shows what rumqttd does, so that the list gets shorter when rumqttd changes.
 
 mod script;
-mod start;
+pub(crate) mod start;
 
 use anyhow::{Result, ensure};
 use script::{CLIENTS, Model, Step, script};
