@@ -1,166 +1,175 @@
-//! Documents of the admin API.
+//! Documents of the admin API. Their doc comments become the descriptions in the OpenAPI document.
 
 pub mod groups;
 pub mod partitions;
 pub mod sessions;
 pub mod trouble;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trouble::Trouble;
 
-/// An error answer, RFC 9457 `application/problem+json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// An error response with the content type `application/problem+json` (RFC 9457).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// The kind of problem. The same for all problems of one kind.
+    /// The kind of error. All errors of one kind have the same title.
     pub title: String,
     /// The HTTP status code.
     pub status: u16,
-    /// What went wrong in this case.
+    /// The cause of this error.
     pub detail: String,
 }
 
-/// Answer of `GET /v1/status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The status of one broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
-    /// The broker's version.
+    /// The version of the broker.
     pub version: String,
-    /// Member id: the pod's name in a cluster.
+    /// The member ID of the broker. On Kubernetes, it is the name of the pod.
     pub member: String,
-    /// Incarnation of this process, 16 hexadecimal digits.
+    /// An ID of 16 hexadecimal digits that changes each time the broker starts.
     pub incarnation: String,
-    /// Member epoch. 0 before the broker has joined.
+    /// The membership epoch. It is 0 until the broker has joined.
     pub epoch: u64,
-    /// Whether `/readyz` answers 200.
+    /// Whether `/readyz` responds with 200.
     pub ready: bool,
-    /// What the broker waits for before it is ready. Empty when it is ready.
+    /// The conditions that prevent readiness. Empty if the broker is ready.
     pub waiting_for: Vec<String>,
-    /// The partition groups this broker owns.
+    /// The partition groups that this broker owns.
     pub partition_groups: Vec<OwnedGroup>,
-    /// All members this broker knows.
+    /// All cluster members that are known to this broker.
     pub members: Vec<MemberStatus>,
-    /// Connected clients.
+    /// The number of connected clients.
     pub connections: u64,
-    /// What keeps users from being served now, although the broker runs. Empty when all is well.
+    /// The current health issues. Empty if the broker is healthy.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
-    /// The storage format that this broker writes. Absent in the status of a broker that supports only format 1.
+    /// The storage format of this broker. Absent if the broker supports only format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
 }
 
 /// The storage format of a broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageFormatStatus {
     /// The format that the broker writes.
     pub active: u16,
     /// The newest format that the broker supports.
     pub supported: u16,
-    /// The reasons why `active` is below `supported`. Features that need the newer format are off until then.
+    /// The reasons why `active` is below `supported`. Features that need the newer format are disabled until
+    /// the broker switches to it.
     pub waiting_for: Vec<String>,
 }
 
-/// One partition group that a broker owns.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A partition group that a broker owns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnedGroup {
-    /// Number of the group.
+    /// The number of the partition group.
     pub group: u16,
-    /// Owner epoch.
+    /// The owner epoch.
     pub epoch: u32,
-    /// Whether the log and the state are open, so that queues are served.
+    /// Whether the broker has opened the partition group and serves its queues.
     pub serving: bool,
 }
 
-/// One member, as this broker knows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A cluster member, as known to the broker that responds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// Member id.
+    /// The member ID.
     pub member: String,
-    /// Member epoch.
+    /// The membership epoch.
     pub epoch: u64,
-    /// `Joining`, `Serving` or `Leaving`.
+    /// The membership state.
+    #[schemars(extend("enum" = ["Joining", "Serving", "Leaving"]))]
     pub state: String,
-    /// Whether a peer link to it is up; always true for the broker itself.
+    /// Whether a peer link to the member is up. Always true for the broker that responds.
     pub reachable: bool,
 }
 
-/// Answer of `GET /v1/retained`: some retained messages, in the order of their topics.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A page of retained messages, sorted by topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetainedPage {
-    /// At most `limit`. A page may have fewer messages, or none, when many topics had to be searched.
+    /// At most `limit` messages. Each request scans a limited number of topics, so a page can be short or
+    /// empty.
     pub messages: Vec<RetainedSummary>,
-    /// The parameter `after` for the next page. Absent on the last page.
+    /// The value of the parameter `after` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// One retained message without its payload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A retained message without its payload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetainedSummary {
-    /// Its topic.
+    /// The topic.
     pub topic: String,
-    /// QoS of the publish.
+    /// The QoS of the publish.
+    #[schemars(extend("enum" = [0, 1, 2]))]
     pub qos: u8,
-    /// Bytes of its payload.
+    /// The size of the payload in bytes.
     pub payload_bytes: u64,
-    /// When the broker received it, RFC 3339.
+    /// The time at which the broker received the message (RFC 3339).
+    #[schemars(extend("format" = "date-time"))]
     pub publish_time: String,
-    /// When it expires, RFC 3339; absent if it does not.
+    /// The time at which the message expires (RFC 3339). Absent if it does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
     pub expiry_time: Option<String>,
-    /// Client id of its publisher.
+    /// The client ID of the publisher. For `$SYS` topics, it is the member ID of the broker.
     pub publisher: String,
 }
 
-/// Answer of `GET /v1/retained/{topic}`: one retained message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A retained message with its payload and properties.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetainedMessage {
-    /// The same as in the list.
+    /// The fields that the list also returns.
     #[serde(flatten)]
     pub summary: RetainedSummary,
-    /// The payload, base64 with padding.
+    /// The payload in Base64 with padding.
+    #[schemars(extend("contentEncoding" = "base64"))]
     pub payload_base64: String,
-    /// The payload as text, if it is UTF-8.
+    /// The payload as text. Absent if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
-    /// MQTT 5.0 properties of the message. Absent if there are none.
+    /// The MQTT 5.0 properties that the publisher set. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<MessageProperties>,
 }
 
-/// MQTT 5.0 properties of a message.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The MQTT 5.0 properties of a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MessageProperties {
-    /// Payload Format Indicator: whether the payload is UTF-8.
+    /// The Payload Format Indicator: whether the publisher marked the payload as UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_is_utf8: Option<bool>,
-    /// Content type.
+    /// The Content Type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
-    /// Response topic.
+    /// The Response Topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response_topic: Option<String>,
-    /// Correlation data, base64 with padding.
+    /// The Correlation Data in Base64 with padding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("contentEncoding" = "base64"))]
     pub correlation_data_base64: Option<String>,
-    /// User properties in their order. Names may repeat.
+    /// The user properties in their original order. A name can occur more than once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub user_properties: Vec<UserProperty>,
 }
 
-/// One user property.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// An MQTT 5.0 user property.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserProperty {
-    /// Its name.
+    /// The name of the property.
     pub name: String,
-    /// Its value.
+    /// The value of the property.
     pub value: String,
 }

@@ -1,5 +1,6 @@
 //! A length of time as people write it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +10,10 @@ const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_0
 /// A hundred years, so that no sum with a time overflows.
 const MS_MAX: u64 = 36_500 * 86_400_000;
 
-/// Whole numbers with the units `ms`, `s`, `m`, `h` and `d`: `30s`, `1h30m`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+/// A duration of whole numbers with the units `ms`, `s`, `m`, `h` and `d`, such as `30s` or `1h30m`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d))+$"))]
 pub struct Span(u64);
 
 /// The text is no [`Span`].

@@ -10,6 +10,7 @@ pub use words::{Deliveries, StreamKey};
 
 use crate::config::{ConfigError, conflict};
 use crate::span::Span;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Each has a topic in Kafka, or a thread and open files.
@@ -20,47 +21,55 @@ const FILTERS_MAX: usize = 64;
 const FILTER_BYTES_MAX: usize = 256;
 const DAY_SECS: u32 = 86_400;
 
-/// A queue that keeps the messages of topic filters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The definition of a stream: a queue that stores the messages that match its topic filters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+// Responses also use this schema, so it must allow the fields of later releases. `skip_serializing_if` keeps
+// the empty defaults of `name` and `filters` out of the schema, because they are not valid values.
+#[schemars(!deny_unknown_fields, extend("required" = ["filters"]))]
 pub struct Stream {
-    /// 1 to 63 of a-z, 0-9 and `-`.
+    /// The name of the stream: 1 to 63 characters from `a-z`, `0-9` and `-`.
+    #[schemars(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// What it captures.
+    /// The topic filters of the messages to store. A stream has 1 to 64 filters.
+    #[schemars(skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<String>,
-    /// Messages with the same key keep their order. Fixed.
+    /// The ordering key: `topic`, `clientId`, a topic level such as `level:2`, or `none`. Messages with the
+    /// same key stay in order. The key cannot change.
     pub key: StreamKey,
-    /// At most as many as the cluster has. Fixed.
+    /// The number of partitions, up to the partition count of the session message log. It cannot change.
     pub partitions: u16,
-    /// The guarantee of messages that name none.
+    /// The delivery guarantee of messages that do not specify one.
     pub deliveries: Deliveries,
-    /// After so many deliveries without an acknowledgement, a message of `untilAcked` is a dead letter.
+    /// The number of deliveries after which an unacknowledged `untilAcked` message becomes a dead letter.
     pub max_attempts: u16,
-    /// How long a consumer has a message, unless it asks for another time.
+    /// The time that a consumer has to acknowledge a message. A receive request can override it.
     pub visibility_timeout: Span,
-    /// A consumer is forgotten this long after its last call.
+    /// A consumer is deleted this long after its last request.
     pub consumer_expiry: Span,
-    /// Older messages move to the archive.
+    /// The age at which messages move to the archive.
     pub hot_for: Span,
-    /// With more than this in the log, the oldest messages move to the archive whatever their age.
+    /// The size of the message log in bytes above which the oldest messages move to the archive, regardless
+    /// of their age.
     pub hot_bytes: u64,
-    /// How often old messages are archived that do not fill a segment.
+    /// The interval at which the broker archives old messages that do not fill an archive segment.
     pub purge_every: Span,
-    /// What is kept, in log and archive together.
+    /// The retention limits for the message log and the archive together.
     pub retention: Retention,
-    /// Without it, messages stay in the log.
+    /// The location of the archive. Without an archive, messages stay in the message log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<StreamArchive>,
 }
 
-/// The oldest messages are deleted beyond either limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The retention limits of a stream. The broker deletes the oldest messages when either limit is exceeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(inline, !deny_unknown_fields)]
 pub struct Retention {
-    /// Default: 7 days; with an archive no limit.
+    /// The maximum age of messages. The default is `7d`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Span>,
-    /// Default: `hotBytes`; with an archive no limit.
+    /// The maximum size of the stream in bytes. The default is `hotBytes`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }

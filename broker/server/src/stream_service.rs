@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 use futures::future::BoxFuture;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
@@ -135,30 +136,46 @@ pub struct Delivered {
     pub message: Arc<Message>,
 }
 
-/// The answer to `GET /v1/streams/NAME`.
-#[derive(Debug, Clone, Serialize)]
+/// The definition and the status of a stream.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StreamStatus {
+    /// The definition of the stream.
     pub definition: Stream,
+    /// The revision of the stream definitions.
     pub revision: u64,
-    /// All members have the definition.
+    /// Whether all brokers have the definition.
     pub capturing: bool,
+    /// The status of each partition.
     pub partitions: Vec<PartitionStatus>,
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
+/// The status of one partition of a stream.
+#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(inline)]
 pub struct PartitionStatus {
+    /// The partition number.
     pub partition: u16,
+    /// The member ID of the broker that owns the partition, or null if it has no owner.
     pub owner: Option<String>,
+    /// The number of messages in the message log.
     pub hot_messages: u64,
+    /// The size of the messages in the message log in bytes.
     pub hot_bytes: u64,
+    /// The number of messages in the archive.
     pub archived_messages: u64,
+    /// The size of the messages in the archive in bytes.
     pub archived_bytes: u64,
+    /// The number of archive segments.
     pub segments: u64,
+    /// The number of consumers.
     pub consumers: u64,
+    /// The timestamp of the latest message, or null if none is known.
+    #[schemars(extend("format" = "uuid"))]
     pub last_timestamp: Option<String>,
-    /// What does not work. If the owner does not answer, the numbers are 0.
+    /// The health issue of the partition, if it has one. If the owner does not respond, the counts and sizes
+    /// are 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }

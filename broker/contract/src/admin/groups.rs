@@ -1,66 +1,71 @@
-//! Groups of shared subscriptions in the admin API.
+//! Shared subscription groups in the admin API.
 
-use super::sessions::SessionLag;
+use super::sessions::{SessionLag, dropped_schema};
 use crate::config::SharedStrategy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Answer of `GET /v1/groups`: some groups, in the order of their names.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A page of shared subscription groups, sorted by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupPage {
-    /// At most `limit`.
+    /// At most `limit` groups.
     pub groups: Vec<Group>,
-    /// The parameter `after` for the next page. Absent on the last page.
+    /// The value of the parameter `after` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// Answer of `GET /v1/groups/{name}`: the clients that share one subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A shared subscription group: the clients that share one subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
-    /// `$share/<shareName>/<filter>`.
+    /// The full name of the group: `$share/<shareName>/<filter>`.
     pub name: String,
     /// The ShareName.
     pub share_name: String,
     /// The topic filter.
     pub filter: String,
-    /// How the member for a message is chosen. Absent while no member is connected.
+    /// The load-balancing strategy. Absent while no member is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strategy: Option<SharedStrategy>,
-    /// The connected members, in the order of their client ids.
+    /// The connected members, sorted by client ID.
     pub members: Vec<GroupMember>,
-    /// Absent if the group keeps no messages in the log.
+    /// The statistics of the durable queue. Absent if the group has no durable queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<GroupQueue>,
-    /// When the group ends unless a member joins, RFC 3339. Absent if no end is set.
+    /// The time at which the group is deleted unless a member joins (RFC 3339). Absent if no expiry is
+    /// scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
     pub end_time: Option<String>,
 }
 
-/// A connected member of a group.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A connected member of a shared subscription group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupMember {
-    /// Client id.
+    /// The client ID.
     pub client_id: String,
-    /// Member id of the broker that the client is connected to.
+    /// The member ID of the broker that the client is connected to.
     pub host: String,
 }
 
-/// The queue of a group. The fields mean the same as those of a session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The statistics of the durable queue of a shared subscription group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupQueue {
-    /// Messages that wait for a member.
+    /// The backlog of the group.
     pub lag: SessionLag,
-    /// Messages in flight to all members.
+    /// The number of messages in flight to all members.
     pub in_flight: u64,
-    /// Messages that were sent and not acknowledged. Includes those in flight.
+    /// The number of messages that were sent but not acknowledged. It includes the messages in flight.
     pub unacknowledged: u64,
-    /// Messages that were sent again since the present owner has served the group.
+    /// The number of redelivered messages. It is reset when the owner of the group changes or restarts.
     pub redeliveries: u64,
-    /// Messages that were dropped in that time, by reason.
+    /// The number of dropped messages for each reason. It is reset when the owner of the group changes or
+    /// restarts.
+    #[schemars(schema_with = "dropped_schema")]
     pub dropped: BTreeMap<String, u64>,
 }

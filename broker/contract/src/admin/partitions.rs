@@ -1,23 +1,25 @@
-//! Refused partitions in the admin API.
+//! Rejected partitions in the admin API.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Answer of `GET /v1/partitions/refused`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The rejected partitions of one broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedPartitions {
-    /// Those that this broker owns, in order.
+    /// The rejected partitions that this broker owns.
     pub partitions: Vec<RefusedPartition>,
 }
 
-/// A partition whose sessions are not served, because its log or its state is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A partition that is not served because its message log or its state is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedPartition {
-    /// Its number.
+    /// The partition number.
     pub partition: u16,
-    /// What is missing or damaged.
+    /// The reason for the rejection.
     pub reason: String,
-    /// Whether somebody has accepted the loss. The partition is served again as soon as its log is ready.
+    /// Whether an administrator has accepted the loss. The broker then serves the partition as soon as its
+    /// message log is ready.
     pub accepted: bool,
 }

@@ -1,97 +1,118 @@
 //! Persistent sessions in the admin API.
 
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Answer of `GET /v1/sessions`: some persistent sessions, in the order of their client ids.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A page of persistent sessions, sorted by client ID.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionPage {
-    /// At most `limit`.
+    /// At most `limit` sessions.
     pub sessions: Vec<SessionSummary>,
-    /// The parameter `after` for the next page. Absent on the last page.
+    /// The value of the parameter `after` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// One persistent session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A persistent session without its subscriptions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionSummary {
-    /// Client id.
+    /// The client ID.
     pub client_id: String,
     /// Whether the client is connected.
     pub connected: bool,
-    /// Member id of the broker that the client is connected to. Absent while it is not connected.
+    /// The member ID of the broker that the client is connected to. Absent while the client is offline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Protocol version of the last connection: `3.1`, `3.1.1` or `5.0`.
+    /// The MQTT version of the latest connection.
+    #[schemars(extend("enum" = ["3.1", "3.1.1", "5.0"]))]
     pub protocol_version: String,
-    /// Session expiry interval in seconds. Absent if the session never expires.
+    /// The session expiry interval in seconds. Absent if the session never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry_secs: Option<u32>,
-    /// When the session was created, RFC 3339.
+    /// The time at which the session was created (RFC 3339).
+    #[schemars(extend("format" = "date-time"))]
     pub created_time: String,
-    /// When the last connection ended, RFC 3339. Absent while the client is connected.
+    /// The time at which the last connection closed (RFC 3339). Absent while the client is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
     pub disconnected_time: Option<String>,
-    /// Number of its subscriptions.
+    /// The number of subscriptions, including shared subscriptions. It also includes removed subscriptions
+    /// that still have queued messages.
     pub subscription_count: u64,
-    /// Messages that wait for the client.
+    /// The backlog of the session.
     pub lag: SessionLag,
-    /// Messages in flight to the client.
+    /// The number of messages in flight on the current connection.
     pub in_flight: u64,
-    /// Messages that were sent and not acknowledged. Includes those in flight and the parked ones.
+    /// The number of messages that were sent but not acknowledged. It includes the messages in flight and the
+    /// parked messages.
     pub unacknowledged: u64,
-    /// Unacknowledged messages that were copied to the session's state; see `sessions.parkAfterSecs`.
+    /// The number of unacknowledged messages that were copied out of the message log. See
+    /// `sessions.parkAfterSecs`.
     pub parked: u64,
-    /// Last acknowledgement, RFC 3339. Absent if there was none since its owner has served the session.
+    /// The time of the latest acknowledgment (RFC 3339). Absent if there was none since the owner of the
+    /// session changed or restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
     pub last_acknowledgement_time: Option<String>,
-    /// Messages that were sent again since its owner has served the session.
+    /// The number of redelivered messages. It is reset when the owner of the session changes or restarts.
     pub redeliveries: u64,
-    /// Messages that were dropped since its owner has served the session, by reason: `messages`, `bytes`, `age`,
-    /// `expired`, `maxDeliveries`, `lost`.
+    /// The number of dropped messages for each reason. It is reset when the owner of the session changes or
+    /// restarts.
+    #[schemars(schema_with = "dropped_schema")]
     pub dropped: BTreeMap<String, u64>,
 }
 
-/// Messages that wait for a session: neither sent nor dropped.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A backlog: the queued messages that have not been sent or dropped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionLag {
-    /// Number of messages.
+    /// The number of messages.
     pub messages: u64,
-    /// Their size in bytes.
+    /// The size of the messages in bytes.
     pub bytes: u64,
-    /// Age of the oldest one in seconds, or more. Absent without messages.
+    /// An upper limit for the age of the oldest message in seconds. Absent if the backlog is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_secs: Option<u64>,
 }
 
-/// Answer of `GET /v1/sessions/{clientId}`: one persistent session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A persistent session with its subscriptions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Session {
-    /// The same as in the list.
+    /// The fields that the list also returns.
     #[serde(flatten)]
     pub summary: SessionSummary,
-    /// Subscriptions in the order of their filters, then shared subscriptions.
+    /// The ordinary subscriptions sorted by topic filter, followed by the shared subscriptions.
     pub subscriptions: Vec<SessionSubscription>,
 }
 
-/// One subscription of a session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A subscription of a persistent session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionSubscription {
-    /// Topic filter. That of a shared subscription begins with `$share`.
+    /// The topic filter. For a shared subscription, it starts with `$share`.
     pub filter: String,
-    /// Maximum QoS.
+    /// The maximum QoS.
+    #[schemars(extend("enum" = [0, 1, 2]))]
     pub qos: u8,
-    /// No Local: the client does not get its own messages.
+    /// The No Local option: the client does not receive its own messages.
     pub no_local: bool,
-    /// Retain As Published: messages keep their retain flag.
+    /// The Retain As Published option: messages keep their RETAIN flag.
     pub retain_as_published: bool,
-    /// MQTT 5.0 subscription identifier.
+    /// The Subscription Identifier. Absent if the subscription has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
     pub identifier: Option<u32>,
+}
+
+/// The schema of `dropped`: a map of counts, with a property for each reason that the broker reports.
+pub(super) fn dropped_schema(generator: &mut SchemaGenerator) -> Schema {
+    let reasons = ["messages", "bytes", "age", "expired", "maxDeliveries", "lost"];
+    let properties = reasons.map(|reason| (reason, generator.subschema_for::<u64>()));
+    let mut schema = generator.subschema_for::<BTreeMap<String, u64>>();
+    schema.insert("properties".to_owned(), properties.into_iter().collect());
+    schema
 }

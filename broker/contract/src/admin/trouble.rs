@@ -1,45 +1,50 @@
-//! What keeps users of a broker from being served although it runs. Brokers tell it in `/v1/status` and in their member
-//! leases, where the operator reads it.
+//! Health issues of a running broker. A broker reports them in `/v1/status` and in its member Lease, which the
+//! operator reads.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Something that does not work now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A current health issue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Trouble {
-    /// What does not work.
+    /// The affected component.
     pub affected: Affected,
-    /// The partition groups or partitions; absent if `affected` is something else.
+    /// The numbers of the affected partition groups or partitions. Absent for other components.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub numbers: Vec<u16>,
-    /// When it began, RFC 3339 in whole seconds.
+    /// The time at which the health issue started (RFC 3339, in whole seconds).
+    #[schemars(extend("format" = "date-time"))]
     pub since: String,
     /// The cause.
     pub reason: String,
 }
 
-/// What does not work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The component that a health issue affects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(inline)]
 pub enum Affected {
-    /// The storage of the log: Kafka in a cluster. It does not answer.
+    /// The storage of the message log does not respond. In a cluster, the storage is Kafka.
     Storage,
-    /// Topics in Kafka: they are missing, or keep records less safely than they must.
+    /// Kafka topics are missing or have the wrong settings.
     Topics,
-    /// Publishes that have to be stored: none is acknowledged.
+    /// Publishes that must be stored are blocked.
     Appends,
-    /// Persistent sessions whose client ids belong to these partition groups.
+    /// The persistent sessions in some partition groups are unavailable.
     PartitionGroups,
-    /// The same for single partitions.
+    /// The persistent sessions in some partitions are unavailable.
     Partitions,
-    /// The clock of the broker's machine. The broker goes by the clocks of the others.
+    /// The clock of the machine is wrong. The broker uses the time of the other brokers.
     Clock,
-    /// Certificates, users or rules: a file is broken, or a service that is asked does not answer.
+    /// A certificate, password or ACL file is invalid, or an authentication or authorization service is
+    /// unavailable.
     Access,
-    /// The process is above its watermark: new clients are refused, publishers are slowed.
+    /// The broker uses more memory than `limits.memoryBytes`. It rejects new clients and throttles
+    /// publishers.
     Memory,
-    /// A stream: its log, its archive or its definition.
+    /// The message log, the archive or the definition of a stream has a problem.
     Streams,
 }
 

@@ -1,6 +1,7 @@
 //! How shared subscriptions distribute messages to their members.
 
 use super::check::{ConfigError, conflict};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Shared subscriptions.
@@ -24,8 +25,9 @@ pub struct SharedGroup {
 }
 
 /// Which member gets a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(inline)]
 pub enum SharedStrategy {
     /// A random member.
     Random,

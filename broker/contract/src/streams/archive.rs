@@ -1,23 +1,28 @@
 //! Where the old messages of a stream are.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 const URL_BYTES_MAX: usize = 512;
 
-/// A folder, a bucket or a place in HDFS. What is not given here comes from the environment, as for the store's own tools.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The location of an archive: a directory, a bucket or a path in HDFS. Omitted settings are read from the
+/// environment of the broker.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(inline, !deny_unknown_fields, !default)]
 pub struct StreamArchive {
-    /// `file:///FOLDER`, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/FOLDER`.
+    /// The URL of the archive: `file:///DIRECTORY`, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`,
+    /// `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/DIRECTORY`.
     pub url: String,
-    /// The address of a store that is not the provider's own.
+    /// The URL of the object store, if it is not the default endpoint of the cloud provider.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// The region of an S3 bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Lines such as `AWS_ACCESS_KEY_ID=…`, or the JSON of a Google service account. Read again when it changes.
+    /// The path of a file with lines such as `AWS_ACCESS_KEY_ID=…`, or with the JSON key of a Google service
+    /// account. The broker reloads the file when it changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
 }

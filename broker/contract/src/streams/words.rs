@@ -1,13 +1,15 @@
 //! The values of `key` and `deliveries`.
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::num::{NonZeroU8, NonZeroU16};
 
-/// What gives a message its partition, and its place in the order of a consumer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The ordering key, which determines the partition of a message and its delivery order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(inline)]
 pub enum StreamKey {
     /// `topic`.
     Topic,
@@ -47,8 +49,9 @@ impl From<StreamKey> for String {
     }
 }
 
-/// How often a consumer is offered a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A delivery guarantee: the maximum number of deliveries to a consumer, or `untilAcked`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
+#[schemars(schema_with = "deliveries_schema")]
 pub enum Deliveries {
     /// A number: at most so often.
     Times(NonZeroU16),
@@ -57,6 +60,11 @@ pub enum Deliveries {
 }
 
 const UNTIL_ACKED: &str = "untilAcked";
+
+fn deliveries_schema(generator: &mut SchemaGenerator) -> Schema {
+    let times = generator.subschema_for::<NonZeroU16>();
+    json_schema!({"oneOf": [times, {"type": "string", "const": UNTIL_ACKED}]})
+}
 
 impl Serialize for Deliveries {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
