@@ -9,8 +9,11 @@ pub mod moment;
 mod receive;
 mod send;
 
+pub use ack::{AckRequest, AckResponse};
 pub use caller::Caller;
 pub use failure::{Failure, problem};
+pub use receive::{ReceiveRequest, ReceiveResponse};
+pub use send::{SendRequest, SendResponse};
 
 use crate::service::Streams;
 use axum::extract::Request;

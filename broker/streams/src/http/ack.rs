@@ -5,38 +5,53 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tidemill_contract::span::Span;
 use tidemill_contract::streams::VISIBILITY_MAX;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_server::stream_service::RECEIVE_MAX;
 
-#[derive(Deserialize)]
+/// The acknowledgments, retries and extensions of one consumer. A request can contain up to 10,000 IDs.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Verdicts {
+#[schemars(inline)]
+pub struct AckRequest {
+    /// The consumer name.
     consumer: String,
+    /// The IDs of processed messages. An ID from any attempt is valid, even after the visibility timeout.
     acks: Option<Vec<Id>>,
+    /// The messages to redeliver.
     retries: Option<Vec<Retry>>,
+    /// The messages whose visibility timeout is extended.
     extend: Option<Vec<Extension>>,
 }
 
-#[derive(Deserialize)]
+/// A request to redeliver a message.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object with id and delay")]
+#[schemars(inline)]
 struct Retry {
+    /// The ID of the message.
     id: Id,
+    /// The time until the redelivery, up to `12h`. The default is no delay.
     delay: Option<Span>,
 }
 
-#[derive(Deserialize)]
+/// A request to extend the visibility timeout of a message.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object with id and by")]
+#[schemars(inline)]
 struct Extension {
+    /// The ID of the message.
     id: Id,
+    /// The new visibility timeout, counted from now. It can be up to `12h`.
     by: Span,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
+#[schemars(with = "String")]
 struct Id(Receipt);
 
 impl TryFrom<String> for Id {
@@ -47,13 +62,21 @@ impl TryFrom<String> for Id {
     }
 }
 
+/// The result of an acknowledgment request.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct AckResponse {
+    /// The IDs that had no effect, such as a retry request for an earlier attempt.
+    ignored: Vec<String>,
+}
+
 pub(super) async fn answer(
     api: &StreamApi,
     stream: &str,
     caller: &mut Caller,
     request: Request,
 ) -> Result<Response, Failure> {
-    let Verdicts { consumer, acks, retries, extend } = api.read(request).await?;
+    let AckRequest { consumer, acks, retries, extend } = api.read(request).await?;
     caller.check_read(&api.services.gate, stream).await?;
     check_consumer(&consumer)?;
     let mut verdicts: Vec<_> = acks.into_iter().flatten().map(|Id(id)| (id, Verdict::Ack)).collect();
@@ -73,5 +96,5 @@ pub(super) async fn answer(
         ));
     }
     let ignored = api.streams.settle(stream, &consumer, verdicts).await?;
-    Ok(Json(json!({"ignored": ignored.iter().map(Receipt::to_string).collect::<Vec<_>>()})).into_response())
+    Ok(Json(AckResponse { ignored: ignored.iter().map(Receipt::to_string).collect() }).into_response())
 }

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidemill_contract::admin::Problem;
 use tidemill_server::access::LoginError;
@@ -11,12 +12,13 @@ use tidemill_server::stream_service::StreamError;
 /// A detail may quote the request; it is cut here.
 const DETAIL_CHARS_MAX: usize = 2_000;
 
-/// Why a call of a stream fails.
-#[derive(Debug, Serialize)]
+/// An error response with the content type `application/problem+json` (RFC 9457).
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
 pub struct Failure {
     #[serde(flatten)]
     problem: Problem,
-    /// Where to go on behind a damaged segment.
+    /// Present if messages of a stream are corrupt or missing. A receive request with this `last` skips them.
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<String>,
     #[serde(skip)]

@@ -6,9 +6,12 @@ use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use tidemill_contract::span::Span;
+use tidemill_core::stream::receipt::Receipt;
+use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicFilter;
 use tidemill_server::stream_service::{Consumer, Delivered, RECEIVE_MAX, Receive, Received, WAIT_MAX};
 use tokio::sync::SemaphorePermit;
@@ -20,15 +23,103 @@ const NEWS_BYTES_MAX: usize = 512 << 10;
 /// About what a message takes in JSON beside its own bytes.
 const FRAME_BYTES: usize = 224;
 
-#[derive(Deserialize)]
+/// The position and the limits of a receive request.
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "an object")]
-struct Question {
+#[schemars(inline)]
+pub struct ReceiveRequest {
+    /// The consumer name, 1 to 256 bytes. Without this field, the broker stores no progress.
     consumer: Option<String>,
+    /// The position to read from: `earliest`, `latest`, a time in RFC 3339 format, the `timestamp` of a
+    /// message, or the `last` of a response.
+    #[schemars(extend("default" = "earliest"))]
     last: Option<String>,
+    /// The maximum number of messages. With 0, the response contains only the position.
+    #[schemars(range(max = RECEIVE_MAX), extend("default" = MAX_DEFAULT))]
     max: Option<usize>,
+    /// How long to wait for the first message, up to `60s`. The default is `0s`.
     wait: Option<Span>,
+    /// How long the client has to acknowledge these messages, up to `12h`. It requires `consumer`. The
+    /// default is the setting of the stream.
     visibility_timeout: Option<Span>,
+    /// An MQTT topic filter. A consumer permanently skips messages that do not match.
     filter: Option<String>,
+}
+
+/// The received messages and the position for the next request.
+#[derive(JsonSchema)]
+#[schemars(inline)]
+pub struct ReceiveResponse<'a> {
+    /// The position token for the next request.
+    last: &'a str,
+    /// Whether more messages may be available immediately. This is possible even if `messages` is empty.
+    more: bool,
+    /// Present if messages after the requested position were deleted by retention or lost.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    missed: Option<Missed>,
+    /// Present if messages may be delivered again. Either the consumer had expired, or `last` was beyond the
+    /// end of the stream.
+    #[schemars(skip_serializing_if = "std::ops::Not::not")]
+    repositioned: bool,
+    /// Present if messages are withheld until the consumer finishes other messages.
+    #[schemars(skip_serializing_if = "std::ops::Not::not")]
+    blocked: bool,
+    /// The messages, in send order.
+    #[schemars(with = "Vec<StreamMessage<'static>>")]
+    messages: &'a [Delivered],
+}
+
+#[derive(JsonSchema)]
+#[schemars(inline)]
+struct Missed {
+    /// The time at which the gap ends.
+    #[schemars(extend("format" = "date-time"))]
+    until: String,
+}
+
+/// A message that was received from a stream.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+struct StreamMessage<'a> {
+    /// The ID to use in an acknowledgment.
+    #[schemars(with = "String")]
+    id: &'a Receipt,
+    /// The send timestamp, a UUIDv7.
+    #[schemars(with = "String", extend("format" = "uuid"))]
+    timestamp: &'a Timestamp,
+    /// The time part of `timestamp`.
+    #[schemars(extend("format" = "date-time"))]
+    sent_at: &'a str,
+    /// The time of this delivery.
+    #[schemars(extend("format" = "date-time"))]
+    delivered_at: &'a str,
+    /// The number of this delivery attempt.
+    attempt: u16,
+    /// The MQTT topic.
+    topic: &'a str,
+    /// The MQTT client ID of the publisher, `http:USER` or `http`.
+    publisher: &'a str,
+    /// The payload, if it is valid UTF-8.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    payload: Option<&'a str>,
+    /// The payload in Base64, if it is not valid UTF-8.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
+    /// The MQTT Content Type, if the message has one.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    content_type: Option<&'a str>,
+    /// The MQTT user properties, if the message has any.
+    #[schemars(skip_serializing_if = "Vec::is_empty")]
+    user_properties: Vec<Pair<'a>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+struct Pair<'a> {
+    /// The name of the property.
+    name: &'a str,
+    /// The value of the property.
+    value: &'a str,
 }
 
 pub(super) async fn answer(
@@ -37,18 +128,19 @@ pub(super) async fn answer(
     caller: &mut Caller,
     request: Request,
 ) -> Result<Response, Failure> {
-    let question: Question = api.read(request).await?;
+    let request: ReceiveRequest = api.read(request).await?;
     let gate = &api.services.gate;
     let generation = gate.generation();
     caller.check_read(gate, stream).await?;
-    let receive = question.check()?;
+    let receive = request.check()?;
     let (received, _share) = tokio::select! {
         biased;
         received = fetch(api, stream, receive) => received?,
         Err(failure) = caller.watch_read(gate, stream, generation) => return Err(failure),
     };
     let bytes = received.messages.iter().map(|one| FRAME_BYTES + one.message.queue_bytes() * 4 / 3).sum();
-    Ok(api.bodies.write(bytes, |json| write_answer(&received, json).expect("memory takes every write")).await)
+    let response = ReceiveResponse::new(&received);
+    Ok(api.bodies.write(bytes, |json| response.write(json).expect("memory takes every write")).await)
 }
 
 /// Reads what is there with a share of the memory, and waits without one.
@@ -69,7 +161,7 @@ async fn fetch<'a>(
     Ok((streams.receive(stream, Receive { last: Some(there.last), ..receive }).await?, None))
 }
 
-impl Question {
+impl ReceiveRequest {
     fn check(self) -> Result<Receive, Failure> {
         let (max, wait) = (self.max.unwrap_or(MAX_DEFAULT), self.wait.unwrap_or_default().duration());
         if max > RECEIVE_MAX {
@@ -94,65 +186,92 @@ impl Question {
     }
 }
 
-/// Names, ids and times need no escapes, and are half of a typical answer: they are written as they are.
-fn write_answer(received: &Received, json: &mut Vec<u8>) -> io::Result<()> {
-    write_value(json, r#"{"last":"#, &received.last)?;
-    write_value(json, r#","more":"#, received.has_more)?;
-    if let Some(until_ms) = received.missed_until_ms {
-        write!(json, r#","missed":{{"until":"{}"}}"#, rfc_3339(until_ms))?;
+impl<'a> ReceiveResponse<'a> {
+    fn new(received: &'a Received) -> Self {
+        Self {
+            last: &received.last,
+            more: received.has_more,
+            missed: received.missed_until_ms.map(|until_ms| Missed { until: rfc_3339(until_ms) }),
+            repositioned: received.is_repositioned,
+            blocked: received.is_blocked,
+            messages: &received.messages,
+        }
     }
-    if received.is_repositioned {
-        json.write_all(br#","repositioned":true"#)?;
+
+    /// Writes the JSON without `Serialize`, for speed. Field names, IDs and times are half of a typical
+    /// response, and they need no escaping.
+    fn write(self, json: &mut Vec<u8>) -> io::Result<()> {
+        let Self { last, more, missed, repositioned, blocked, messages } = self;
+        write_value(json, r#"{"last":"#, last)?;
+        write_value(json, r#","more":"#, more)?;
+        if let Some(Missed { until }) = missed {
+            write!(json, r#","missed":{{"until":"{until}"}}"#)?;
+        }
+        if repositioned {
+            json.write_all(br#","repositioned":true"#)?;
+        }
+        if blocked {
+            json.write_all(br#","blocked":true"#)?;
+        }
+        json.write_all(br#","messages":["#)?;
+        let mut times = Default::default();
+        for (index, delivered) in messages.iter().enumerate() {
+            json.extend((index > 0).then_some(b','));
+            StreamMessage::new(delivered, &mut times).write(json)?;
+        }
+        json.write_all(b"]}")
     }
-    if received.is_blocked {
-        json.write_all(br#","blocked":true"#)?;
-    }
-    json.write_all(br#","messages":["#)?;
-    let mut times = Default::default();
-    for (index, delivered) in received.messages.iter().enumerate() {
-        json.extend((index > 0).then_some(b','));
-        write_message(delivered, &mut times, json)?;
-    }
-    json.write_all(b"]}")
 }
 
-fn write_message(
-    delivered: &Delivered,
-    [sent, taken]: &mut [LastTime; 2],
-    json: &mut Vec<u8>,
-) -> io::Result<()> {
-    let Delivered { id, timestamp, delivered_ms, message } = delivered;
-    let (sent, taken) = (sent.text(timestamp.ms()), taken.text(*delivered_ms));
-    write!(json, r#"{{"id":"{id}","timestamp":"{timestamp}","sentAt":"{sent}","deliveredAt":"{taken}""#)?;
-    write_value(json, r#","attempt":"#, id.attempt)?;
-    write_value(json, r#","topic":"#, message.topic.as_str())?;
-    write_value(json, r#","publisher":"#, &*message.publisher)?;
-    match str::from_utf8(&message.payload) {
-        Ok(text) => write_value(json, r#","payload":"#, text)?,
-        Err(_) => write!(json, r#","payloadBase64":"{}""#, STANDARD.encode(&message.payload))?,
+impl<'a> StreamMessage<'a> {
+    fn new(delivered: &'a Delivered, [sent, taken]: &'a mut [LastTime; 2]) -> Self {
+        let Delivered { id, timestamp, delivered_ms, message } = delivered;
+        let payload = str::from_utf8(&message.payload).ok();
+        let properties = message.properties.as_deref();
+        let pairs = properties.map(|properties| properties.user_properties.as_slice()).unwrap_or_default();
+        Self {
+            id,
+            timestamp,
+            sent_at: sent.text(timestamp.ms()),
+            delivered_at: taken.text(*delivered_ms),
+            attempt: id.attempt,
+            topic: message.topic.as_str(),
+            publisher: &message.publisher,
+            payload,
+            payload_base64: payload.is_none().then(|| STANDARD.encode(&message.payload)),
+            content_type: properties.and_then(|properties| properties.content_type.as_deref()),
+            user_properties: pairs.iter().map(|(name, value)| Pair { name, value }).collect(),
+        }
     }
-    if let Some(properties) = &message.properties {
-        if let Some(kind) = properties.content_type.as_deref() {
+
+    fn write(self, json: &mut Vec<u8>) -> io::Result<()> {
+        let Self { id, timestamp, sent_at, delivered_at, .. } = self;
+        write!(
+            json,
+            r#"{{"id":"{id}","timestamp":"{timestamp}","sentAt":"{sent_at}","deliveredAt":"{delivered_at}""#
+        )?;
+        write_value(json, r#","attempt":"#, self.attempt)?;
+        write_value(json, r#","topic":"#, self.topic)?;
+        write_value(json, r#","publisher":"#, self.publisher)?;
+        if let Some(text) = self.payload {
+            write_value(json, r#","payload":"#, text)?;
+        }
+        if let Some(encoded) = self.payload_base64 {
+            write!(json, r#","payloadBase64":"{encoded}""#)?;
+        }
+        if let Some(kind) = self.content_type {
             write_value(json, r#","contentType":"#, kind)?;
         }
-        if !properties.user_properties.is_empty() {
-            let pairs: Vec<_> =
-                properties.user_properties.iter().map(|(name, value)| Pair { name, value }).collect();
-            write_value(json, r#","userProperties":"#, pairs)?;
+        if !self.user_properties.is_empty() {
+            write_value(json, r#","userProperties":"#, self.user_properties)?;
         }
+        json.write_all(b"}")
     }
-    json.write_all(b"}")
 }
 
 fn write_value(json: &mut Vec<u8>, before: &str, value: impl Serialize) -> io::Result<()> {
     json.write_all(before.as_bytes())?;
     Ok(serde_json::to_writer(json, &value)?)
-}
-
-#[derive(Serialize)]
-struct Pair<'a> {
-    name: &'a str,
-    value: &'a str,
 }
 
 /// Neighbours mostly have the same millisecond.
@@ -186,7 +305,7 @@ mod tests {
         };
 
         let mut written = Vec::new();
-        write_answer(&received, &mut written).unwrap();
+        ReceiveResponse::new(&received).write(&mut written).unwrap();
 
         let expected = json!({"last": "", "more": false, "missed": {"until": "1970-01-01T00:00:00Z"},
             "repositioned": true, "blocked": true, "messages": []});

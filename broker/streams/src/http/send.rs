@@ -10,9 +10,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytestring::ByteString;
 use ring::digest;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::json;
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::admin::UserProperty;
@@ -32,29 +32,58 @@ const PROPERTIES_MAX: usize = 64;
 const PACKET_BYTES: usize = 16;
 const PROPERTY_BYTES: usize = 5;
 
-#[derive(Deserialize)]
+/// One message or a batch. A batch is an array of messages, or an object with that array in `messages`.
+#[derive(JsonSchema)]
+#[schemars(inline, schema_with = "request_schema")]
+pub struct SendRequest {
+    drafts: Vec<Draft>,
+    is_batch: bool,
+}
+
+/// A batch of messages.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 struct Batch {
+    /// The messages to send.
+    #[schemars(schema_with = "list_schema")]
     messages: AtMost<Draft, SEND_MAX>,
 }
 
-#[derive(Deserialize)]
+/// A message to send to a stream.
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "a message")]
+#[schemars(rename = "StreamSend")]
 struct Draft {
+    /// The MQTT topic. It must match a filter of the stream.
     topic: String,
+    /// The payload as text. Set either this field or `payloadBase64`.
     payload: Option<String>,
+    /// The payload in Base64. Set either this field or `payload`.
     payload_base64: Option<String>,
+    /// The delivery guarantee. The default is the setting of the stream.
     deliveries: Option<Deliveries>,
+    /// The MQTT Content Type.
     content_type: Option<String>,
+    /// The MQTT user properties.
     user_properties: Option<Pairs>,
+    /// A key of 1 to 256 bytes for deduplication. A message with the same key, topic and payload is stored
+    /// once within 10 minutes.
     idempotency_key: Option<String>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-enum Sent {
-    Timestamp(String),
-    Timestamps(Vec<String>),
+/// The timestamps of the stored messages.
+#[derive(Default, Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SendResponse {
+    /// The timestamp of the message, if the request contained a single message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "uuid"))]
+    timestamp: Option<String>,
+    /// The timestamps in the order of the messages, if the request contained a batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("items" = {"type": "string", "format": "uuid"}))]
+    timestamps: Option<Vec<String>>,
 }
 
 /// What the messages of one request have in common.
@@ -80,16 +109,7 @@ pub(super) async fn answer(
     let bytes_max = (2 * services.packet_bytes_max as usize).clamp(BODY_BYTES, TOTAL_BYTES_MAX);
     // It keeps its room until the messages are stored.
     let body = api.bodies.read(request, bytes_max).await?;
-    let (drafts, is_batch) = match trimmed(&body) {
-        [b'[', ..] => (parse::<AtMost<_, SEND_MAX>>(&body)?.0, true),
-        [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(br#""messages""#) => {
-            (parse::<Batch>(&body)?.messages.0, true)
-        }
-        _ => (vec![parse(&body)?], false),
-    };
-    if drafts.is_empty() {
-        return Err(Failure::invalid("messages: expected at least one"));
-    }
+    let SendRequest { drafts, is_batch } = SendRequest::parse(&body)?;
 
     let envelope =
         Envelope { services, stream, publisher: caller.publisher().into(), key, now_ms: unix_ms() };
@@ -105,11 +125,43 @@ pub(super) async fn answer(
     caller.check_rate(services, messages.len(), messages.iter().map(|one| one.message.bytes()).sum())?;
 
     let Some(timestamps) = api.streams.send(stream, messages).await? else {
-        return Ok((StatusCode::ACCEPTED, Json(json!({}))).into_response());
+        return Ok((StatusCode::ACCEPTED, Json(SendResponse::default())).into_response());
     };
     let texts = timestamps.iter().map(ToString::to_string);
-    Ok(Json(if is_batch { Sent::Timestamps(texts.collect()) } else { Sent::Timestamp(texts.collect()) })
-        .into_response())
+    let response = if is_batch {
+        SendResponse { timestamp: None, timestamps: Some(texts.collect()) }
+    } else {
+        SendResponse { timestamp: Some(texts.collect()), timestamps: None }
+    };
+    Ok(Json(response).into_response())
+}
+
+impl SendRequest {
+    fn parse(body: &[u8]) -> Result<Self, Failure> {
+        let (drafts, is_batch) = match trimmed(body) {
+            [b'[', ..] => (parse::<AtMost<_, SEND_MAX>>(body)?.0, true),
+            [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(br#""messages""#) => {
+                (parse::<Batch>(body)?.messages.0, true)
+            }
+            _ => (vec![parse(body)?], false),
+        };
+        if drafts.is_empty() {
+            return Err(Failure::invalid("messages: expected at least one"));
+        }
+        Ok(Self { drafts, is_batch })
+    }
+}
+
+/// The three forms that [`SendRequest::parse`] accepts.
+fn request_schema(generator: &mut SchemaGenerator) -> Schema {
+    let forms =
+        [generator.subschema_for::<Draft>(), list_schema(generator), generator.subschema_for::<Batch>()];
+    json_schema!({"oneOf": forms})
+}
+
+fn list_schema(generator: &mut SchemaGenerator) -> Schema {
+    let items = generator.subschema_for::<Draft>();
+    json_schema!({"type": "array", "items": items, "minItems": 1, "maxItems": SEND_MAX})
 }
 
 impl Envelope<'_> {
@@ -201,9 +253,17 @@ fn mqtt_text(field: &str, text: String) -> Result<ByteString, Failure> {
     Ok(text.into())
 }
 
-/// User properties: an object, or a list as a receive has them.
-#[derive(Default)]
+/// User properties, as an array of `{name, value}` objects or as an object with string values.
+#[derive(Default, JsonSchema)]
+#[schemars(inline, schema_with = "pairs_schema")]
 struct Pairs(AtMost<(String, String), PROPERTIES_MAX>);
+
+fn pairs_schema(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({"oneOf": [
+        {"type": "array", "items": generator.subschema_for::<UserProperty>(), "maxItems": PROPERTIES_MAX},
+        {"type": "object", "additionalProperties": {"type": "string"}, "maxProperties": PROPERTIES_MAX},
+    ]})
+}
 
 impl<'de> Deserialize<'de> for Pairs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
