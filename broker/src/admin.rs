@@ -10,6 +10,7 @@ pub mod partitions;
 mod readiness;
 pub mod refusal;
 mod retained;
+mod route;
 pub mod sessions;
 mod settings;
 mod streams;
@@ -22,7 +23,7 @@ pub use tidemill_streams::http::moment;
 use axum::Json;
 use axum::extract::State;
 use axum::extract::connect_info::Connected;
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -33,6 +34,7 @@ use groups::GroupDirectory;
 use health::Health;
 use partitions::PartitionDirectory;
 use readiness::{RetainedWait, RoutesWait};
+use route::Route;
 use sessions::SessionDirectory;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -123,6 +125,8 @@ struct AdminState {
     health: Health,
     routes: RoutesWait,
     retained: RetainedWait,
+    /// The response of `/v1/config`. It has no secrets.
+    settings: Config,
 }
 
 impl Admin {
@@ -139,20 +143,14 @@ impl Admin {
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
-        let state = Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes });
+        let settings = settings::without_secrets(whole);
+        let state =
+            Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes, settings });
         let public = axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
             .route("/metrics", get(metrics));
-        let api = axum::Router::new()
-            .route("/v1/status", get(status))
-            .route("/v1/config", get(Json(settings::without_secrets(whole))))
-            .merge(retained::routes())
-            .merge(sessions::routes())
-            .merge(groups::routes())
-            .merge(partitions::routes())
-            .merge(streams::routes())
-            .merge(openapi::routes());
+        let api = route::build_router(api_routes());
         let routes = |proof: Option<Proof>| {
             let api = proof.map(|proof| api.clone().route_layer(from_fn_with_state(proof, callers::admit)));
             let routes = public
@@ -198,6 +196,22 @@ impl Admin {
         let plain = (AdminListener::new(self.socket), self.routes);
         tokio::join!(serve(Some(plain)), serve(self.local), serve(self.tls));
     }
+}
+
+/// All routes below `/v1`. Add a route here, not to the router, so that it appears in the OpenAPI document.
+fn api_routes() -> Vec<Route> {
+    let mut routes = vec![
+        Route::new(Method::GET, "/v1/status", status, "status", "Get the status of this broker")
+            .json::<BrokerStatus>(200, "The status of the broker."),
+    ];
+    routes.extend(settings::routes());
+    routes.extend(retained::routes());
+    routes.extend(sessions::routes());
+    routes.extend(groups::routes());
+    routes.extend(partitions::routes());
+    routes.extend(streams::routes());
+    routes.extend(openapi::routes());
+    routes
 }
 
 async fn serve<L: Listener<Addr = SocketAddr>>(port: Option<(L, axum::Router)>)

@@ -2,11 +2,12 @@
 
 use super::AdminState;
 use super::paging::{ListQuery, Span};
-use super::refusal::Refusal;
+use super::refusal::{OWNER_UNAVAILABLE, Refusal};
+use super::route::{Parameter, Route};
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::routing::get;
+use axum::http::Method;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::groups::{Group, GroupPage};
@@ -20,9 +21,21 @@ pub trait GroupDirectory: Send + Sync + 'static {
     fn show(&self, target: SharedFilter) -> BoxFuture<'static, Result<Group, Refusal>>;
 }
 
-/// The routes below `/v1`.
-pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
-    axum::Router::new().route("/v1/groups", get(list)).route("/v1/groups/{*name}", get(show))
+pub(super) fn routes() -> Vec<Route> {
+    let name = "The percent-encoded name `$share/<ShareName>/<filter>`. A `/` does not need encoding.";
+    vec![
+        Route::new(Method::GET, "/v1/groups", list, "listGroups", "List shared subscription groups")
+            .query::<ListQuery>()
+            .json::<GroupPage>(200, "A page of the groups of the whole cluster.")
+            .problem(400, "The limit or the cursor is invalid.")
+            .problem(503, OWNER_UNAVAILABLE),
+        Route::new(Method::GET, "/v1/groups/{*name}", show, "showGroup", "Get a shared subscription group")
+            .parameter(Parameter::path::<String>("name", name))
+            .json::<Group>(200, "The group.")
+            .problem(400, "The name is not a valid shared subscription.")
+            .problem(404, "The group does not exist.")
+            .problem(503, OWNER_UNAVAILABLE),
+    ]
 }
 
 async fn list(

@@ -5,6 +5,7 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const LIMIT_DEFAULT: usize = 100;
@@ -20,11 +21,17 @@ pub struct Span {
     pub limit: usize,
 }
 
-#[derive(Deserialize)]
+/// The query parameters of the lists of sessions and groups.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListQuery {
+    /// Selects the client IDs or group names that start with this value.
+    #[schemars(extend("default" = ""))]
     prefix: Option<String>,
+    /// The maximum number of items on a page.
+    #[schemars(range(min = 1, max = LIMIT_MAX), extend("default" = LIMIT_DEFAULT))]
     limit: Option<usize>,
+    /// The `next` cursor from the previous page.
     after: Option<String>,
 }
 

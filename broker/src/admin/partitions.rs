@@ -1,13 +1,13 @@
 //! `/v1/partitions`: partitions that are refused, and the way back.
 
+use super::route::{Parameter, Route};
 use super::streams::streams;
 use super::{AdminState, problem};
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use futures::future::{BoxFuture, join_all};
 use std::sync::Arc;
 use tidemill_cluster_api::ClusterView;
@@ -51,12 +51,43 @@ enum Refusal {
     Loss(AcceptLossError),
 }
 
-/// The routes below `/v1`.
-pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
-    axum::Router::new()
-        .route("/v1/partitions/refused", get(refused))
-        .route("/v1/partitions/accept-loss", post(accept_all_losses))
-        .route("/v1/partitions/{partition}/accept-loss", post(accept_loss))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::GET,
+            "/v1/partitions/refused",
+            refused,
+            "listRefusedPartitions",
+            "List the rejected partitions of this broker",
+        )
+        .json::<RefusedPartitions>(200, "The rejected partitions."),
+        Route::new(
+            Method::POST,
+            "/v1/partitions/accept-loss",
+            accept_all_losses,
+            "acceptAllLosses",
+            "Accept the data loss in all rejected partitions of this broker",
+        )
+        .empty(202, "The loss is accepted. The broker serves the partitions as soon as they are ready.")
+        .empty(204, "No partition is rejected.")
+        .problem(409, "The state of a partition is corrupt. The loss is accepted for the other partitions.")
+        .problem(503, "A partition group is not open. The loss is accepted for the other partitions."),
+        Route::new(
+            Method::POST,
+            "/v1/partitions/{partition}/accept-loss",
+            accept_loss,
+            "acceptLoss",
+            "Accept the data loss in a rejected partition",
+        )
+        .parameter(Parameter::path::<u16>("partition", "The partition number."))
+        .empty(202, "The loss is accepted. The broker serves the partition as soon as it is ready.")
+        .empty(204, "The partition is not rejected.")
+        .problem(400, "The partition is not a number.")
+        .problem(404, "The partition does not exist.")
+        .problem(409, "The state of the partition is corrupt. Accepting the loss cannot repair it.")
+        .problem(421, "Another broker owns the partition. Send the request to the broker in `detail`.")
+        .problem(503, "The partition group is not open at the moment. Retry the request."),
+    ]
 }
 
 async fn refused(State(state): State<Arc<AdminState>>) -> Json<RefusedPartitions> {

@@ -4,6 +4,10 @@ use super::problem;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
+/// Describes the 503 responses in the OpenAPI document.
+pub(super) const OWNER_UNAVAILABLE: &str =
+    "A partition group has no owner, or its owner is unreachable or is not serving it at the moment.";
+
 /// One variant for each kind of answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {

@@ -1,16 +1,17 @@
 //! `/v1/retained`: retained messages, listed, shown and cleared.
 
 use super::moment::rfc_3339;
+use super::route::{Parameter, Route};
 use super::{AdminState, problem};
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytestring::ByteString;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,20 +39,47 @@ enum Refusal {
     Unavailable(String),
 }
 
-#[derive(Deserialize)]
+/// The query parameters of the list of retained messages.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ListQuery {
+    /// An MQTT topic filter. Encode `#` as `%23` and `+` as `%2B`.
+    #[schemars(extend("default" = "#"))]
     filter: Option<String>,
+    /// The maximum number of items on a page.
+    #[schemars(range(min = 1, max = LIMIT_MAX), extend("default" = LIMIT_DEFAULT))]
     limit: Option<usize>,
+    /// The `next` cursor from the previous page.
     after: Option<String>,
 }
 
-/// The routes below `/v1`.
-pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
-    axum::Router::new()
-        .route("/v1/retained", get(list))
-        // The rest of the path, so that levels may be separated by `/` as well as by `%2F`.
-        .route("/v1/retained/{*topic}", get(show).delete(clear))
+pub(super) fn routes() -> Vec<Route> {
+    // The rest of the path, so that levels may be separated by `/` as well as by `%2F`.
+    let path = "/v1/retained/{*topic}";
+    let unavailable = "The broker cannot read the retained messages from Kafka at the moment.";
+    let for_one_topic = |route: Route| {
+        route
+            .parameter(Parameter::path::<String>(
+                "topic",
+                "The percent-encoded topic. Separate its levels with `/` or `%2F`.",
+            ))
+            .problem(400, "The topic is not a valid topic name.")
+            .problem(404, "The topic has no retained message.")
+    };
+    vec![
+        Route::new(Method::GET, "/v1/retained", list, "listRetained", "List retained messages")
+            .query::<ListQuery>()
+            .json::<RetainedPage>(200, "A page of retained messages without their payloads.")
+            .problem(400, "The filter, the limit or the cursor is invalid.")
+            .problem(503, unavailable),
+        for_one_topic(Route::new(Method::GET, path, show, "showRetained", "Get a retained message"))
+            .json::<RetainedMessage>(200, "The message with its payload.")
+            .problem(503, unavailable),
+        for_one_topic(Route::new(Method::DELETE, path, clear, "clearRetained", "Delete a retained message"))
+            .empty(204, "The deletion is stored. Subscribers receive no message.")
+            .problem(403, "The broker publishes this topic itself.")
+            .problem(503, "The deletion was not stored in time, or Kafka is unavailable."),
+    ]
 }
 
 async fn list(

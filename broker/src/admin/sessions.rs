@@ -2,12 +2,12 @@
 
 use super::AdminState;
 use super::paging::{ListQuery, Span};
-use super::refusal::Refusal;
+use super::refusal::{OWNER_UNAVAILABLE, Refusal};
+use super::route::{Parameter, Route};
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
-use axum::routing::get;
+use axum::http::{Method, StatusCode};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::sessions::{Session, SessionPage, SessionSummary};
@@ -23,12 +23,33 @@ pub trait SessionDirectory: Send + Sync + 'static {
     fn end(&self, client_id: String) -> BoxFuture<'static, Result<(), Refusal>>;
 }
 
-/// The routes below `/v1`.
-pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
-    axum::Router::new()
-        .route("/v1/sessions", get(list))
-        // The rest of the path: a client id may have a `/` in it.
-        .route("/v1/sessions/{*client_id}", get(show).delete(end))
+pub(super) fn routes() -> Vec<Route> {
+    // The rest of the path, because a client ID can contain `/`.
+    let path = "/v1/sessions/{*clientId}";
+    let for_one_session = |route: Route| {
+        route
+            .parameter(Parameter::path::<String>(
+                "clientId",
+                "The percent-encoded client ID. A `/` does not need encoding.",
+            ))
+            .problem(400, "The client ID is not valid UTF-8.")
+            .problem(404, "The session does not exist.")
+            .problem(503, OWNER_UNAVAILABLE)
+    };
+    vec![
+        Route::new(Method::GET, "/v1/sessions", list, "listSessions", "List persistent sessions")
+            .query::<ListQuery>()
+            .json::<SessionPage>(200, "A page of the sessions of the whole cluster.")
+            .problem(400, "The limit or the cursor is invalid.")
+            .problem(503, OWNER_UNAVAILABLE),
+        for_one_session(Route::new(Method::GET, path, show, "showSession", "Get a persistent session"))
+            .json::<Session>(200, "The session with its subscriptions."),
+        for_one_session(Route::new(Method::DELETE, path, end, "endSession", "Delete a persistent session"))
+            .empty(
+                204,
+                "The deletion is stored. The client is disconnected with Administrative action (0x98).",
+            ),
+    ]
 }
 
 async fn list(

@@ -1,8 +1,24 @@
 //! The config in force, for `/v1/config`. Secrets are in files; what people may have put one into anyway is hidden.
 
+use super::AdminState;
+use super::route::Route;
+use axum::Json;
+use axum::extract::State;
+use axum::http::Method;
+use serde_json::{Map, Value};
+use std::sync::Arc;
 use tidemill_contract::config::Config;
 
 const HIDDEN: &str = "(hidden)";
+
+pub(super) fn routes() -> Vec<Route> {
+    let route = Route::new(Method::GET, "/v1/config", show, "config", "Get the effective configuration");
+    vec![route.json::<Map<String, Value>>(200, "The keys of the config file, with secrets hidden.")]
+}
+
+async fn show(State(state): State<Arc<AdminState>>) -> Json<Config> {
+    Json(state.settings.clone())
+}
 
 pub(super) fn without_secrets(config: &Config) -> Config {
     let mut config = config.clone();

@@ -2,37 +2,139 @@
 
 use super::AdminState;
 use super::connections::{STREAM_CONNECTIONS, Seat};
+use super::route::{Parameter, Route};
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{ConnectInfo, Path, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
+use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::json;
 use std::sync::Arc;
 use tidemill_contract::streams::Stream;
 use tidemill_server::stream_service::StreamStatus;
-use tidemill_streams::http::{Call, Caller, Failure};
+use tidemill_streams::http::{
+    AckRequest, AckResponse, Call, Caller, Failure, ReceiveRequest, ReceiveResponse, SendRequest,
+    SendResponse,
+};
 use tidemill_streams::service::Streams;
 
 type Admin = State<Arc<AdminState>>;
 type Names<T> = Result<Path<T>, PathRejection>;
 
-#[derive(Serialize)]
+/// The definitions of all streams.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct List {
+    /// The definitions, sorted by name.
     streams: Vec<Stream>,
 }
 
-pub(super) fn routes() -> axum::Router<Arc<AdminState>> {
-    axum::Router::new()
-        .route("/v1/streams", get(list))
-        .route("/v1/streams/{stream}", get(show).put(define).delete(remove))
-        .route("/v1/streams/{stream}/consumers/{*consumer}", delete(forget))
-        .route("/v1/streams/{stream}/accept-loss", post(accept_loss))
-        .route("/v1/streams/{stream}/confirm-restore", post(confirm_restore))
-        .route("/v1/streams/{stream}/messages", post(call))
-        .route("/v1/streams/{stream}/receive", post(call))
-        .route("/v1/streams/{stream}/ack", post(call))
+const STREAM: Parameter = Parameter::path::<String>("stream", "The name of the stream.");
+const CONSUMER: Parameter =
+    Parameter::path::<String>("consumer", "The percent-encoded name of the consumer.");
+const IDEMPOTENCY_KEY: Parameter = Parameter::header(
+    "Idempotency-Key",
+    "The deduplication key of all messages that have no `idempotencyKey`.",
+);
+const FAILURE: &str = "An error. `detail` contains the stream name and the cause. 429 and 503 responses \
+                       have a `Retry-After` header.";
+
+pub(super) fn routes() -> Vec<Route> {
+    let routes = [definition_routes(), recovery_routes(), message_routes()];
+    routes.into_iter().flatten().map(|route| route.default_problem(FAILURE)).collect()
+}
+
+fn definition_routes() -> Vec<Route> {
+    let path = "/v1/streams/{stream}";
+    vec![
+        Route::new(Method::GET, "/v1/streams", list, "listStreams", "List stream definitions")
+            .json::<List>(200, "The definitions of all streams."),
+        Route::new(Method::GET, path, show, "getStream", "Get the definition and the status of a stream")
+            .parameter(STREAM)
+            .json::<StreamStatus>(200, "The stream and its partitions."),
+        Route::new(
+            Method::PUT,
+            path,
+            define,
+            "putStream",
+            "Create or update a stream on a standalone broker",
+        )
+        .parameter(STREAM)
+        .body::<Stream>(json!({"filters": ["chat/#"]}))
+        .json::<Stream>(200, "The definition was replaced.")
+        .json::<Stream>(201, "The stream was created."),
+        Route::new(Method::DELETE, path, remove, "deleteStream", "Delete a stream on a standalone broker")
+            .parameter(STREAM)
+            .empty(204, "The stream was deleted with its messages, its archive and its consumers."),
+        Route::new(
+            Method::DELETE,
+            "/v1/streams/{stream}/consumers/{*consumer}",
+            forget,
+            "deleteConsumer",
+            "Delete a consumer",
+        )
+        .parameter(STREAM)
+        .parameter(CONSUMER)
+        .empty(204, "The consumer was deleted."),
+    ]
+}
+
+fn recovery_routes() -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::POST,
+            "/v1/streams/{stream}/accept-loss",
+            accept_loss,
+            "acceptStreamLoss",
+            "Accept the loss of messages that are missing from the message log or the archive",
+        )
+        .parameter(STREAM)
+        .empty(202, "The loss is accepted. Clients skip the lost messages and receive `missed`.")
+        .empty(204, "No loss was found."),
+        Route::new(
+            Method::POST,
+            "/v1/streams/{stream}/confirm-restore",
+            confirm_restore,
+            "confirmStreamRestore",
+            "Delete the archive segments that another copy of this broker's data wrote",
+        )
+        .parameter(STREAM)
+        .empty(202, "The segments are being deleted.")
+        .empty(204, "The archive has no such segments."),
+    ]
+}
+
+fn message_routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/v1/streams/{stream}/messages", call, "send", "Send messages")
+            .parameter(STREAM)
+            .parameter(IDEMPOTENCY_KEY)
+            .body::<SendRequest>(json!({"topic": "chat/lobby", "payload": "hi", "deliveries": 3}))
+            .json::<SendResponse>(200, "The messages are stored.")
+            .json::<SendResponse>(
+                202,
+                "The messages are stored, but their timestamps were not available in time.",
+            ),
+        Route::new(Method::POST, "/v1/streams/{stream}/receive", call, "receive", "Receive messages")
+            .parameter(STREAM)
+            .body::<ReceiveRequest>(json!({"consumer": "phone-7", "wait": "20s"}))
+            .json::<ReceiveResponse<'static>>(
+                200,
+                "The messages after `last`, or the messages that are due for the consumer.",
+            ),
+        Route::new(
+            Method::POST,
+            "/v1/streams/{stream}/ack",
+            call,
+            "ack",
+            "Acknowledge messages, request a retry, or extend the visibility timeout",
+        )
+        .parameter(STREAM)
+        .body::<AckRequest>(json!({"consumer": "phone-7", "acks": []}))
+        .json::<AckResponse>(200, "All changes are stored, except for the IDs in `ignored`."),
+    ]
 }
 
 pub(super) fn streams(state: &AdminState) -> &Streams {

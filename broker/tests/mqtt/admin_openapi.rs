@@ -1,10 +1,13 @@
-//! `/v1/openapi.json` describes the answers of `/v1`.
+//! `/v1/openapi.json` describes the responses of `/v1`, and it is compatible with the released document.
+
+mod released;
 
 use crate::broker::Broker;
 use crate::client::{Client, publish};
 use crate::http::{request, request_with};
 use crate::standalone;
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, Version};
 
 /// Follows `$ref`.
@@ -15,41 +18,101 @@ fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
     }
 }
 
-/// Checks that every member of `value` is described with its type, and that no required member is missing.
-fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
-    let schema = resolve(document, schema);
-    if let Some(forms) = schema["oneOf"].as_array() {
-        let kind = if value.is_null() {
-            "null"
-        } else if value.is_string() {
-            "string"
-        } else {
-            "integer"
-        };
-        return assert!(forms.iter().any(|form| form["type"] == kind), "{at}");
+/// The elements of an array. Any other value has none.
+fn elements(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// The members of an object. Any other value has none.
+fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// The operations of a path, by method.
+fn operations(path: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    members(path).filter(|(name, _)| *name != "parameters")
+}
+
+/// The parameters of an operation, including those that are declared on its path.
+fn parameters<'a>(path: &'a Value, operation: &'a Value) -> Vec<&'a Value> {
+    elements(&path["parameters"]).iter().chain(elements(&operation["parameters"])).collect()
+}
+
+/// The alternatives of a schema with `oneOf` or with a list of types. Any other schema is its only alternative.
+fn alternatives(schema: &Value) -> Vec<Value> {
+    let with_type = |kind: &Value| {
+        let mut form = schema.clone();
+        form["type"] = kind.clone();
+        form
+    };
+    match (schema["oneOf"].as_array(), schema["type"].as_array()) {
+        (Some(forms), _) => forms.clone(),
+        (None, Some(types)) => types.iter().map(with_type).collect(),
+        (None, None) => vec![schema.clone()],
     }
-    match value {
-        Value::Object(members) => {
-            assert_eq!(schema["type"], "object", "{at}");
-            let Some(properties) = schema["properties"].as_object() else { return };
-            for (name, member) in members {
-                let described =
-                    properties.get(name).unwrap_or_else(|| panic!("{at}.{name} is not described"));
-                check(document, described, member, &format!("{at}.{name}"));
+}
+
+/// Lists the parts of `value` that are missing, are not described, or have another type than described.
+fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
+    let kind = match value {
+        Value::Object(_) => "object",
+        Value::Array(_) => "array",
+        Value::String(_) => "string",
+        Value::Number(_) => "integer",
+        Value::Bool(_) => "boolean",
+        Value::Null => "null",
+    };
+    let forms = alternatives(resolve(document, schema));
+    let Some(schema) = forms.iter().find(|form| form["type"] == kind) else {
+        return vec![format!("{at}: the type {kind} is not described")];
+    };
+    let mut errors = Vec::new();
+    if schema["enum"].as_array().is_some_and(|values| !values.contains(value)) {
+        errors.push(format!("{at}: the value {value} is not described"));
+    }
+    for item in elements(value) {
+        errors.extend(check(document, &schema["items"], item, &format!("{at}[]")));
+    }
+    if schema["properties"].is_object() {
+        for (name, member) in members(value) {
+            errors.extend(check(document, &schema["properties"][name], member, &format!("{at}.{name}")));
+        }
+    }
+    for name in elements(&schema["required"]).iter().filter_map(Value::as_str) {
+        if value.get(name).is_none() {
+            errors.push(format!("{at}.{name}: the required field is missing"));
+        }
+    }
+    errors
+}
+
+#[tokio::test]
+async fn every_operation_has_a_unique_id_a_success_response_and_its_path_parameters() {
+    let broker = Broker::start().await;
+    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+
+    let (mut ids, mut errors) = (BTreeSet::new(), Vec::new());
+    for (path, item) in members(&document["paths"]) {
+        let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+        let expected: Vec<_> = names.map(|name| json!(name)).collect();
+        for (method, operation) in operations(item) {
+            if !ids.insert(operation["operationId"].as_str()) {
+                errors.push(format!("{method} {path}: the operationId is not unique"));
             }
-            for required in schema["required"].as_array().into_iter().flatten() {
-                assert!(members.contains_key(required.as_str().unwrap()), "{at} has no {required}");
+            if !members(&operation["responses"]).any(|(status, _)| status.starts_with('2')) {
+                errors.push(format!("{method} {path}: no success response is declared"));
+            }
+            let in_path =
+                parameters(item, operation).into_iter().filter(|parameter| parameter["in"] == "path");
+            let declared: Vec<_> = in_path.map(|parameter| parameter["name"].clone()).collect();
+            if declared != expected {
+                errors.push(format!("{method} {path}: the declared path parameters are {declared:?}"));
             }
         }
-        Value::Array(items) => {
-            assert_eq!(schema["type"], "array", "{at}");
-            items.iter().for_each(|item| check(document, &schema["items"], item, &format!("{at}[]")));
-        }
-        Value::String(_) => assert_eq!(schema["type"], "string", "{at}"),
-        Value::Number(_) => assert_eq!(schema["type"], "integer", "{at}"),
-        Value::Bool(_) => assert_eq!(schema["type"], "boolean", "{at}"),
-        Value::Null => panic!("{at}: what is absent is left out"),
     }
+
+    assert!(!ids.is_empty());
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[tokio::test]
@@ -76,12 +139,12 @@ async fn every_path_that_is_described_answers_as_described() {
     let paths = document["paths"].as_object().unwrap();
 
     assert_eq!(document["openapi"], "3.1.0");
-    for (path, operations) in paths.iter().filter(|(path, _)| !path.starts_with("/v1/streams")) {
+    let mut errors = Vec::new();
+    for (path, item) in paths.iter().filter(|(path, _)| !path.starts_with("/v1/streams")) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
         let filled = filled.replace("{name}", "$share/g/t");
-        let operations = operations.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters");
         // GET runs before DELETE, which would remove what GET shows.
-        let mut operations: Vec<_> = operations.collect();
+        let mut operations: Vec<_> = operations(item).collect();
         operations.sort_by_key(|(name, _)| *name != "get");
         for (method, operation) in operations {
             let answer = request(address, &method.to_uppercase(), &filled).await;
@@ -89,13 +152,14 @@ async fn every_path_that_is_described_answers_as_described() {
             assert!(answer.status < 300 && described.is_object(), "{method} {path}: {answer:?}");
             if ![202, 204].contains(&answer.status) {
                 let schema = &described["content"][&answer.content_type]["schema"];
-                check(&document, schema, &answer.json(), path);
+                errors.extend(check(&document, schema, &answer.json(), path));
             }
         }
     }
     let missing = request(address, "GET", "/v1/retained/never").await;
     let schema = &paths["/v1/retained/{topic}"]["get"]["responses"]["404"]["content"][&missing.content_type];
-    check(&document, &schema["schema"], &missing.json(), "problem");
+    errors.extend(check(&document, &schema["schema"], &missing.json(), "problem"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[tokio::test]
@@ -104,6 +168,7 @@ async fn the_examples_for_streams_are_answered_as_described() {
     let address = broker.running.admin_address();
     let document = request(address, "GET", "/v1/openapi.json").await.json();
 
+    let mut errors = Vec::new();
     for (method, path) in [
         ("put", "/{stream}"),
         ("post", "/{stream}/messages"),
@@ -126,7 +191,9 @@ async fn the_examples_for_streams_are_answered_as_described() {
         let described = &operation["responses"][answer.status.to_string()];
         assert!(described.is_object(), "{method} {path}: {answer:?}");
         if answer.status != 204 {
-            check(&document, &described["content"][&answer.content_type]["schema"], &answer.json(), &path);
+            let schema = &described["content"][&answer.content_type]["schema"];
+            errors.extend(check(&document, schema, &answer.json(), &path));
         }
     }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
