@@ -25,6 +25,7 @@ use futures::FutureExt;
 use std::io;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
+use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::{Coordination, LocalParts};
 use tidemill_contract::config::ConfigError;
 use tidemill_owner::stream_state::Home;
@@ -312,7 +313,7 @@ fn serve_streams(
     let owning = Arc::clone(&local).run(opened);
     let following = streams.connect(Owners {
         local,
-        node: Arc::clone(node),
+        peers: Arc::clone(node.requests()) as _,
         coordination: Arc::clone(coordination),
         partitioning: parts.partitioning,
         runtime: tokio::runtime::Handle::current(),
@@ -327,6 +328,7 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
         cluster: config.cluster.0.clone(),
         partitioning,
         packet_bytes_max: usize::try_from(config.maximum_packet_bytes()).unwrap_or(usize::MAX),
+        protocol: ProtocolSupport::CURRENT,
     }
 }
 

@@ -1,8 +1,10 @@
 //! Membership, ownership and the links between brokers, as the rest of the broker sees them.
 
 mod owner;
+mod requests;
 
 pub use owner::{DeadLetterError, DeadLetters, HostSide, OwnerSide, OwnerSideExt};
+pub use requests::{RequestError, StreamHandler, StreamPeers, StreamResult};
 
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -24,7 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Lowest peer protocol version this release speaks.
 pub const PROTOCOL_MIN: u16 = 3;
 /// Highest peer protocol version this release speaks.
-pub const PROTOCOL_MAX: u16 = 3;
+pub const PROTOCOL_MAX: u16 = 4;
 
 /// Who is in the cluster and who owns what, as this broker sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,26 +1,22 @@
 //! Finds the owner of a client id and the host of a session, wherever they are.
 //!
 //! [`Directory`] implements [`OwnerSide`] and [`HostSide`] for the whole cluster: what concerns this broker goes to the
-//! local implementations, everything else over peer links. An answer carries the number of its request. A request whose
-//! link ended or whose target was not the owner is repeated while its time lasts. Owners treat a repeated request like
-//! a new one.
+//! local implementations, everything else over peer links. A request is retried until its timeout if its link
+//! closed or its target was not the owner. Owners treat a retry like a new request.
 
 mod ends;
 mod incoming;
 mod owners;
 mod reattach;
-mod requests;
 
 use super::peer::lane::Crowding;
-use super::peer::link::Link;
 use super::peer::table::LinkTable;
 use super::wire::Body;
-use super::wire::call::{Refusal, Tell};
+use super::wire::call::Tell;
 use ends::Ends;
 use futures::future::BoxFuture;
 use owners::Target;
 use parking_lot::Mutex;
-use requests::Requests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,15 +27,13 @@ use tidemill_core::attach::{
 };
 use tidemill_core::member::Member;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Longest wait for a group to have an owner that can be reached.
 pub const OWNER_WAIT: Duration = Duration::from_secs(10);
 /// Longest wait for a connection to be closed by its host; the owner's own bound of 5 s is below it.
 pub const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
-/// Requests of peers that are answered at the same time; further ones are refused as unavailable.
-const INCOMING_MAX: usize = 65_536;
 
 /// Owners and hosts of the whole cluster. Cheap to clone.
 #[derive(Clone)]
@@ -52,14 +46,10 @@ struct Inner {
     view: watch::Receiver<Arc<ClusterView>>,
     links: Arc<LinkTable>,
     local: OnceLock<LocalParts>,
-    requests: Requests<Result<OwnerReply, Refusal>>,
-    takeovers: Requests<()>,
     /// The highest connection epoch that this broker has been granted in each group.
     granted: Mutex<BTreeMap<PartitionGroup, ConnectionEpoch>>,
     /// Empty for a broker without peers, where no report is lost.
     ends: BTreeMap<PartitionGroup, Ends>,
-    /// Limits the requests of peers that are being answered.
-    permits: Arc<Semaphore>,
     durable_gate: DurableGate,
 }
 
@@ -83,10 +73,7 @@ impl Directory {
             view,
             links,
             local: OnceLock::new(),
-            requests: Requests::default(),
-            takeovers: Requests::default(),
             granted: Mutex::default(),
-            permits: Arc::new(Semaphore::new(INCOMING_MAX)),
             durable_gate,
         };
         Self { inner: Arc::new(inner) }
@@ -95,12 +82,6 @@ impl Directory {
     /// Sets this broker's own parts, once; later calls change nothing.
     pub fn start(&self, local: LocalParts) {
         let _ = self.inner.local.set(local);
-    }
-
-    /// A link is down: its requests are repeated over other links.
-    pub fn link_down(&self, link: &Arc<Link>) {
-        self.inner.requests.fail(link);
-        self.inner.takeovers.fail(link);
     }
 }
 

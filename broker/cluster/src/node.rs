@@ -4,7 +4,6 @@ use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
 use super::forward::Forwards;
-use super::inquiries::Inquiries;
 use super::peer::LinkHandler;
 use super::peer::end::LinkEnd;
 use super::peer::handshake::LinkTerms;
@@ -13,7 +12,7 @@ use super::peer::mesh::{Mesh, MeshConfig};
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
-use super::stream_calls::StreamCalls;
+use super::requests::Requests;
 use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
 use std::collections::BTreeSet;
@@ -46,8 +45,7 @@ pub struct ClusterNode {
     exchange: Exchange,
     directory: Directory,
     forwards: Arc<Forwards>,
-    inquiries: Inquiries,
-    stream_calls: StreamCalls,
+    requests: Arc<Requests>,
     clocks: Clocks,
     reaches_log: AtomicBool,
     local: OnceLock<LocalParts>,
@@ -65,6 +63,7 @@ impl ClusterNode {
         let view = coordination.view();
         let exchange = Exchange::new(terms.partitioning, view.clone(), Arc::clone(&durable_gate));
         let directory = Directory::new(terms.partitioning, view, Arc::clone(&links), durable_gate);
+        let requests = Arc::new(Requests::new(Arc::clone(&links), directory.clone()));
         Arc::new(Self {
             terms,
             coordination,
@@ -73,8 +72,7 @@ impl ClusterNode {
             exchange,
             directory,
             forwards: Arc::new(Forwards::default()),
-            inquiries: Inquiries::default(),
-            stream_calls: StreamCalls::default(),
+            requests,
             clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
             local: OnceLock::new(),
@@ -99,16 +97,10 @@ impl ClusterNode {
         &self.forwards
     }
 
-    /// Questions to peers for the admin API and for `$SYS`.
+    /// Admin requests, and stream requests: [`tidemill_cluster_api::StreamPeers`].
     #[must_use]
-    pub fn inquiries(&self) -> &Inquiries {
-        &self.inquiries
-    }
-
-    /// Calls about streams.
-    #[must_use]
-    pub fn stream_calls(&self) -> &StreamCalls {
-        &self.stream_calls
+    pub fn requests(&self) -> &Arc<Requests> {
+        &self.requests
     }
 
     /// The clocks of the peers.
@@ -207,25 +199,25 @@ impl LinkHandler for ClusterNode {
             Body::RouteDelta(part) => self.exchange.handle_delta(link, part)?,
             Body::RouteAck(ack) => self.exchange.handle_ack(link, ack),
             Body::ForwardAck(ack) => self.forwards.handle_ack(link, ack)?,
-            Body::Ask(ask) => self.directory.handle_ask(link, &ask)?,
-            Body::Answer(answer) => self.directory.handle_answer(link, &answer)?,
+            Body::Request(request) => self.requests.handle_request(link, request)?,
+            Body::Response(response) => link.pending().handle_response(response),
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
-            Body::TakeOver(order) => self.directory.handle_take_over(link, order)?,
-            Body::TakenOver(closed) => self.directory.handle_taken_over(link, closed),
-            Body::Inquiry(inquiry) => self.inquiries.handle_inquiry(link, inquiry),
-            Body::Report(report) => self.inquiries.handle_report(link, report),
-            Body::StreamCall(call) => self.stream_calls.handle_call(link, call),
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),
             // The link itself handles these and never passes them on.
             Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
             // They belong to the data lane, which the link has checked.
-            Body::Deliver(_)
-            | Body::Forward(_)
-            | Body::Release(_)
-            | Body::Resume(_)
-            | Body::StreamAnswer(_) => {}
+            Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) => {}
+            // A protocol 3 link has translated these frames, and other links do not allow them.
+            Body::Ask(_)
+            | Body::Answer(_)
+            | Body::TakeOver(_)
+            | Body::TakenOver(_)
+            | Body::Inquiry(_)
+            | Body::Report(_)
+            | Body::StreamCall(_)
+            | Body::StreamAnswer(_) => return Err(WireError::Version { version: link.protocol().version }),
         }
         Ok(())
     }
@@ -240,15 +232,16 @@ impl LinkHandler for ClusterNode {
 
     fn handle_data(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
         let Some(local) = self.local.get() else { return Ok(()) };
-        // The link has checked the lane: there is no other body on it.
         if let Body::Deliver(deliver) = body {
             self.directory.handle_deliver(deliver)?;
         } else if let Body::Release(release) = body {
             self.directory.handle_release(release)?;
-        } else if let Body::StreamAnswer(piece) = body {
-            self.stream_calls.handle_answer(link, &piece);
+        } else if let Body::Response(response) = body {
+            link.pending().handle_response(response);
         } else if let Body::Resume(resume) = body {
             self.forwards.handle_resume(link, resume, &*local.broker);
+        } else {
+            return Err(WireError::Version { version: link.protocol().version });
         }
         Ok(())
     }
@@ -268,6 +261,5 @@ impl LinkHandler for ClusterNode {
     fn link_down(&self, link: &Arc<Link>, end: &LinkEnd) {
         self.forwards.link_down(link, end);
         self.exchange.link_down(link);
-        self.directory.link_down(link);
     }
 }

@@ -11,6 +11,8 @@ mod heartbeat;
 pub mod lane;
 pub mod link;
 pub mod mesh;
+pub(crate) mod pending;
+pub mod protocol;
 pub mod releases;
 pub mod table;
 pub mod tls;

@@ -1,7 +1,8 @@
 //! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
 //!
-//! Version 3. Field numbers are never reused; a frame whose body is unknown is refused, because a peer sends only what
-//! the negotiated version has. Every conversion into core types checks and never panics.
+//! `proto/peer.proto` describes the same messages, and a test compares the two. Field numbers are never reused. A frame
+//! with an unknown body closes the link, because a peer sends only what the link has negotiated. Every conversion into
+//! core types validates its input and never panics.
 
 pub mod attach;
 pub mod call;
@@ -10,12 +11,14 @@ pub mod exactly_once;
 pub mod forward;
 pub mod group;
 pub mod in_flight;
-pub mod inquiry;
 pub mod link;
+pub mod method;
 pub mod part;
+pub mod request;
 pub mod routes;
 pub mod stream;
 pub mod subscribe;
+pub mod v3;
 mod values;
 
 #[cfg(test)]
@@ -70,6 +73,8 @@ pub enum WireError {
     Topic { field: &'static str, error: TopicError },
     #[error("message is malformed: {0}")]
     Record(#[from] FormatError),
+    #[error("the frame is not part of peer protocol {version}")]
+    Version { version: u16 },
 }
 
 /// One message between brokers: its body, the sender's epoch, and its number on the data lane.
@@ -83,7 +88,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65, 66, 67"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65, 66, 67, 68, 69"
     )]
     pub body: Option<Body>,
 }
@@ -115,12 +120,6 @@ pub enum Body {
     /// The sender has the routes up to a sequence.
     #[prost(message, tag = "18")]
     RouteAck(routes::RouteAck),
-    /// Owner to host: close a connection that a newer one replaced.
-    #[prost(message, tag = "33")]
-    TakeOver(attach::TakeOver),
-    /// Host to owner: that connection is closed.
-    #[prost(message, tag = "34")]
-    TakenOver(attach::TakenOver),
     /// Owner to host, data lane: messages of a queue.
     #[prost(message, tag = "40")]
     Deliver(deliver::Deliver),
@@ -136,30 +135,35 @@ pub enum Body {
     /// First frame on the data lane after `Hello`: where the numbering of forwards stands.
     #[prost(message, tag = "48")]
     Resume(deliver::Resume),
-    /// Host to owner: a request.
-    #[prost(message, tag = "50")]
-    Ask(call::Ask),
-    /// Owner to host: its answer.
-    #[prost(message, tag = "51")]
-    Answer(call::Answer),
     /// Host to owner: a report.
     #[prost(message, tag = "52")]
     Tell(call::Tell),
     /// Control lane: a part of a larger frame.
     #[prost(message, tag = "53")]
     Part(part::Part),
-    /// A question for the admin API or for `$SYS`.
+    #[prost(message, tag = "68")]
+    Request(request::Request),
+    /// On the lane that it names.
+    #[prost(message, tag = "69")]
+    Response(request::Response),
+
+    // The requests and responses of protocol 3.
+    #[prost(message, tag = "33")]
+    TakeOver(v3::TakeOver),
+    #[prost(message, tag = "34")]
+    TakenOver(v3::TakenOver),
+    #[prost(message, tag = "50")]
+    Ask(v3::Ask),
+    #[prost(message, tag = "51")]
+    Answer(v3::Answer),
     #[prost(message, tag = "64")]
-    Inquiry(inquiry::Document),
-    /// The answer to [`Body::Inquiry`].
+    Inquiry(v3::Document),
     #[prost(message, tag = "65")]
-    Report(inquiry::Document),
-    /// A call about a stream.
+    Report(v3::Document),
     #[prost(message, tag = "66")]
-    StreamCall(stream::Piece),
-    /// Data lane: a piece of its answer.
+    StreamCall(v3::Piece),
     #[prost(message, tag = "67")]
-    StreamAnswer(stream::Piece),
+    StreamAnswer(v3::Piece),
 }
 
 impl Body {
@@ -167,6 +171,7 @@ impl Body {
     #[must_use]
     pub fn lane(&self) -> Lane {
         match self {
+            Self::Response(response) if response.data_lane => Lane::Data,
             Self::Deliver(_)
             | Self::Forward(_)
             | Self::Release(_)
@@ -189,6 +194,8 @@ impl Body {
             | Self::Inquiry(_)
             | Self::Report(_)
             | Self::StreamCall(_)
+            | Self::Request(_)
+            | Self::Response(_)
             | Self::Part(_) => Lane::Control,
         }
     }

@@ -11,6 +11,7 @@ use crate::admin::paging::Span;
 use crate::admin::refusal::Refusal;
 use crate::admin::sessions::SessionDirectory;
 use crate::assembly::DataPath;
+use bytes::Bytes;
 use coverage::Gaps;
 use documents::{Failure, Inquiry, Report};
 use futures::future::{BoxFuture, join_all};
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster_api::ClusterView;
+use tidemill_cluster_api::{ClusterView, RequestError};
 use tidemill_contract::admin::groups::Group;
 use tidemill_contract::admin::sessions::{Session, SessionSummary};
 use tidemill_core::member::MemberId;
@@ -63,7 +64,12 @@ impl Survey {
 
     /// Answers the inquiries of peers until it is dropped.
     pub(super) async fn answer_peers(self: Arc<Self>) {
-        self.node.inquiries().serve(|inquiry| self.reporter.answer_peer(inquiry)).await;
+        let reporter = Arc::clone(&self.reporter);
+        let handler = move |inquiry: Bytes| {
+            let reporter = Arc::clone(&reporter);
+            async move { reporter.answer_peer(inquiry).await }
+        };
+        self.node.requests().serve_admin(handler).await;
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -74,10 +80,12 @@ impl Survey {
         let answer = if *member == self.own {
             self.reporter.answer(inquiry.clone()).await
         } else {
-            let link = self.node.links().get(member).ok_or(Failure::Unreachable)?;
             let inquiry = serde_json::to_vec(inquiry).expect("an inquiry has only text as keys");
-            let answer = timeout(REPORT_WAIT, self.node.inquiries().ask(&link, inquiry.into())).await;
-            answer.map_err(|_| Failure::Late)?.ok_or(Failure::Unreachable)?
+            let answer = timeout(REPORT_WAIT, self.node.requests().query_admin(member, inquiry.into())).await;
+            answer.map_err(|_| Failure::Late)?.map_err(|error| match error {
+                RequestError::Unreachable | RequestError::Overloaded => Failure::Unreachable,
+                RequestError::Unimplemented | RequestError::Invalid { .. } => Failure::Malformed,
+            })?
         };
         serde_json::from_slice(&answer).map_err(|_| Failure::Malformed)?
     }

@@ -1,54 +1,42 @@
 //! Handles what peers ask and report: to this broker as the owner of their clients, and as the host of its own.
 
 use super::{Directory, Inner};
-use crate::peer::lane::Crowding;
-use crate::peer::link::Link;
-use crate::wire::attach::{TakeOver, TakenOver};
-use crate::wire::call::{Answer, Ask, Refusal, Tell};
+use crate::requests::incoming::Incoming;
+use crate::wire::attach::TakeOverRequest;
+use crate::wire::call::{self, Refusal, Tell};
 use crate::wire::deliver::Deliver;
 use crate::wire::exactly_once::Release;
-use crate::wire::{Body, WireError, required};
-use std::sync::Arc;
+use crate::wire::{WireError, required};
+use bytes::Bytes;
+use prost::Message;
 use tidemill_cluster_api::LocalParts;
-use tidemill_cluster_api::OwnerSide;
-use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
+use tidemill_core::attach::{ConnectionEpoch, OwnerError, OwnerRequest};
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Every function fails with a [`WireError`] when the frame is malformed, or the peer speaks for another host; the link
 /// must then be broken.
 impl Directory {
-    /// Passes a request to this broker's owner at once, in the order of the frames, and sends the answer when it is
-    /// ready.
-    pub(crate) fn handle_ask(&self, link: &Arc<Link>, ask: &Ask) -> Result<(), WireError> {
-        let (group, request) = ask.read()?;
-        check_host(link.peer(), &request)?;
-        let permit = Arc::clone(&self.inner.permits).try_acquire_owned();
-        let owner = match permit {
-            Ok(_) => self.inner.local_owner(group),
-            Err(_) => Err(Refusal::Owner(OwnerError::Unavailable)),
-        };
-        let answering = owner.map(|local| local.owner.ask(group, request));
-        let (link, number) = (Arc::clone(link), ask.number);
+    /// Passes a request to this broker's owner immediately, in the order of the frames. Holds `permit` until the
+    /// response is queued.
+    pub(crate) fn handle_owner_request(
+        &self,
+        incoming: Incoming,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), WireError> {
+        let Incoming { method, group, body, responder } = incoming;
+        let request = call::decode_request(method, &body)?;
+        check_host(responder.peer(), &request)?;
+        let running = self.inner.local_owner(group).map(|local| local.owner.ask(group, request));
         tokio::spawn(async move {
-            let answer = match answering {
-                Ok(answering) => answering.await.map_err(Refusal::Owner),
+            let result = match running {
+                Ok(running) => running.await.map_err(Refusal::Owner),
                 Err(refusal) => Err(refusal),
             };
-            // If the link has ended, its peer asks again over the next one.
-            let _ = link.send(Body::Answer(Answer::new(number, &answer)), Crowding::Waits);
+            responder.respond(Ok(call::encode_response(&result))).await;
             drop(permit);
         });
-        Ok(())
-    }
-
-    pub(crate) fn handle_answer(&self, link: &Arc<Link>, answer: &Answer) -> Result<(), WireError> {
-        let unwanted = self.inner.requests.answer(link, answer.number, answer.read()?);
-        if let Some((attaching, Ok(OwnerReply::Attached(grant)))) = unwanted {
-            // The client has given up, so there is no such connection.
-            let detach = Detach::unbegun(attaching.client_id, grant.connection);
-            self.tell(attaching.group, OwnerNotice::Detach(detach));
-        }
         Ok(())
     }
 
@@ -78,24 +66,19 @@ impl Directory {
     }
 
     /// Closes a connection for an owner, and answers when it is closed.
-    pub(crate) fn handle_take_over(&self, link: &Arc<Link>, order: TakeOver) -> Result<(), WireError> {
-        let connection: ConnectionEpoch = required(order.connection, "connection")?.into();
-        self.inner.repeat_end_of(&order.client_id);
-        let local = self.inner.local.get();
-        let closing = local.map(|local| local.broker.take_over(&order.client_id, connection));
-        let link = Arc::clone(link);
+    pub(crate) fn handle_take_over(&self, incoming: Incoming) -> Result<(), WireError> {
+        let Incoming { body, responder, .. } = incoming;
+        let TakeOverRequest { client_id, connection } = TakeOverRequest::decode(body)?;
+        let connection: ConnectionEpoch = required(connection, "connection")?.into();
+        self.inner.repeat_end_of(&client_id);
+        let closing = self.inner.local.get().map(|local| local.broker.take_over(&client_id, connection));
         tokio::spawn(async move {
             if let Some(closing) = closing {
                 closing.await;
             }
-            let _ = link.send(Body::TakenOver(TakenOver { request: order.request }), Crowding::Waits);
+            responder.respond(Ok(Bytes::new())).await;
         });
         Ok(())
-    }
-
-    /// A host has closed a connection.
-    pub(crate) fn handle_taken_over(&self, link: &Arc<Link>, closed: TakenOver) {
-        self.inner.takeovers.answer(link, closed.request, ());
     }
 }
 

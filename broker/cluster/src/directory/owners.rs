@@ -1,16 +1,20 @@
 //! Asks owners, and asks hosts to close connections.
 
-use super::requests::Attaching;
-use super::{Inner, OWNER_WAIT, TAKE_OVER_WAIT};
-use crate::peer::lane::{Crowding, PushError};
+use super::{Directory, Inner, OWNER_WAIT};
+use crate::peer::end::LinkEnd;
 use crate::peer::link::Link;
-use crate::wire::Body;
-use crate::wire::attach::TakeOver;
-use crate::wire::call::{Ask, Refusal};
+use crate::peer::pending::LateHandler;
+use crate::requests::call::Call;
+use crate::wire::attach::TakeOverRequest;
+use crate::wire::call::{self, Refusal};
+use crate::wire::method::Method;
+use bytes::Bytes;
+use bytestring::ByteString;
+use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster_api::OwnerSide;
-use tidemill_core::attach::{ConnectionEpoch, OwnerError, OwnerReply, OwnerRequest};
+use tidemill_cluster_api::{OwnerSide, RequestError};
+use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -60,7 +64,7 @@ impl Inner {
     /// Asks the owner of `group`. If that broker is not the owner or cannot answer, asks the then current owner again,
     /// for up to 10 s: an owner that has just claimed the group may not have started to serve it.
     pub(super) async fn ask(
-        &self,
+        self: &Arc<Self>,
         group: PartitionGroup,
         request: &OwnerRequest,
     ) -> Result<OwnerReply, OwnerError> {
@@ -86,7 +90,7 @@ impl Inner {
     }
 
     pub(super) async fn ask_once(
-        &self,
+        self: &Arc<Self>,
         target: Target,
         group: PartitionGroup,
         request: &OwnerRequest,
@@ -99,31 +103,38 @@ impl Inner {
 
     /// Fails with [`Refusal::NotOwner`] when the link ended, so that the request is repeated.
     async fn ask_over(
-        &self,
-        link: &Arc<Link>,
+        self: &Arc<Self>,
+        link: &Link,
         group: PartitionGroup,
         request: &OwnerRequest,
     ) -> Result<OwnerReply, Refusal> {
-        let attaching = if let OwnerRequest::Attach(request) = request {
-            Some(Attaching { group, client_id: request.client_id.clone() })
-        } else {
-            None
-        };
-        let (number, answer) = self.requests.enter(link, attaching);
-        // Only the list of all connections is large, and the number of connections bounds it.
-        let is_large = matches!(request, OwnerRequest::Reattach { .. });
-        let crowding = if is_large { Crowding::Unbounded } else { Crowding::Waits };
-        if let Err(error) = link.send(Body::Ask(Ask::new(number, group, request)), crowding) {
-            self.requests.forget(number);
-            return Err(unsent(error));
+        let (method, body) = call::encode_request(request);
+        let mut outgoing = Call::new(method, body);
+        outgoing.group = group;
+        if let OwnerRequest::Attach(attach) = request {
+            outgoing.on_late_response = Some(self.detach_if_granted(group, attach.client_id.clone()));
         }
-        match timeout(self.answer_wait(request), answer).await {
-            Ok(answered) => answered.unwrap_or(Err(Refusal::NotOwner)),
-            Err(_) => {
-                self.requests.give_up(number);
-                Err(Refusal::Owner(OwnerError::Unavailable))
+        let unavailable = Refusal::Owner(OwnerError::Unavailable);
+        match timeout(self.answer_wait(request), outgoing.send(link)).await.map_err(|_| unavailable)? {
+            Ok(body) => call::decode_response(&body).unwrap_or_else(|error| {
+                link.break_off(LinkEnd::Protocol(error));
+                Err(Refusal::NotOwner)
+            }),
+            Err(RequestError::Unreachable) => Err(Refusal::NotOwner),
+            Err(RequestError::Overloaded | RequestError::Unimplemented | RequestError::Invalid { .. }) => {
+                Err(unavailable)
             }
         }
+    }
+
+    /// A grant that arrives after its client has stopped waiting belongs to no connection, so the host returns it.
+    fn detach_if_granted(self: &Arc<Self>, group: PartitionGroup, client_id: ByteString) -> LateHandler {
+        let directory = Directory { inner: Arc::clone(self) };
+        Box::new(move |body: Bytes| {
+            if let Ok(Ok(OwnerReply::Attached(grant))) = call::decode_response(&body) {
+                directory.tell(group, OwnerNotice::Detach(Detach::unbegun(client_id, grant.connection)));
+            }
+        })
     }
 
     fn answer_wait(&self, request: &OwnerRequest) -> Duration {
@@ -133,6 +144,8 @@ impl Inner {
 
     /// Completes when the host has closed the connection or is no longer a member. The caller sets the time limit.
     pub(super) async fn take_over(&self, host: &Member, client_id: String, connection: ConnectionEpoch) {
+        let body =
+            Bytes::from(TakeOverRequest { client_id, connection: Some(connection.into()) }.encode_to_vec());
         let mut view = self.view.clone();
         let mut links = self.links.changes();
         loop {
@@ -142,15 +155,10 @@ impl Inner {
             if !is_member {
                 return;
             }
-            if let Some(link) = self.links.to(host) {
-                let (request, closed) = self.takeovers.enter(&link, None);
-                let order =
-                    TakeOver { request, client_id: client_id.clone(), connection: Some(connection.into()) };
-                if link.send(Body::TakeOver(order), Crowding::Waits).is_err() {
-                    self.takeovers.forget(request);
-                } else if let Ok(Ok(())) = timeout(TAKE_OVER_WAIT, closed).await {
-                    return;
-                }
+            if let Some(link) = self.links.to(host)
+                && Call::new(Method::TAKE_OVER, body.clone()).send(&link).await.is_ok()
+            {
+                return;
             }
             // The link ended before the answer: wait for the next one, or for the end of the host.
             tokio::select! {
@@ -158,13 +166,5 @@ impl Inner {
                 _ = links.changed() => {}
             }
         }
-    }
-}
-
-/// Why a request was not sent: `NotOwner` if it can be repeated over the next link.
-fn unsent(error: PushError) -> Refusal {
-    match error {
-        PushError::Full | PushError::Shed => Refusal::NotOwner,
-        PushError::TooLarge { .. } => Refusal::Owner(OwnerError::QuotaExceeded),
     }
 }

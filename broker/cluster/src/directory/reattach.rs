@@ -96,7 +96,7 @@ impl Inner {
     }
 
     /// Reports the attachments once. If the owner took them, returns the clients that were attaching.
-    async fn reattach(&self, group: PartitionGroup) -> Option<Vec<ByteString>> {
+    async fn reattach(self: &Arc<Self>, group: PartitionGroup) -> Option<Vec<ByteString>> {
         let (local, target) = (self.local.get()?, self.target(group)?);
         // The order matters: a client that was granted a connection before is attaching, attached, or gone.
         let granted = self.granted.lock().get(&group).copied();

@@ -1,5 +1,6 @@
 //! The greeting on a new connection: identifies the peer, and decides whether the connection may become a link.
 
+use super::protocol::ProtocolSupport;
 use crate::wire::link::Hello;
 use crate::wire::{Body, FRAME_HEADROOM_BYTES, Frame, Lane, WireError, take_frame};
 use bytes::BytesMut;
@@ -12,13 +13,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// Largest greeting; small, because it is read before the peer is known.
 const HELLO_BYTES_MAX: usize = 64 * 1024;
 
-/// What must be the same for all brokers of a cluster.
+/// What a broker announces to its peers and requires of them.
 #[derive(Debug, Clone)]
 pub struct LinkTerms {
     pub cluster: String,
     pub partitioning: Partitioning,
     /// Largest MQTT packet; a frame may have [`FRAME_HEADROOM_BYTES`] more.
     pub packet_bytes_max: usize,
+    pub protocol: ProtocolSupport,
 }
 
 impl LinkTerms {
@@ -43,8 +45,8 @@ pub enum HandshakeError {
     Partitioning { partitions: u32, groups: u32 },
     /// The peer speaks none of this broker's protocol versions. A human must act.
     #[error(
-        "{peer} runs an incompatible release: it uses peer protocol version {theirs}, and this broker uses \
-         version {PROTOCOL_MAX}; restart all brokers of the cluster together with the same release"
+        "{peer} runs an incompatible release: it uses peer protocol version {theirs}, and this broker supports \
+         versions {PROTOCOL_MIN} to {PROTOCOL_MAX}; restart all brokers of the cluster together with the same release"
     )]
     Release {
         peer: MemberId,
@@ -93,14 +95,15 @@ pub fn greeting(terms: &LinkTerms, view: &ClusterView, peer: &Member, which: Whi
         cluster: terms.cluster.clone(),
         member: Some((&view.own).into()),
         member_epoch: view.own_epoch.0,
-        protocol_min: PROTOCOL_MIN.into(),
-        protocol_max: PROTOCOL_MAX.into(),
+        protocol_min: terms.protocol.min.into(),
+        protocol_max: terms.protocol.max.into(),
         partitions: terms.partitioning.partition_count().into(),
         groups: terms.partitioning.group_count().into(),
         link: which.link,
         lane: which.lane as u32,
         frame_bytes_max: terms.frame_bytes_max() as u64,
         peer: Some(peer.into()),
+        capabilities: terms.protocol.capabilities.iter().copied().map(String::from).collect(),
     }
 }
 
@@ -123,7 +126,7 @@ pub fn check<'a>(
     {
         return Err(HandshakeError::Partitioning { partitions, groups });
     }
-    if !hello.speaks(PROTOCOL_MIN, PROTOCOL_MAX) {
+    if !hello.speaks(terms.protocol.min, terms.protocol.max) {
         return Err(HandshakeError::Release { peer: hello.speaker()?.id, theirs: hello.protocol_max });
     }
     if view.own_epoch == MemberEpoch(0) {
@@ -184,6 +187,7 @@ mod tests {
             cluster: "t".into(),
             partitioning: Partitioning::new(32, 16).unwrap(),
             packet_bytes_max: 65_536,
+            protocol: ProtocolSupport::CURRENT,
         };
         let hello = read_hello(&mut &bytes_of(HELLO_OF_VERSION_1)[..]).await.unwrap();
         let own = Member::from(hello.peer.as_ref().unwrap());
@@ -194,8 +198,8 @@ mod tests {
 
         assert_eq!(
             error.to_string(),
-            "b-0 runs an incompatible release: it uses peer protocol version 1, and this broker uses version 3; \
-             restart all brokers of the cluster together with the same release"
+            "b-0 runs an incompatible release: it uses peer protocol version 1, and this broker supports \
+             versions 3 to 4; restart all brokers of the cluster together with the same release"
         );
     }
 }

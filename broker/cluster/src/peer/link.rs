@@ -6,6 +6,8 @@ use super::LinkHandler;
 use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
 use super::lane::{Crowding, PushError, SendLane};
+use super::pending::PendingRequests;
+use super::protocol::LinkProtocol;
 use super::table::LinkTable;
 use super::writer::Writer;
 use crate::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
@@ -59,6 +61,8 @@ pub struct Link {
     peer_epoch: MemberEpoch,
     own_epoch: MemberEpoch,
     frame_bytes_max: FrameBounds,
+    protocol: LinkProtocol,
+    pending: PendingRequests,
     control: SendLane,
     data: SendLane,
     /// Belongs to its task, so that the connection ends with that.
@@ -79,6 +83,7 @@ impl Link {
         peer_epoch: MemberEpoch,
         own_epoch: MemberEpoch,
         frame_bytes_max: FrameBounds,
+        protocol: LinkProtocol,
     ) -> Self {
         Self {
             number: LINKS.fetch_add(1, Ordering::Relaxed),
@@ -86,6 +91,8 @@ impl Link {
             peer_epoch,
             own_epoch,
             frame_bytes_max,
+            protocol,
+            pending: PendingRequests::default(),
             control: SendLane::default(),
             data: SendLane::default(),
             data_writer: OnceLock::new(),
@@ -108,6 +115,16 @@ impl Link {
     #[must_use]
     pub fn peer(&self) -> &Member {
         &self.peer
+    }
+
+    /// The negotiated version and capabilities. Check them before sending anything that a peer may not know.
+    #[must_use]
+    pub fn protocol(&self) -> &LinkProtocol {
+        &self.protocol
+    }
+
+    pub(crate) fn pending(&self) -> &PendingRequests {
+        &self.pending
     }
 
     /// Sends on the lane that `body` belongs to; a large body goes over the control lane in parts. A full queue breaks
@@ -299,7 +316,9 @@ mod tests {
 
     fn link() -> Link {
         let peer = Member { id: MemberId::new("b"), incarnation: Incarnation(1) };
-        Link::new(peer, MemberEpoch(1), MemberEpoch(1), FrameBounds { receives: 2_000, sends: 1_000 })
+        let bounds = FrameBounds { receives: 2_000, sends: 1_000 };
+        let protocol = LinkProtocol { version: 4, capabilities: Vec::new() };
+        Link::new(peer, MemberEpoch(1), MemberEpoch(1), bounds, protocol)
     }
 
     #[test]

@@ -281,7 +281,7 @@ impl Mesh {
         }
         self.handler.link_up(&link);
         self.report_reachable();
-        tracing::info!(peer = %link.peer().id, "peer link is up");
+        tracing::info!(peer = %link.peer().id, protocol = link.protocol().version, "peer link is up");
         Arc::clone(&link).run(streams, Arc::clone(&self.handler), &self.config.links).await;
         self.report_reachable();
     }
@@ -299,7 +299,8 @@ impl Mesh {
             receives: self.config.terms.frame_bytes_max(),
             sends: usize::try_from(hello.frame_bytes_max).unwrap_or(usize::MAX),
         };
-        Arc::new(Link::new(info.member.clone(), info.epoch, own_epoch, bounds))
+        let protocol = self.config.terms.protocol.negotiate(hello);
+        Arc::new(Link::new(info.member.clone(), info.epoch, own_epoch, bounds, protocol))
     }
 
     fn view(&self) -> Arc<ClusterView> {

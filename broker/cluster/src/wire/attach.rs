@@ -165,22 +165,11 @@ pub struct ReattachOutcome {
     pub refusal: u32,
 }
 
-/// Owner to host: close a connection that a newer one replaced.
+/// The request of `host.take_over`: close a connection that a newer one replaced.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct TakeOver {
-    /// Repeated in [`TakenOver`].
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
-    #[prost(string, tag = "2")]
+pub struct TakeOverRequest {
+    #[prost(string, tag = "1")]
     pub client_id: String,
-    #[prost(message, optional, tag = "3")]
+    #[prost(message, optional, tag = "2")]
     pub connection: Option<Connection>,
-}
-
-/// Host to owner: that connection is closed.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct TakenOver {
-    /// That of the [`TakeOver`].
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
 }

@@ -1,68 +1,50 @@
-//! The calls between hosts and owners: a request and its answer, and reports without an answer. Each frame has the
-//! number of the call and its content. A new call needs a number here and a line in both directions.
+//! The bodies of owner requests and responses, and the notices that a host sends to an owner without a response.
 
 use super::attach::{Client, Detach, Ends, Grant, Reattach, Reattached};
 use super::deliver::Acked;
 use super::exactly_once::{ExactlyOnce, Repeats};
 use super::group::{GroupLeave, GroupMember};
+use super::method::Method;
+use super::request::Empty;
 use super::subscribe::{Subscribe, Unsubscribe};
-use super::{WireError, narrow};
+use super::{WireError, narrow, required};
 use bytes::Bytes;
 use prost::Message;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::PartitionGroup;
 
-// Numbers of requests. They are never reused, and neither are those of answers and reports.
-const ATTACH: u32 = 1;
-const SUBSCRIBE: u32 = 2;
-const UNSUBSCRIBE: u32 = 3;
-const EXACTLY_ONCE: u32 = 4;
-const REATTACH: u32 = 5;
-const JOIN: u32 = 6;
-const ENDS: u32 = 7;
-
-// Numbers of answers.
-const REFUSED: u32 = 1;
-const ATTACHED: u32 = 2;
-const SUBSCRIPTIONS: u32 = 3;
-const STORED: u32 = 4;
-const REATTACHED: u32 = 5;
-const REPEATS: u32 = 6;
-
-// Numbers of reports.
+// The values of `Tell::kind`. They are never reused.
 const ACKED: u32 = 1;
 const DETACH: u32 = 2;
 const MEMBER: u32 = 4;
 const LEAVE: u32 = 5;
 
-/// Host to owner: a request.
+pub(crate) type OwnerResult = Result<OwnerReply, Refusal>;
+
+/// The response of every owner method.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Ask {
-    /// Repeated in the answer.
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    #[prost(uint32, tag = "2")]
-    pub group: u32,
-    /// Which request it is.
-    #[prost(uint32, tag = "3")]
-    pub kind: u32,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub content: Bytes,
+pub struct OwnerResponse {
+    #[prost(oneof = "OwnerOutcome", tags = "1, 2, 3, 4, 5, 6")]
+    pub outcome: Option<OwnerOutcome>,
 }
 
-/// Owner to host: the answer to an [`Ask`].
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Answer {
-    /// The number of the request.
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// Which answer it is.
-    #[prost(uint32, tag = "2")]
-    pub kind: u32,
-    /// One byte for a refusal, one for each reason code, nothing if there is only success to report, else protobuf.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub content: Bytes,
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum OwnerOutcome {
+    /// See [`Refusal::number`].
+    #[prost(uint32, tag = "1")]
+    Rejected(u32),
+    #[prost(message, tag = "2")]
+    Attached(Box<Grant>),
+    /// One MQTT reason code for each topic filter.
+    #[prost(bytes = "vec", tag = "3")]
+    ReasonCodes(Vec<u8>),
+    #[prost(message, tag = "4")]
+    Stored(Empty),
+    #[prost(message, tag = "5")]
+    Reattached(Reattached),
+    #[prost(message, tag = "6")]
+    Repeats(Repeats),
 }
 
 /// Host to owner: a report.
@@ -86,84 +68,68 @@ pub enum Refusal {
     NotOwner,
 }
 
-impl Ask {
-    /// A request to the owner of `group`.
-    #[must_use]
-    pub fn new(number: u64, group: PartitionGroup, request: &OwnerRequest) -> Self {
-        let (kind, content) = match request {
-            OwnerRequest::Attach(request) => (ATTACH, Client::from(&**request).encode_to_vec()),
-            OwnerRequest::Subscribe(request) => (SUBSCRIBE, Subscribe::from(request).encode_to_vec()),
-            OwnerRequest::Unsubscribe(request) => (UNSUBSCRIBE, Unsubscribe::from(request).encode_to_vec()),
-            OwnerRequest::ExactlyOnce(request) => (EXACTLY_ONCE, ExactlyOnce::from(request).encode_to_vec()),
-            OwnerRequest::Join(member) => (JOIN, GroupMember::from(&**member).encode_to_vec()),
-            OwnerRequest::Ends(ends) => {
-                (ENDS, Ends { ends: ends.iter().map(Into::into).collect() }.encode_to_vec())
-            }
-            OwnerRequest::Reattach { host, attachments } => {
-                (REATTACH, Reattach::new(host, attachments).encode_to_vec())
-            }
-        };
-        Self { number, group: group.0.into(), kind, content: content.into() }
-    }
-
-    /// Reads the partition group and the request.
-    ///
-    /// # Errors
-    ///
-    /// [`WireError`] when the frame is malformed. The same holds for the other frames here.
-    pub fn read(&self) -> Result<(PartitionGroup, OwnerRequest), WireError> {
-        // Decoded from a slice, so that the parts that are kept do not keep the input buffer of the link.
-        let content = &*self.content;
-        let request = match self.kind {
-            ATTACH => OwnerRequest::Attach(Box::new(Client::decode(content)?.try_into()?)),
-            SUBSCRIBE => OwnerRequest::Subscribe(Subscribe::decode(content)?.try_into()?),
-            UNSUBSCRIBE => OwnerRequest::Unsubscribe(Unsubscribe::decode(content)?.try_into()?),
-            EXACTLY_ONCE => OwnerRequest::ExactlyOnce(ExactlyOnce::decode(content)?.try_into()?),
-            JOIN => OwnerRequest::Join(Box::new(GroupMember::decode(content)?.try_into()?)),
-            ENDS => OwnerRequest::Ends(
-                Ends::decode(content)?.ends.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            ),
-            REATTACH => Reattach::decode(content)?.read()?,
-            value => return Err(WireError::Value { field: "request", value: value.into() }),
-        };
-        Ok((PartitionGroup(narrow(self.group, "group")?), request))
-    }
+pub(crate) fn encode_request(request: &OwnerRequest) -> (Method, Bytes) {
+    let (method, body) = match request {
+        OwnerRequest::Attach(request) => (Method::ATTACH, Client::from(&**request).encode_to_vec()),
+        OwnerRequest::Subscribe(request) => (Method::SUBSCRIBE, Subscribe::from(request).encode_to_vec()),
+        OwnerRequest::Unsubscribe(request) => {
+            (Method::UNSUBSCRIBE, Unsubscribe::from(request).encode_to_vec())
+        }
+        OwnerRequest::ExactlyOnce(request) => {
+            (Method::EXACTLY_ONCE, ExactlyOnce::from(request).encode_to_vec())
+        }
+        OwnerRequest::Join(member) => (Method::JOIN, GroupMember::from(&**member).encode_to_vec()),
+        OwnerRequest::Ends(ends) => {
+            (Method::ENDS, Ends { ends: ends.iter().map(Into::into).collect() }.encode_to_vec())
+        }
+        OwnerRequest::Reattach { host, attachments } => {
+            (Method::REATTACH, Reattach::new(host, attachments).encode_to_vec())
+        }
+    };
+    (method, body.into())
 }
 
-impl Answer {
-    /// The answer to request `number`.
-    #[must_use]
-    pub fn new(number: u64, answer: &Result<OwnerReply, Refusal>) -> Self {
-        let (kind, content) = match answer {
-            Ok(OwnerReply::Attached(grant)) => (ATTACHED, Grant::from(&**grant).encode_to_vec()),
-            Ok(OwnerReply::Subscriptions(reasons)) => {
-                (SUBSCRIPTIONS, reasons.iter().map(|reason| reason.0).collect())
-            }
-            Ok(OwnerReply::Stored) => (STORED, Vec::new()),
-            Ok(OwnerReply::Repeats(repeats)) => (REPEATS, Repeats::new(repeats).encode_to_vec()),
-            Ok(OwnerReply::Reattached(outcomes)) => (REATTACHED, Reattached::from(outcomes).encode_to_vec()),
-            Err(refusal) => (REFUSED, vec![refusal.number()]),
-        };
-        Self { number, kind, content: content.into() }
-    }
+/// Takes a slice, so that the result does not keep the link's read buffer allocated.
+pub(crate) fn decode_request(method: Method, body: &[u8]) -> Result<OwnerRequest, WireError> {
+    Ok(match method {
+        Method::ATTACH => OwnerRequest::Attach(Box::new(Client::decode(body)?.try_into()?)),
+        Method::SUBSCRIBE => OwnerRequest::Subscribe(Subscribe::decode(body)?.try_into()?),
+        Method::UNSUBSCRIBE => OwnerRequest::Unsubscribe(Unsubscribe::decode(body)?.try_into()?),
+        Method::EXACTLY_ONCE => OwnerRequest::ExactlyOnce(ExactlyOnce::decode(body)?.try_into()?),
+        Method::JOIN => OwnerRequest::Join(Box::new(GroupMember::decode(body)?.try_into()?)),
+        Method::ENDS => OwnerRequest::Ends(
+            Ends::decode(body)?.ends.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Method::REATTACH => Reattach::decode(body)?.read()?,
+        _ => return Err(WireError::Missing { field: "owner request" }),
+    })
+}
 
-    /// Reads the owner's answer.
-    ///
-    /// # Errors
-    ///
-    /// [`WireError`].
-    pub fn read(&self) -> Result<Result<OwnerReply, Refusal>, WireError> {
-        let content = &*self.content;
-        Ok(Ok(match self.kind {
-            ATTACHED => OwnerReply::Attached(Box::new(Grant::decode(content)?.try_into()?)),
-            SUBSCRIPTIONS => OwnerReply::Subscriptions(content.iter().copied().map(ReasonCode).collect()),
-            STORED => OwnerReply::Stored,
-            REPEATS => OwnerReply::Repeats(Repeats::decode(content)?.read()?),
-            REATTACHED => OwnerReply::Reattached(Reattached::decode(content)?.try_into()?),
-            REFUSED => return Refusal::from_number(content.first().copied().unwrap_or(0)).map(Err),
-            value => return Err(WireError::Value { field: "answer", value: value.into() }),
-        }))
-    }
+pub(crate) fn encode_response(result: &OwnerResult) -> Bytes {
+    let outcome = match result {
+        Ok(OwnerReply::Attached(grant)) => OwnerOutcome::Attached(Box::new(Grant::from(&**grant))),
+        Ok(OwnerReply::Subscriptions(reasons)) => {
+            OwnerOutcome::ReasonCodes(reasons.iter().map(|reason| reason.0).collect())
+        }
+        Ok(OwnerReply::Stored) => OwnerOutcome::Stored(Empty {}),
+        Ok(OwnerReply::Repeats(repeats)) => OwnerOutcome::Repeats(Repeats::new(repeats)),
+        Ok(OwnerReply::Reattached(outcomes)) => OwnerOutcome::Reattached(Reattached::from(outcomes)),
+        Err(refusal) => OwnerOutcome::Rejected(refusal.number().into()),
+    };
+    OwnerResponse { outcome: Some(outcome) }.encode_to_vec().into()
+}
+
+pub(crate) fn decode_response(body: &[u8]) -> Result<OwnerResult, WireError> {
+    Ok(match required(OwnerResponse::decode(body)?.outcome, "outcome")? {
+        OwnerOutcome::Attached(grant) => Ok(OwnerReply::Attached(Box::new((*grant).try_into()?))),
+        OwnerOutcome::ReasonCodes(codes) => {
+            Ok(OwnerReply::Subscriptions(codes.into_iter().map(ReasonCode).collect()))
+        }
+        OwnerOutcome::Stored(_) => Ok(OwnerReply::Stored),
+        OwnerOutcome::Repeats(repeats) => Ok(OwnerReply::Repeats(repeats.read()?)),
+        OwnerOutcome::Reattached(outcomes) => Ok(OwnerReply::Reattached(outcomes.try_into()?)),
+        OwnerOutcome::Rejected(number) => Err(Refusal::from_number(narrow(number, "rejected")?)?),
+    })
 }
 
 impl Tell {

@@ -1,16 +1,17 @@
-//! The bytes of every frame of version 2. They never change: brokers of two releases read each other.
+//! The recorded bytes of every frame of protocol 3. They never change, because brokers of two releases read each other.
 
 mod frames;
+mod request_layer;
 mod values;
 
-use super::attach::{TakeOver, TakenOver};
-use super::call::{Answer, Ask, Refusal, Tell};
+use super::call::{self, Refusal, Tell};
 use super::deliver::{Deliver, Forward, ForwardAck, Resume};
-use super::inquiry::Document;
 use super::link::{Break, Credit, Hello, Ping, Pong};
+use super::method::Service;
 use super::part::Part;
+use super::request::{Request, Response};
 use super::routes::{PartitionChange, PartitionChangeKind, RouteAck, RouteDelta, RouteSnapshot};
-use super::stream::Piece;
+use super::v3::{self, Answer, Ask, Document, Piece, TakeOver, TakenOver};
 use super::{Body, Frame, WireError, take_frame};
 use bytes::BytesMut;
 use frames::*;
@@ -30,8 +31,8 @@ pub(crate) fn bytes_of(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-fn link_frames() -> Vec<(Body, &'static str)> {
-    let hello = Hello {
+fn hello() -> Hello {
+    Hello {
         cluster: "t".into(),
         member: Some((&member()).into()),
         member_epoch: 4,
@@ -43,9 +44,13 @@ fn link_frames() -> Vec<(Body, &'static str)> {
         lane: 2,
         frame_bytes_max: 1_114_112,
         peer: Some((&member()).into()),
-    };
+        capabilities: Vec::new(),
+    }
+}
+
+fn link_frames() -> Vec<(Body, &'static str)> {
     vec![
-        (Body::Hello(hello), HELLO),
+        (Body::Hello(hello()), HELLO),
         (Body::Ping(Ping { sent_at_nanos: 1, reaches_log: false }), PING),
         (Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }), PONG),
         (Body::Credit(Credit { lane: 2, processed_bytes: 300 }), CREDIT),
@@ -139,14 +144,23 @@ fn notices() -> Vec<(OwnerNotice, &'static str)> {
     ]
 }
 
+fn ask(request: &OwnerRequest) -> Body {
+    let (method, body) = call::encode_request(request);
+    v3::request_frame(Request::new(1, method, GROUP, body)).unwrap()
+}
+
+fn answer(result: &call::OwnerResult) -> Body {
+    v3::response_frames(Response::new(1, Ok(call::encode_response(result))), Service::Owner).remove(0)
+}
+
 fn client_frames() -> Vec<(Body, &'static str)> {
     let (request, client_id, connection) = (1, String::from("c"), Some(CONNECTION.into()));
     let requests = requests().into_iter();
     let answers = answers().into_iter();
     let notices = notices().into_iter();
     requests
-        .map(|(request, golden)| (Body::Ask(Ask::new(1, GROUP, &request)), golden))
-        .chain(answers.map(|(answer, golden)| (Body::Answer(Answer::new(1, &answer)), golden)))
+        .map(|(request, golden)| (ask(&request), golden))
+        .chain(answers.map(|(result, golden)| (answer(&result), golden)))
         .chain(notices.map(|(notice, golden)| (Body::Tell(Tell::new(GROUP, &notice)), golden)))
         .chain([
             (Body::TakeOver(TakeOver { request, client_id, connection }), TAKE_OVER),
@@ -196,10 +210,11 @@ fn the_bytes_of_every_frame_of_version_3_stay_as_they_are() {
 #[test]
 fn core_values_come_back_from_the_wire_as_they_were() {
     for (request, _) in requests() {
-        assert_eq!(Ask::new(1, GROUP, &request).read(), Ok((GROUP, request)));
+        let (method, body) = call::encode_request(&request);
+        assert_eq!(call::decode_request(method, &body), Ok(request));
     }
     for (answer, _) in answers() {
-        assert_eq!(Answer::new(1, &answer).read(), Ok(answer));
+        assert_eq!(call::decode_response(&call::encode_response(&answer)), Ok(answer));
     }
     for (notice, _) in notices() {
         assert_eq!(Tell::new(GROUP, &notice).read(), Ok((GROUP, notice)));
@@ -207,7 +222,7 @@ fn core_values_come_back_from_the_wire_as_they_were() {
     let with_incoming = in_flight().map(|one| Box::new(InFlight { incoming: [incoming()].into(), ..*one }));
     let resumed = core::AttachGrant { in_flight: with_incoming, ..grant() };
     let resumed = Ok(OwnerReply::Attached(Box::new(resumed)));
-    assert_eq!(Answer::new(1, &resumed).read(), Ok(resumed));
+    assert_eq!(call::decode_response(&call::encode_response(&resumed)), Ok(resumed));
     for deliver in [deliver(), deliver_exactly_once()] {
         assert_eq!(core::Deliver::try_from(with_origins(&deliver)), Ok(deliver.clone()));
         assert_eq!(core::Deliver::try_from(Deliver::from(&deliver)), Ok(deliver));
@@ -226,7 +241,8 @@ fn calls_with_numbers_that_nobody_has_given_are_refused() {
     let unknown = |field| Err(WireError::Value { field, value: 99 });
 
     let ask = Ask { number: 1, group: 0, kind: 99, content: content.clone() };
-    assert_eq!(ask.read().map(drop), unknown("request"));
-    assert_eq!(Answer { number: 1, kind: 99, content: content.clone() }.read().map(drop), unknown("answer"));
+    let answer = Answer { number: 1, kind: 99, content: content.clone() };
+    assert_eq!(v3::upgrade_frame(Body::Ask(ask)).map(drop), unknown("request"));
+    assert_eq!(v3::upgrade_frame(Body::Answer(answer)).map(drop), unknown("answer"));
     assert_eq!(Tell { group: 0, kind: 99, content }.read().map(drop), unknown("report"));
 }

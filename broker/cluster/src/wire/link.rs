@@ -55,6 +55,9 @@ pub struct Hello {
     /// The member that the sender expects at the other end.
     #[prost(message, optional, tag = "12")]
     pub peer: Option<MemberName>,
+    /// The additions to the protocol that the sender supports. The receiver ignores unknown names.
+    #[prost(string, repeated, tag = "13")]
+    pub capabilities: Vec<String>,
 }
 
 impl Hello {

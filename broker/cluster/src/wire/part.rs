@@ -65,14 +65,14 @@ impl Assembly {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::call::Ask;
+    use crate::wire::request::Request;
     use crate::wire::take_frame;
 
     #[test]
     fn a_frame_of_any_size_travels_in_frames_that_every_link_takes() {
         for bytes in [0, PART_BYTES, 10 * PART_BYTES, 10_000_000] {
-            let ask = Ask { number: 7, group: 3, kind: 1, content: vec![5; bytes].into() };
-            let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(Body::Ask(ask)) };
+            let request = Request { id: 7, method: "m".into(), group: 3, body: vec![5; bytes].into() };
+            let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(Body::Request(request)) };
             let mut assembly = Assembly::default();
             let mut whole = None;
 

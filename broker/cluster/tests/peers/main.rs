@@ -5,6 +5,7 @@ mod directory;
 mod forwards;
 mod network;
 mod node;
+mod requests;
 mod routes;
 mod security;
 mod surroundings;

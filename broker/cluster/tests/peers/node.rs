@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::node::{ClusterNode, PeerAccess};
 use tidemill_cluster::peer::handshake::LinkTerms;
+use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts, MemberInfo};
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
@@ -46,6 +47,7 @@ pub(crate) fn terms() -> LinkTerms {
         cluster: "test".into(),
         partitioning: Partitioning::new(4, 1).unwrap(),
         packet_bytes_max: 1 << 20,
+        protocol: ProtocolSupport::CURRENT,
     }
 }
 
@@ -55,6 +57,15 @@ impl TestNode {
     }
 
     pub(crate) async fn start_with(authority: &Authority, member: Member, durable_gate: DurableGate) -> Self {
+        Self::start_supporting(authority, member, durable_gate, ProtocolSupport::CURRENT).await
+    }
+
+    pub(crate) async fn start_supporting(
+        authority: &Authority,
+        member: Member,
+        durable_gate: DurableGate,
+        protocol: ProtocolSupport,
+    ) -> Self {
         let identity = Identity::new(authority, member.id.as_str());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -65,7 +76,7 @@ impl TestNode {
             owners: vec![None],
         };
         let coordination = Arc::new(FakeCoordination::new(view));
-        let node = ClusterNode::new(terms(), coordination.clone(), durable_gate);
+        let node = ClusterNode::new(LinkTerms { protocol, ..terms() }, coordination.clone(), durable_gate);
         let around = Arc::<Surroundings>::default();
         node.start(LocalParts { owner: around.clone(), broker: around.clone() });
         let stop = CancellationToken::new();

@@ -3,12 +3,10 @@
 use crate::owner::StreamOwner;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster_api::{ClusterView, Coordination};
+use tidemill_cluster_api::{ClusterView, Coordination, RequestError, StreamPeers};
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
 use tidemill_core::stream::call::{PeerCall, Refusal, Reply, Request};
-use tidemill_core::stream::field::Field;
 use tidemill_core::stream::key::Address;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -19,7 +17,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
 pub struct Owners {
     pub local: Arc<StreamOwner>,
-    pub node: Arc<ClusterNode>,
+    pub peers: Arc<dyn StreamPeers>,
     pub coordination: Arc<dyn Coordination>,
     pub partitioning: Partitioning,
     /// The main runtime, so that no thread of connections decodes blocks.
@@ -53,13 +51,14 @@ impl Owners {
                 .await
                 .unwrap_or(Err(Refusal::NotOwner));
         }
-        let link = self.node.links().to(&owner).ok_or(Refusal::NotOwner)?;
-        let call = PeerCall::Owner { address: address.clone(), request: request.clone() }.to_bytes();
-        let failed = |how: &str| Refusal::Unavailable(format!("the owner {} {how}", owner.id));
-        let answer = timeout(ANSWER_WAIT, self.node.stream_calls().call(&link, call))
-            .await
-            .map_err(|_| failed("did not respond"))?;
-        Result::from_bytes(answer.ok_or(Refusal::NotOwner)?)
-            .map_err(|error| failed(&format!("sent an invalid response: {error}")))?
+        let call = PeerCall::Owner { address: address.clone(), request: request.clone() };
+        match timeout(ANSWER_WAIT, self.peers.request(&owner, &call)).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(RequestError::Unreachable)) => Err(Refusal::NotOwner),
+            Ok(Err(error)) => {
+                Err(Refusal::Unavailable(format!("the request to the owner {} failed: {error}", owner.id)))
+            }
+            Err(_) => Err(Refusal::Unavailable(format!("the owner {} did not respond", owner.id))),
+        }
     }
 }

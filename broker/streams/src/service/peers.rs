@@ -4,23 +4,20 @@
 use super::Owners;
 use super::catalog_file::{CatalogFile, offer};
 use super::open_streams::OpenStreams;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tidemill_cluster_api::{RequestError, StreamHandler, StreamResult};
 use tidemill_contract::streams::Catalog;
 use tidemill_core::member::{Member, MemberId};
 use tidemill_core::stream::call::{PeerCall, Refusal, Reply};
-use tidemill_core::stream::field::Field;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const TELL_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(250);
-/// Further calls wait at their links.
-const ANSWERS_MAX: usize = 1 << 16;
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -51,12 +48,8 @@ impl Peers {
 
     /// Whether no peer with a link has more than `revision`. Once true, it stays so.
     pub(super) fn have_told(&self, owners: &Owners, revision: u64) -> bool {
-        let have_told = owners
-            .node
-            .links()
-            .all()
-            .iter()
-            .all(|link| self.has(link.peer(), |theirs| theirs.revision <= revision));
+        let links = owners.peers.links();
+        let have_told = links.iter().all(|(_, peer)| self.has(peer, |theirs| theirs.revision <= revision));
         self.have_told.fetch_or(have_told, Ordering::Relaxed) || have_told
     }
 
@@ -73,18 +66,19 @@ impl Peers {
         let (mut applied, mut full, mut links) = (
             open_streams.applied.subscribe(),
             open_streams.parts.monitor.full(),
-            owners.node.links().changes(),
+            owners.peers.link_changes(),
         );
-        let mut told = BTreeMap::new();
+        // What each link has received, by link number.
+        let mut told: BTreeMap<u64, Arc<(String, Vec<String>)>> = BTreeMap::new();
         loop {
             let catalog = serde_json::to_string(&**applied.borrow_and_update()).unwrap_or_default();
-            let streams = full.borrow_and_update().iter().map(|address| address.stream.to_string()).collect();
-            let (news, all) =
-                (PeerCall::News { catalog, full: streams }.to_bytes(), owners.node.links().all());
-            let telling = all.iter().map(|link| async {
-                let call = timeout(TELL_WAIT, owners.node.stream_calls().call(link, news.clone()));
-                let is_told = told.get(&link.number()) == Some(&news) || matches!(call.await, Ok(Some(_)));
-                is_told.then(|| (link.number(), news.clone()))
+            let streams: Vec<String> =
+                full.borrow_and_update().iter().map(|address| address.stream.to_string()).collect();
+            let call = PeerCall::News { catalog: catalog.clone(), full: streams.clone() };
+            let (news, all) = (Arc::new((catalog, streams)), owners.peers.links());
+            let telling = all.iter().map(|(link, peer)| async {
+                let is_told = told.get(&link.0) == Some(&news) || send_news(owners, peer, &call).await;
+                is_told.then(|| (link.0, Arc::clone(&news)))
             });
             told = join_all(telling).await.into_iter().flatten().collect();
             tokio::select! {
@@ -97,37 +91,30 @@ impl Peers {
     }
 
     pub(super) async fn answer(&self, file: &CatalogFile, owners: &Owners) {
-        let mut answers = JoinSet::new();
-        loop {
-            let calls = tokio::select! {
-                calls = owners.node.stream_calls().incoming(), if answers.len() < ANSWERS_MAX => calls,
-                Some(_) = answers.join_next() => continue,
-            };
-            for call in calls {
-                let at_once = match PeerCall::from_bytes(call.content.clone()) {
-                    Ok(PeerCall::Owner { address, request }) => {
-                        let local = Arc::clone(&owners.local);
-                        answers.spawn(async move {
-                            let answer = local.answer(&address, &request).await.to_bytes();
-                            call.answer(answer).await;
-                        });
-                        continue;
-                    }
-                    Ok(PeerCall::News { catalog, full }) => {
-                        self.handle_news(file, call.link.peer(), &catalog, full)
-                    }
-                    Err(error) => Err(error.to_string()),
-                };
-                if let Err(reason) = &at_once {
-                    tracing::error!(
-                        peer = %call.link.peer().id,
-                        reason,
-                        "cannot process a stream request from a peer"
-                    );
+        let handler: StreamHandler<'_> =
+            Box::new(|peer: Member, call: PeerCall| self.handle_call(file, owners, &peer, call));
+        owners.peers.serve(handler).await;
+    }
+
+    /// Applies a catalog immediately, so that the catalogs of one peer stay in order.
+    fn handle_call(
+        &self,
+        file: &CatalogFile,
+        owners: &Owners,
+        peer: &Member,
+        call: PeerCall,
+    ) -> BoxFuture<'static, StreamResult> {
+        match call {
+            PeerCall::Owner { address, request } => {
+                let local = Arc::clone(&owners.local);
+                Box::pin(async move { local.answer(&address, &request).await })
+            }
+            PeerCall::News { catalog, full } => {
+                let applied = self.handle_news(file, peer, &catalog, full);
+                if let Err(reason) = &applied {
+                    tracing::error!(peer = %peer.id, reason, "cannot process a stream request from a peer");
                 }
-                answers.spawn(
-                    call.answer(at_once.map(|()| Reply::Done).map_err(Refusal::Unavailable).to_bytes()),
-                );
+                Box::pin(std::future::ready(applied.map(|()| Reply::Done).map_err(Refusal::Unavailable)))
             }
         }
     }
@@ -144,4 +131,10 @@ impl Peers {
         self.news.send_modify(|all| drop(all.insert(of.id.clone(), news)));
         offer(&file.wanted, catalog, file.partitions)
     }
+}
+
+/// Returns false if the request must be retried. A peer that rejects a catalog would also reject the retry.
+async fn send_news(owners: &Owners, peer: &Member, news: &PeerCall) -> bool {
+    let response = timeout(TELL_WAIT, owners.peers.request(peer, news)).await;
+    !matches!(response, Err(_) | Ok(Err(RequestError::Unreachable | RequestError::Overloaded)))
 }

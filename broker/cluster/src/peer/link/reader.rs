@@ -8,7 +8,7 @@ use crate::wire::deliver::Forward;
 use crate::wire::forward::take_forward;
 use crate::wire::link::{Break, Credit, Ping, Pong};
 use crate::wire::part::Assembly;
-use crate::wire::{Body, Frame, Lane, WireError, take_frame};
+use crate::wire::{Body, Frame, Lane, WireError, take_frame, v3};
 use bytes::BytesMut;
 use futures::FutureExt;
 use std::sync::Arc;
@@ -132,6 +132,9 @@ impl Link {
                 Some(whole) => body = whole,
                 None => return Ok(()),
             }
+        }
+        if self.protocol.version == v3::VERSION {
+            body = v3::upgrade_frame(body)?;
         }
         if body.lane() != lane {
             return Err(WireError::Value { field: "lane", value: lane as u64 }.into());

@@ -1,0 +1,37 @@
+//! Negotiates the protocol version and the capabilities of a link.
+
+use crate::wire::link::Hello;
+use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
+
+/// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
+/// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
+const CAPABILITIES: &[&str] = &[];
+
+/// What a broker announces in [`Hello`].
+#[derive(Debug, Clone, Copy)]
+pub struct ProtocolSupport {
+    pub min: u16,
+    pub max: u16,
+    pub capabilities: &'static [&'static str],
+}
+
+impl ProtocolSupport {
+    /// What this release supports.
+    pub const CURRENT: Self = Self { min: PROTOCOL_MIN, max: PROTOCOL_MAX, capabilities: CAPABILITIES };
+
+    /// The highest common version and the common capabilities. The handshake has checked that the ranges overlap.
+    pub(super) fn negotiate(&self, peer: &Hello) -> LinkProtocol {
+        let is_shared = |name: &&str| peer.capabilities.iter().any(|theirs| theirs.as_str() == *name);
+        LinkProtocol {
+            version: u16::try_from(peer.protocol_max).unwrap_or(u16::MAX).min(self.max),
+            capabilities: self.capabilities.iter().copied().filter(is_shared).collect(),
+        }
+    }
+}
+
+/// What both ends of a link support. It does not change while the link is up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LinkProtocol {
+    pub version: u16,
+    pub capabilities: Vec<&'static str>,
+}

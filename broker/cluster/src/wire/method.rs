@@ -1,0 +1,62 @@
+//! The methods that a request can name. `proto/peer.proto` lists the body of each request and response.
+
+use crate::peer::lane::Crowding;
+
+/// The part of the broker that serves a method. It determines the receiver's limits and the lane of the response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    /// The owner of a partition group.
+    Owner,
+    /// The broker that has a client's connection.
+    Host,
+    /// The admin API and `$SYS`.
+    Admin,
+    Stream,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Method {
+    /// Part of the protocol. A name is never changed or reused.
+    pub name: &'static str,
+    pub service: Service,
+    /// What happens to the request when the control lane is congested.
+    pub crowding: Crowding,
+}
+
+impl Method {
+    pub const ATTACH: Self = Self::new("owner.attach", Service::Owner, Crowding::Waits);
+    pub const SUBSCRIBE: Self = Self::new("owner.subscribe", Service::Owner, Crowding::Waits);
+    pub const UNSUBSCRIBE: Self = Self::new("owner.unsubscribe", Service::Owner, Crowding::Waits);
+    pub const EXACTLY_ONCE: Self = Self::new("owner.exactly_once", Service::Owner, Crowding::Waits);
+    /// The number of connections limits the size of this request.
+    pub const REATTACH: Self = Self::new("owner.reattach", Service::Owner, Crowding::Unbounded);
+    pub const JOIN: Self = Self::new("owner.join", Service::Owner, Crowding::Waits);
+    pub const ENDS: Self = Self::new("owner.ends", Service::Owner, Crowding::Waits);
+    pub const TAKE_OVER: Self = Self::new("host.take_over", Service::Host, Crowding::Waits);
+    pub const ADMIN_QUERY: Self = Self::new("admin.query", Service::Admin, Crowding::Shed);
+    pub const STREAM_PARTITION: Self = Self::new("stream.partition", Service::Stream, Crowding::Shed);
+    pub const STREAM_CATALOG: Self = Self::new("stream.catalog", Service::Stream, Crowding::Shed);
+
+    /// The methods that this release serves.
+    pub const ALL: &'static [Self] = &[
+        Self::ATTACH,
+        Self::SUBSCRIBE,
+        Self::UNSUBSCRIBE,
+        Self::EXACTLY_ONCE,
+        Self::REATTACH,
+        Self::JOIN,
+        Self::ENDS,
+        Self::TAKE_OVER,
+        Self::ADMIN_QUERY,
+        Self::STREAM_PARTITION,
+        Self::STREAM_CATALOG,
+    ];
+
+    const fn new(name: &'static str, service: Service, crowding: Crowding) -> Self {
+        Self { name, service, crowding }
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|method| method.name == name)
+    }
+}

@@ -1,0 +1,220 @@
+//! Requests over links of protocol 4, and over links to a broker that supports only protocol 3.
+
+use super::network::{Authority, Wire};
+use super::node::{TestNode, acquaint, give_group, member, record};
+use bytes::Bytes;
+use futures::FutureExt;
+use std::future::{pending, ready};
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster::peer::lane::Crowding;
+use tidemill_cluster::peer::link::Link;
+use tidemill_cluster::peer::protocol::{LinkProtocol, ProtocolSupport};
+use tidemill_cluster::requests::call::Call;
+use tidemill_cluster::wire::method::{Method, Service};
+use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
+use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
+use tidemill_core::member::{Member, OwnerEpoch};
+use tidemill_core::packet::{QoS, Version};
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::stream::call::{Offer, Page, PeerCall, Refusal, Reply, Request};
+use tidemill_core::stream::entry::Entry;
+use tidemill_core::stream::key::Address;
+use tidemill_core::stream::timestamp::Timestamp;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+const GROUP: PartitionGroup = PartitionGroup(0);
+const LONG: Duration = Duration::from_secs(50);
+const CURRENT: ProtocolSupport = ProtocolSupport::CURRENT;
+const ONLY_3: ProtocolSupport = ProtocolSupport { min: 3, max: 3, capabilities: &[] };
+/// What the dialing broker supports, what the accepting broker supports, and the version of their link.
+const PAIRS: [(ProtocolSupport, ProtocolSupport, u16); 3] =
+    [(CURRENT, CURRENT, 4), (CURRENT, ONLY_3, 3), (ONLY_3, CURRENT, 3)];
+
+/// Two linked nodes. The first one dials.
+async fn pair(dialing: ProtocolSupport, accepting: ProtocolSupport) -> [TestNode; 2] {
+    let authority = Authority::new();
+    let a = TestNode::start_supporting(&authority, member("a", 1), Arc::new(|_| LONG), dialing).await;
+    let b = TestNode::start_supporting(&authority, member("b", 1), Arc::new(|_| LONG), accepting).await;
+    acquaint(&[&a, &b]);
+    a.linked_to(&["b"]).await;
+    b.linked_to(&["a"]).await;
+    [a, b]
+}
+
+fn link(from: &TestNode, to: &TestNode) -> Arc<Link> {
+    from.node.links().to(&to.member).unwrap()
+}
+
+/// Responds to each admin request with its body, repeated `times`.
+fn serve_admin(node: &TestNode, times: usize) -> AbortOnDropHandle<()> {
+    let requests = Arc::clone(node.node.requests());
+    let handler = move |body: Bytes| ready(Bytes::from(body.repeat(times)));
+    AbortOnDropHandle::new(tokio::spawn(async move { requests.serve_admin(handler).await }))
+}
+
+fn serve_streams(node: &TestNode, handler: StreamHandler<'static>) -> AbortOnDropHandle<()> {
+    let requests = Arc::clone(node.node.requests());
+    AbortOnDropHandle::new(tokio::spawn(async move { requests.serve(handler).await }))
+}
+
+fn stream_call() -> PeerCall {
+    let address = Address { stream: "s".into(), partition: Partition(2) };
+    PeerCall::Owner { address, request: Request::Watch { version: 7 } }
+}
+
+fn attach(host: &TestNode) -> AttachRequest {
+    AttachRequest {
+        client_id: "client".into(),
+        host: host.member.clone(),
+        version: Version::V5,
+        clean_start: false,
+        lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
+        window: 100,
+        user: None,
+        will: None,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_ends_of_a_link_use_the_highest_common_version() {
+    for (dialing, accepting, version) in PAIRS {
+        let [a, b] = pair(dialing, accepting).await;
+
+        assert_eq!((link(&a, &b).protocol().version, link(&b, &a).protocol().version), (version, version));
+        assert!(a.other_releases().is_empty() && b.other_releases().is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_has_only_the_capabilities_that_both_ends_announce() {
+    let newer = ProtocolSupport { max: 5, capabilities: &["unknown", "shared"], ..CURRENT };
+    let older = ProtocolSupport { capabilities: &["shared"], ..CURRENT };
+
+    let [a, b] = pair(newer, older).await;
+
+    let expected = LinkProtocol { version: 4, capabilities: vec!["shared"] };
+    assert_eq!(link(&a, &b).protocol(), &expected);
+    assert_eq!(link(&b, &a).protocol(), &expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn owner_requests_and_takeovers_work_in_both_directions() {
+    let connection = ConnectionEpoch { owner: OwnerEpoch(1), counter: 77 };
+    for (dialing, accepting, _) in PAIRS {
+        let [a, b] = pair(dialing, accepting).await;
+        for (host, owner, epoch) in [(&a, &b, 1), (&b, &a, 2)] {
+            give_group(&[owner, host], &owner.member, epoch);
+
+            host.node.directory().call(GROUP, attach(host)).await.unwrap();
+            *owner.around.refuses.lock() = Some(OwnerError::NotAuthorized);
+            let rejected = host.node.directory().call(GROUP, attach(host)).await;
+            // With a timeout below that of the takeover, so that a missing response fails the test.
+            let closing = owner.node.directory().take_over(&host.member, "client", connection);
+            timeout(Duration::from_secs(5), closing).await.unwrap();
+
+            assert_eq!(rejected, Err(OwnerError::NotAuthorized));
+            assert_eq!(owner.seen().attached, [attach(host), attach(host)]);
+            assert_eq!(host.seen().taken_over, [("client".to_owned(), connection)]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn admin_and_stream_requests_work_in_both_directions() {
+    for (dialing, accepting, _) in PAIRS {
+        let [a, b] = pair(dialing, accepting).await;
+        for (from, to) in [(&a, &b), (&b, &a)] {
+            let describe: StreamHandler<'static> = Box::new(|peer: Member, call: PeerCall| {
+                ready(Err(Refusal::Unavailable(format!("{peer:?} {call:?}")))).boxed()
+            });
+            let _serving = (serve_admin(to, 2), serve_streams(to, describe));
+            let requests = from.node.requests();
+
+            let report = requests.query_admin(&to.member.id, "{}".into()).await.unwrap();
+            assert_eq!(report, "{}{}");
+            for call in [stream_call(), PeerCall::News { catalog: "{}".into(), full: vec!["s".into()] }] {
+                let result = requests.request(&to.member, &call).await.unwrap();
+                assert_eq!(result.unwrap_err(), Refusal::Unavailable(format!("{:?} {call:?}", from.member)));
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn responses_larger_than_a_frame_and_the_credit_window_arrive_complete() {
+    let offer = |number: u8| {
+        let message = record(vec![number; 1_000_000], QoS::AtLeastOnce).message;
+        Offer { entry: Entry { offset: number.into(), timestamp: Timestamp(1), message }, attempt: 1 }
+    };
+    let offers: Vec<Offer> = (0..6).map(offer).collect();
+    for (dialing, accepting, _) in PAIRS {
+        let [a, b] = pair(dialing, accepting).await;
+        let page = Page { offers: offers.clone(), ..Page::default() };
+        let read: StreamHandler<'static> =
+            Box::new(move |_: Member, _: PeerCall| ready(Ok(Reply::Page(page.clone()))).boxed());
+        let _serving = (serve_admin(&b, 2_000_000), serve_streams(&b, read));
+        let (requests, call) = (a.node.requests(), stream_call());
+
+        let (first, second) =
+            tokio::join!(requests.request(&b.member, &call), requests.request(&b.member, &call));
+        let report = requests.query_admin(&b.member.id, "abc".into()).await.unwrap();
+
+        assert!(report == b"abc".repeat(2_000_000), "the report differs");
+        for result in [first, second] {
+            assert!(matches!(result, Ok(Ok(Reply::Page(page))) if page.offers == offers), "the page differs");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_method_is_unimplemented_and_the_link_stays_up() {
+    let unknown = Method { name: "admin.unknown", service: Service::Admin, crowding: Crowding::Waits };
+    for (dialing, accepting, _) in PAIRS {
+        let [a, b] = pair(dialing, accepting).await;
+        let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+
+        let result = Call::new(unknown, "{}".into()).send(&link).await;
+
+        assert_eq!(result, Err(RequestError::Unimplemented));
+        assert_eq!(Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap(), "{}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_or_malformed_stream_operation_fails_and_the_link_stays_up() {
+    let [a, b] = pair(CURRENT, CURRENT).await;
+    let done: StreamHandler<'static> = Box::new(|_: Member, _: PeerCall| ready(Ok(Reply::Done)).boxed());
+    let (_serving, link) = (serve_streams(&b, done), link(&a, &b));
+    let call = |body: &'static [u8]| Call::new(Method::STREAM_PARTITION, Bytes::from_static(body));
+
+    // An empty message in field 100, a truncated field, and the operation `status`.
+    let unknown = call(&[0xa2, 0x06, 0x00]).send(&link).await;
+    let malformed = call(&[0x0a, 0x05]).send(&link).await;
+    let known = call(&[0x4a, 0x00]).send(&link).await;
+
+    assert_eq!(unknown, Err(RequestError::Unimplemented));
+    assert!(matches!(malformed, Err(RequestError::Invalid { .. })), "{malformed:?}");
+    assert!(known.is_ok(), "{known:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_fails_when_its_link_closes() {
+    let [a, b] = pair(CURRENT, CURRENT).await;
+    let arrived = Arc::new(Notify::new());
+    let notify = Arc::clone(&arrived);
+    let never: StreamHandler<'static> = Box::new(move |_: Member, _: PeerCall| {
+        notify.notify_one();
+        pending().boxed()
+    });
+    let (_serving, call) = (serve_streams(&b, never), stream_call());
+
+    let (result, ()) = tokio::join!(a.node.requests().request(&b.member, &call), async {
+        arrived.notified().await;
+        b.proxy.set(Wire::Cut);
+    });
+
+    assert_eq!(result.unwrap_err(), RequestError::Unreachable);
+}
