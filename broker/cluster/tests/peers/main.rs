@@ -7,5 +7,6 @@ mod network;
 mod node;
 mod requests;
 mod routes;
+mod schema;
 mod security;
 mod surroundings;
