@@ -1,14 +1,17 @@
 //! Upgrades from the last release and rollbacks to it, with a real build of that release. Only `make soak` runs this file.
 
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_contract::names::ENV_ALLOW_ROLLBACK;
+use tidemill_contract::streams::{Catalog, Stream};
 use tidemill_e2e::audit::{Audit, Load};
-use tidemill_e2e::broker::{Broker, READY_LIMIT};
+use tidemill_e2e::broker::{Broker, READY_LIMIT, get, request};
 use tidemill_e2e::environment::{binary, kafka};
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
 
 fn released() -> PathBuf {
@@ -130,4 +133,107 @@ async fn a_cluster_rolls_forward_and_back_under_load_and_then_keeps_older_broker
     cluster.brokers[0].restart().await.unwrap();
     expect_format(&cluster.brokers[0], 2, &[]).await;
     expect_message(&cluster.brokers[0], b"after the switch").await;
+}
+
+/// The member with the lower name dials. The current broker is in the middle, so it dials one released broker and
+/// accepts the other.
+#[tokio::test(flavor = "multi_thread")]
+async fn released_and_current_brokers_share_sessions_admin_requests_and_streams() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("streams.yaml");
+    let stream = json!({ "name": "mixed", "filters": ["mixed/#"], "partitions": 8 });
+    let stream: Stream = serde_json::from_value(stream).unwrap();
+    let catalog = Catalog::default().changed_to(&[stream], 1).unwrap();
+    std::fs::write(&file, serde_saphyr::to_string(&catalog).unwrap()).unwrap();
+    let surroundings = Surroundings::on(vec![kafka().unwrap(); 3]).unwrap();
+    let with_file = |_: usize, config: &mut Config| config.streams_file = Some(file.clone());
+    let mut cluster =
+        Processes::start_program(&released(), &unique("mixed"), surroundings, with_file).await.unwrap();
+
+    replace(&mut cluster.brokers[1], &current(), true).await;
+    cluster.wait_for_balance().await.unwrap();
+
+    let mut client_ids = client_of_each_group("mixed");
+    client_ids.sort();
+    expect_sessions_to_move(&cluster.brokers, &client_ids).await;
+    expect_admin_requests(&cluster.brokers, &client_ids).await;
+    expect_stream_requests(&cluster.brokers).await;
+    for broker in &cluster.brokers {
+        let log = broker.log().unwrap();
+        for message in ["another release", "incompatible release", "protocol error"] {
+            assert!(!log.contains(message), "{log}");
+        }
+    }
+}
+
+/// Each session takes over its connection at every broker in turn, and receives a message from the next broker.
+async fn expect_sessions_to_move(brokers: &[Broker], client_ids: &[String]) {
+    for client_id in client_ids {
+        let mut previous: Option<RawClient> = None;
+        for (number, broker) in brokers.iter().enumerate() {
+            let (mut client, is_present) =
+                RawClient::connect(broker.mqtt(), 5, client_id, false).await.unwrap();
+            assert_eq!(is_present, previous.is_some());
+            if let Some(mut replaced) = previous.take() {
+                let error = replaced.next_delivery().await.unwrap_err();
+                assert_ne!(error.to_string(), "no message", "the replaced connection is still open");
+            } else {
+                assert_eq!(client.subscribe(client_id, 1).await.unwrap(), 1);
+            }
+            let (payload, next) = (number.to_string(), &brokers[(number + 1) % brokers.len()]);
+            let (mut writer, _) = RawClient::connect(next.mqtt(), 5, "writer", true).await.unwrap();
+            writer.publish(client_id, payload.as_bytes(), 1, false).await.unwrap();
+            while client.next_delivery().await.unwrap().payload != payload.as_bytes() {}
+            previous = Some(client);
+        }
+    }
+}
+
+/// Every broker lists the sessions of all owners, and deletes some of them.
+async fn expect_admin_requests(brokers: &[Broker], client_ids: &[String]) {
+    for broker in brokers {
+        let (status, body) = get(broker.admin(), "/v1/sessions").await.unwrap();
+        assert_eq!(status, 200, "{body}");
+        let page: Value = serde_json::from_str(&body).unwrap();
+        let sessions = page["sessions"].as_array().unwrap();
+        let listed: Vec<_> = sessions.iter().map(|session| session["clientId"].as_str().unwrap()).collect();
+        assert!(client_ids.iter().all(|client_id| listed.contains(&client_id.as_str())), "{body}");
+    }
+    for (client_id, broker) in client_ids.iter().zip(brokers.iter().cycle()) {
+        let path = format!("/v1/sessions/{client_id}");
+        assert_eq!(request(broker.admin(), "DELETE", &path).await.unwrap().0, 204);
+        assert_eq!(get(brokers[1].admin(), &path).await.unwrap().0, 404);
+    }
+}
+
+/// Every broker sends to, reads from and acknowledges at the owners of all stream partitions.
+async fn expect_stream_requests(brokers: &[Broker]) {
+    const MESSAGES: usize = 12;
+    let clients: Vec<_> = brokers.iter().map(|broker| StreamClient::new(broker.admin(), "mixed")).collect();
+    for client in &clients {
+        client.wait_until_served().await.unwrap();
+    }
+    let mut sent = Vec::new();
+    for (number, client) in (0..MESSAGES).zip(clients.iter().cycle()) {
+        // A response with this payload has more than one chunk.
+        let message = json!({ "topic": format!("mixed/{number}"), "payload": "x".repeat(300_000) });
+        sent.extend(client.send(&[message]).await.unwrap());
+    }
+    sent.sort();
+    assert_eq!(sent.len(), MESSAGES);
+
+    for (number, client) in clients.iter().enumerate() {
+        let read = client.read("earliest", MESSAGES).await.unwrap().messages;
+        assert!(read.iter().all(|message| message.payload.len() == 300_000));
+        let mut timestamps: Vec<_> = read.into_iter().map(|message| message.timestamp).collect();
+        timestamps.sort();
+        assert_eq!(timestamps, sent);
+
+        let consumer = format!("consumer-{number}");
+        let receive = json!({ "consumer": consumer, "last": "earliest", "wait": "20s" });
+        let received = client.receive(receive).await.unwrap().messages;
+        let ids: Vec<_> = received.iter().map(|message| message.id.as_str()).collect();
+        assert!(!ids.is_empty());
+        client.ack(&consumer, &ids).await.unwrap();
+    }
 }
