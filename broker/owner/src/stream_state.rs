@@ -44,6 +44,10 @@ impl Home {
 }
 
 /// Takes those of streams out of the entries of a group.
+///
+/// # Errors
+///
+/// [`FormatError`] if a key of a stream is corrupt.
 pub fn take_entries(entries: &mut Vec<StateEntry>) -> Result<StreamEntries, FormatError> {
     let mut taken = StreamEntries::new();
     for entry in entries.extract_if(.., |entry| StreamKey::is_one(&entry.key)) {

@@ -17,6 +17,10 @@ pub struct Background {
 
 impl Background {
     /// Starts one thread less than there are cores, from 1 to `threads_max`.
+    ///
+    /// # Errors
+    ///
+    /// [`io::Error`] if the system cannot create the threads.
     pub fn start(name: &str, threads_max: usize) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let step_back = || {

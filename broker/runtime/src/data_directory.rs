@@ -118,6 +118,10 @@ pub enum ReadLockError {
 
 impl ReadLock {
     /// Locks the data directory `path` against brokers.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadLockError`] if a broker uses the directory, or if it cannot be read.
     pub fn take(path: &Path) -> Result<Self, ReadLockError> {
         let unreadable = |source| ReadLockError::Unreadable { directory: path.to_owned(), source };
         std::fs::read_dir(path).map_err(unreadable)?;
@@ -137,6 +141,10 @@ impl ReadLock {
     }
 
     /// Makes sure that no broker was started with the directory meanwhile, where there was nothing to lock.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadLockError::Held`] if one was. What was read may then be inconsistent.
     pub fn is_still_alone(&self, path: &Path) -> Result<(), ReadLockError> {
         if self.lock.is_some() {
             return Ok(());
@@ -166,11 +174,19 @@ fn write_pid(lock: &mut File) -> io::Result<()> {
 }
 
 /// Makes creations, renames and removals in `directory` durable.
+///
+/// # Errors
+///
+/// [`io::Error`] of the file system.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
 /// Writes `bytes` to `path` so that after a crash the file is there whole or not at all.
+///
+/// # Errors
+///
+/// [`io::Error`] of the file system. The file then has its previous content or the new one.
 pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("new");
     let mut file = File::create(&unfinished)?;

@@ -10,6 +10,10 @@ use tokio::net::TcpListener;
 const BACKLOG: i32 = 4_096;
 
 /// Listens on `host:port`. `[::]` takes IPv4, too, and is `0.0.0.0` on a machine without IPv6.
+///
+/// # Errors
+///
+/// [`io::Error`] if the address is invalid or in use.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
     let Some(address) = socket_address(address) else { return TcpListener::bind(address).await };
     match listen(address) {

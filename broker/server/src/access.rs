@@ -2,7 +2,7 @@
 
 mod guard;
 mod passwords;
-pub(crate) mod rule_files;
+pub mod rule_files;
 mod service;
 mod tokens;
 mod web;

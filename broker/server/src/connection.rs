@@ -87,7 +87,7 @@ struct Connection {
     /// Completes when it can be tried again.
     relief: Option<BoxFuture<'static, ()>>,
     /// The request to the authorization service about a dead letter.
-    origin_answer: Option<Box<rights::OriginAnswer>>,
+    origin_answer: Option<Box<authorization::OriginAnswer>>,
     /// Present while a large packet is incomplete.
     unfinished: Option<Box<unfinished::Entry>>,
     /// Buffered bytes may hold a whole packet.

@@ -32,7 +32,7 @@ pub struct FileError {
 }
 
 impl FileError {
-    pub(crate) fn new(subject: impl AsRef<Path>, reason: impl Display) -> Self {
+    pub fn new(subject: impl AsRef<Path>, reason: impl Display) -> Self {
         Self { subject: subject.as_ref().display().to_string(), reason: reason.to_string() }
     }
 }
@@ -47,12 +47,19 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     std::fs::read(path).map_err(failed)
 }
 
-pub(crate) fn read_text(path: &Path) -> Result<String, FileError> {
+/// # Errors
+///
+/// [`FileError`] if the file cannot be read or is not text.
+pub fn read_text(path: &Path) -> Result<String, FileError> {
     tidemill_access::text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
 }
 
 /// Any bytes, or a text without what an editor puts around it.
-pub(crate) fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> {
+///
+/// # Errors
+///
+/// [`FileError`] if the file cannot be read, or if the secret is shorter than `bytes_min`.
+pub fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> {
     let bytes = read(path)?;
     let text = tidemill_access::text::decode(&bytes)
         .ok()
@@ -121,7 +128,11 @@ impl Reloads {
     }
 
     /// Calls `load` now, and with the former value whenever one of `paths` has changed. `key` is where the config names them.
-    pub(crate) fn watch<T: Send + Sync + 'static>(
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`] if the first load fails.
+    pub fn watch<T: Send + Sync + 'static>(
         &self,
         key: &str,
         paths: Vec<PathBuf>,

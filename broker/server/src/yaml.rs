@@ -5,11 +5,11 @@ use serde_saphyr::Error;
 
 /// Why a text is not valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub struct Fault {
     /// Names the key.
-    pub(crate) message: String,
+    pub message: String,
     /// Line and column, from 1; `None` if the message has them or they are unknown.
-    pub(crate) place: Option<(u64, u64)>,
+    pub place: Option<(u64, u64)>,
 }
 
 impl std::fmt::Display for Fault {
@@ -20,7 +20,11 @@ impl std::fmt::Display for Fault {
 }
 
 /// Reads YAML, or JSON, which is YAML, too.
-pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
+///
+/// # Errors
+///
+/// [`Fault`] with the location and the cause.
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
     let mut path = String::new();
     // Rules for a fleet have more nodes than the parser takes by default; aliases cannot multiply them beyond this.
     let most = text.len().max(1_000_000);

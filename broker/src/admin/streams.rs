@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 use std::sync::Arc;
 use tidemill_contract::streams::Stream;
-use tidemill_server::stream_service::StreamStatus;
+use tidemill_server::stream_service::{StreamService, StreamStatus};
 use tidemill_streams::http::{
     AckRequest, AckResponse, Call, Caller, Failure, ReceiveRequest, ReceiveResponse, SendRequest,
     SendResponse,

@@ -38,7 +38,7 @@ const REPORT_WAIT: Duration = Duration::from_secs(8);
 
 /// Sessions, groups and figures of all brokers. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     own: MemberId,
     partitioning: Partitioning,
     view: watch::Receiver<Arc<ClusterView>>,
@@ -47,7 +47,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(
+    pub(crate) fn new(
         data_path: &DataPath,
         owner: &Arc<OwnerService>,
         node: &Arc<ClusterNode>,
@@ -63,7 +63,7 @@ impl Survey {
     }
 
     /// Answers the inquiries of peers until it is dropped.
-    pub(super) async fn answer_peers(self: Arc<Self>) {
+    pub(crate) async fn answer_peers(self: Arc<Self>) {
         let reporter = Arc::clone(&self.reporter);
         let handler = move |inquiry: Bytes| {
             let reporter = Arc::clone(&reporter);

@@ -48,6 +48,7 @@ use std::sync::Arc;
 use tail::Tail;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
+use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_runtime::health::Trouble;
 use tidemill_store::intake::Intake;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};

@@ -17,7 +17,6 @@ mod watch;
 
 use super::KafkaSettings;
 use super::metrics::KafkaMetrics;
-use bytes::Bytes;
 use findings::Findings;
 use parking_lot::Mutex;
 use pipeline::Pipeline;
@@ -30,7 +29,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 use tidemill_core::partition::Partition;
-use tidemill_core::topic::TopicName;
 use tidemill_kafka::{
     GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics, missing_right,
 };

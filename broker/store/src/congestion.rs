@@ -40,6 +40,12 @@ impl Load {
     }
 }
 
+impl Default for Congestion {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Congestion {
     pub fn new() -> Self {
         Self { load: Mutex::default(), congested: watch::Sender::new(false) }

@@ -78,6 +78,10 @@ impl StreamName {
     }
 
     /// Of a log with `partitions`. Groups mean nothing to it.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenLogError::Unusable`] if the number of partitions is out of range.
     pub fn partitioning(&self, partitions: u16) -> Result<Partitioning, OpenLogError> {
         Partitioning::new(partitions, 1)
             .map_err(|error| OpenLogError::Unusable { log: LogId::Stream(self.clone()), cause: error.into() })
@@ -177,11 +181,19 @@ impl<L> OpenLogs<L> {
     }
 
     /// The log `id`, if it is open.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenLogError::Closed`] if the store is closed.
     pub fn get(&self, id: &LogId) -> Result<Option<Arc<L>>, OpenLogError> {
         Ok(self.logs.lock().as_ref().ok_or(OpenLogError::Closed)?.get(id).map(Arc::clone))
     }
 
     /// The log `id`, which `open` opens if it is not. Others wait meanwhile, so that no log is opened twice.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenLogError::Closed`] if the store is closed, or the error of `open`.
     pub fn get_or_open(
         &self,
         id: &LogId,

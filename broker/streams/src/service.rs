@@ -34,6 +34,7 @@ use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::Router;
 use tidemill_server::stream_service::StreamService;
+use tidemill_server::stream_service::WAIT_MAX;
 use tidemill_server::stream_service::{Outgoing, Receive, Received, StreamError, StreamStatus};
 use tidemill_store::logs::Logs;
 use tokio::sync::watch;
@@ -152,7 +153,7 @@ impl Streams {
                 .ok()?;
             Some(changed)
         };
-        let changed = tokio::time::timeout(calls::WAIT_MAX, changing).await.ok().flatten();
+        let changed = tokio::time::timeout(WAIT_MAX, changing).await.ok().flatten();
         changed.ok_or_else(|| StreamError::Unavailable {
             stream,
             reason: "the change has not taken effect yet".into(),

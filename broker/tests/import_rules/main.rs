@@ -186,7 +186,8 @@ fn imports_between_the_modules_of_the_server_point_one_way() {
             broken.extend((module != "lib").then(|| format!("{path}: module '{module}' has no layer")));
             continue;
         };
-        let upwards = modules_named(&code_of(&text)).into_iter().filter(|other| !SERVER[place..].contains(&&**other));
+        let upwards =
+            modules_named(&code_of(&text)).into_iter().filter(|other| !SERVER[place..].contains(&&**other));
         broken.extend(upwards.map(|other| format!("{path}: {module} must not import {other}")));
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));

@@ -1,9 +1,8 @@
 //! Why rumqttd's router is not in the data path (docs/decisions/0008-rumqttd-router.md): two ordinary inputs stop it
 //! for all clients. The same inputs do not harm this broker.
 
-
-use anyhow::Result;
 use crate::rumqttd_differential::start::Rumqttd;
+use anyhow::Result;
 use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;

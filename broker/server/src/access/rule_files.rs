@@ -8,7 +8,7 @@ use tidemill_access::rules::RuleSet;
 use tidemill_access::{expectation, mosquitto, warnings};
 use tidemill_contract::config::Config;
 
-pub(crate) fn paths(config: &Config) -> Vec<PathBuf> {
+pub fn paths(config: &Config) -> Vec<PathBuf> {
     config.acl.files.iter().chain(of_mosquitto(config)).cloned().collect()
 }
 
@@ -33,7 +33,10 @@ pub(super) fn load(config: &Config, former: Option<&Policy>) -> Result<Policy, F
     Ok(policy)
 }
 
-pub(crate) fn read(config: &Config) -> Result<Policy, FileError> {
+/// # Errors
+///
+/// [`FileError`] if a file cannot be read, a rule is invalid or a test in `expect` fails.
+pub fn read(config: &Config) -> Result<Policy, FileError> {
     let mut files = Vec::new();
     for path in &config.acl.files {
         let text = read_text(path)?;

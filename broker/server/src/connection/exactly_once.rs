@@ -127,7 +127,7 @@ impl Connection {
                 || self.services.router.is_in_cluster()
                 || !self.exactly_once.is_idle()
                 || self.services.router.needs_log(&message.topic, &mut self.cache)
-                || !self.services.router.streams_of(&message.topic, &mut self.cache).is_empty())
+                || self.services.router.has_sink(&message.topic, &mut self.cache))
     }
 
     /// Publishes `message` once its packet id is stored.

@@ -134,7 +134,7 @@ impl Upgrade {
     }
 
     /// Each proxy appends its own client to `X-Forwarded-For`, so the list can be believed from its end up to the first stranger.
-    pub(super) fn client_behind<'a>(
+    pub fn client_behind<'a>(
         &self,
         mut address: IpAddr,
         forwarded: impl DoubleEndedIterator<Item = &'a str>,
@@ -152,7 +152,7 @@ impl Upgrade {
 }
 
 impl Pages {
-    pub(super) fn include(&self, page: &str, host: &str) -> bool {
+    pub fn include(&self, page: &str, host: &str) -> bool {
         match self {
             Self::OfThisMachine => names_this_machine(page),
             Self::OfSameHost => host_of(page).eq_ignore_ascii_case(host_of(host)),

@@ -34,7 +34,7 @@ pub struct AccessMetrics {
     pub(crate) would_deny: IntCounterVec,
     pub(crate) unfit_names: IntCounter,
     too_deep: IntCounter,
-    pub(crate) delayed: IntCounterVec,
+    pub delayed: IntCounterVec,
     pub(crate) handshakes: IntCounterVec,
     pub(crate) pending: IntGauge,
     pub(crate) expiry_days: GaugeVec,

@@ -58,6 +58,11 @@ impl Router {
         }
     }
 
+    /// Whether any sink has a filter for `topic`.
+    pub fn has_sink(&self, topic: &TopicName, cache: &mut RouteCache) -> bool {
+        !cache.look_up(&self.tables, topic).sinks.is_empty()
+    }
+
     /// The sinks of type `S` that have a filter for `topic`.
     pub fn sinks_of<S: Sink>(&self, topic: &TopicName, cache: &mut RouteCache) -> Vec<Arc<S>> {
         let matches = cache.look_up(&self.tables, topic);

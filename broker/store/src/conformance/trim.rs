@@ -1,7 +1,7 @@
 //! Promises about forgetting.
 
 use super::{Store, append, append_numbers, numbers, read_records, within};
-use crate::{Bounds, Log, Loss, ReadError};
+use crate::{Bounds, Log, ReadError};
 use tidemill_core::partition::{Offset, Partition};
 
 const PARTITION: Partition = Partition(3);

@@ -21,7 +21,7 @@ use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_server::stream_service::{PartitionStatus, StreamError};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How long a request waits for an owner, and the longest pause between its attempts.
 const OWNER_WAIT: Duration = Duration::from_secs(10);
