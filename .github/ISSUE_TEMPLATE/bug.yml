@@ -1,37 +1,39 @@
-name: Something is wrong
-description: A message is lost or late, a client is refused, a broker or the operator stops or says what is not so
+name: Bug report
+description: Report lost or delayed messages, rejected clients, crashes or incorrect output
 labels: [bug]
 body:
   - type: markdown
     attributes:
-      value: Can somebody use it to do harm? Then please do not write it here; SECURITY.md says where.
+      value: Do not report security vulnerabilities here. Report them privately, as described in SECURITY.md.
   - type: textarea
     id: happened
     attributes:
-      label: What happened, and what should have
-      description: With the commands or the client code that show it, as short as you can make them.
+      label: Actual and expected behavior
+      description: Include the shortest commands or client code that reproduce the problem.
     validations:
       required: true
   - type: input
     id: version
     attributes:
       label: Version
-      description: What `tidemill-broker --version` prints, or the tag of the image.
+      description: The output of `tidemill-broker --version`, or the image tag.
     validations:
       required: true
   - type: dropdown
     id: setup
     attributes:
-      label: Set-up
+      label: Deployment
       options:
-        - One broker, embedded log
-        - A cluster of the operator, with Kafka
-        - Something else (say it above)
+        - Standalone broker with the embedded log
+        - Cluster with the operator and Kafka
+        - Other (describe it above)
     validations:
       required: true
   - type: textarea
     id: logs
     attributes:
-      label: Log and configuration
-      description: What the broker or the operator logged around that time, and the config file or the MqttCluster. Leave out passwords and payloads.
+      label: Logs and configuration
+      description: >-
+        The broker or operator logs from the time of the problem, and the config file or the MqttCluster.
+        Remove passwords, tokens and message payloads.
       render: text

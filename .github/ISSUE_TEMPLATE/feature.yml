@@ -1,15 +1,18 @@
-name: Something is missing
-description: What you want to do with Tidemill and cannot
+name: Feature request
+description: Describe a use case that Tidemill does not support
 labels: [enhancement]
 body:
   - type: textarea
     id: goal
     attributes:
-      label: What do you want to achieve?
-      description: The problem rather than its solution. Numbers help, such as clients, messages per second, and how long they are kept.
+      label: Use case
+      description: >-
+        Describe the problem that you want to solve. Include numbers if you can, such as the number of clients,
+        the throughput and the retention period.
     validations:
       required: true
   - type: textarea
     id: instead
     attributes:
-      label: What do you do instead today?
+      label: Current workaround
+      description: Describe how you solve the problem today.
