@@ -275,7 +275,6 @@ fn wire(
     let (health, troubles) = HealthWatch::new(observed, registry)?;
     tasks.spawn(health.run(stop.clone()));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
-    let waiting_for = waiting_for(&coordination, &node, Arc::clone(&data_path.streams));
     let links = Arc::clone(node.links());
     let survey = Survey::new(data_path, &owner, &node, view.clone());
     tasks.spawn(Arc::clone(&survey).answer_peers());
@@ -287,7 +286,7 @@ fn wire(
         }),
         admin: ClusterSources {
             view,
-            waiting_for,
+            waiting_for: waiting_for(&coordination, &node, Arc::clone(&data_path.streams)),
             is_reachable: Arc::new(move |member| links.to(member).is_some()),
             troubles: Arc::new(move || troubles.borrow().clone()),
             sessions: Arc::clone(&survey) as _,

@@ -1,7 +1,7 @@
 //! QoS 2 in both directions.
 
+use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
-use crate::message;
 use crate::worlds::cluster::Cluster;
 use tidemill_core::packet::{AckKind, QoS};
 

@@ -1,8 +1,8 @@
 //! Shared subscriptions.
 
+use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_end};
 use crate::client::Client;
-use crate::message;
 use crate::worlds::cluster::{Cluster, name_in};
 use crate::worlds::network::Wire;
 use crate::worlds::{counted, settle_pings};

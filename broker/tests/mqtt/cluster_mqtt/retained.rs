@@ -1,8 +1,8 @@
 //! Retained messages, and wills among them.
 
+use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
 use crate::client::{Client, will};
-use crate::message;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::network::Wire;
 use tidemill_core::packet::{Connect, QoS, Will};

@@ -128,9 +128,9 @@ async fn a_publish_at_any_qos_is_captured_once_by_each_stream() {
     let (near, far) = ends(&world);
     let mut client = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
 
-    client.send(crate::message("0", QoS::AtMostOnce, false)).await;
-    super::publish(&mut client, crate::message("1", QoS::AtLeastOnce, true)).await;
-    super::publish(&mut client, crate::message("2", QoS::ExactlyOnce, false)).await;
+    client.send(super::message("0", QoS::AtMostOnce, false)).await;
+    super::publish(&mut client, super::message("1", QoS::AtLeastOnce, true)).await;
+    super::publish(&mut client, super::message("2", QoS::ExactlyOnce, false)).await;
     client.subscribe(&[("t/sent", QoS::AtMostOnce)]).await;
     send(near, vec![outgoing("t/sent", 3)]).await;
 
@@ -277,7 +277,7 @@ async fn a_puback_waits_for_the_commit_of_the_stream() {
     let mut client = Client::connect(cluster.address(0), Version::V3_1_1, "publisher").await;
     log.hold_appends();
 
-    client.send(crate::message("held", QoS::AtLeastOnce, false)).await;
+    client.send(super::message("held", QoS::AtLeastOnce, false)).await;
     assert!(client.ping().await.is_empty());
     log.release_appends();
 
@@ -344,7 +344,7 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
     }
     truncatable_log(&cluster, 0).lose_from(Partition(0), 1);
     for payload in ["b", "c", "d"] {
-        super::publish(&mut client, crate::message(payload, QoS::AtLeastOnce, false)).await;
+        super::publish(&mut client, super::message(payload, QoS::AtLeastOnce, false)).await;
     }
 
     give_all(&cluster, 1).await;
@@ -401,7 +401,7 @@ async fn a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_acc
         cluster.take(group).await;
     }
     for payload in ["a", "corrupt", "b"] {
-        super::publish(&mut client, crate::message(payload, QoS::AtLeastOnce, false)).await;
+        super::publish(&mut client, super::message(payload, QoS::AtLeastOnce, false)).await;
     }
     cluster.nodes[1].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap().damage(Partition(0), 1);
     give_all(&cluster, 1).await;
