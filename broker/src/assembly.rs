@@ -64,6 +64,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+/// The log target that 0.1.0 has for the start of the listeners.
+const RELEASED_TARGET: &str = "tidemill_broker::app";
 /// How often an owner checks whether the log can be trimmed, when little is read.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -204,7 +206,7 @@ pub async fn start_with(
         tasks.spawn(listener.accept(Arc::clone(&dispatcher)));
     }
     data_path.lifecycle.advance(Phase::Serving);
-    tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
+    tracing::info!(target: RELEASED_TARGET, ?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
         logs,
         data_path,
@@ -428,7 +430,7 @@ async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Lis
         let acceptor = Acceptor::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
         match Listener::bind(listener, acceptor).await {
             Err(error) if listener.is_optional() && !listeners.is_empty() => {
-                tracing::warn!(%error, cause = %error.source, "cannot bind a default listener; skipping it")
+                tracing::warn!(target: RELEASED_TARGET, %error, cause = %error.source, "cannot bind a default listener; skipping it")
             }
             bound => listeners.push(bound?),
         }

@@ -9,7 +9,8 @@ const RELEASED_CRATE: &str = "tidemill_broker::";
 const MOVED: &[(&str, &str)] = &[
     ("access", "tidemill_server::access"),
     ("admission", "tidemill_runtime::admission"),
-    ("app", "tidemill_broker::assembly"),
+    ("app", "tidemill_broker::assembly::running"),
+    ("app::descriptors", "tidemill_broker::assembly::descriptors"),
     ("assembly::bridges", "tidemill_broker::assembly::adapters"),
     ("assembly::survey", "tidemill_broker::admin::survey"),
     ("background", "tidemill_runtime::background"),

@@ -285,8 +285,15 @@ e2e_binary() {
 
 # run_tests NAME [ARGUMENTS...]: the tests of one file. An argument is an option of the test binary or a part of a test's name.
 run_tests() {
-  local name=$1 argument tests options=()
-  for argument in "${@:2}"; do [[ $argument != -* ]] || options+=("$argument"); done
+  local name=$1 previous='' argument tests options=()
+  # The arguments that select tests apply to the list. The others apply to the run.
+  for argument in "${@:2}"; do
+    case $previous,$argument in
+      *,--exact | *,--skip | *,--skip=* | --skip,*) ;;
+      *,-* | --test-threads,* | --color,* | --format,*) options+=("$argument") ;;
+    esac
+    previous=$argument
+  done
   # A filter would match anywhere in a name, so the tests are listed and then named exactly.
   mapfile -t tests < <(CARGO_TERM_QUIET=true e2e_binary --list "${@:2}" | sed -n "s/^\($name::.*\): test$/\1/p")
   [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in e2e/tests/e2e/$name.rs" >&2; return 1; }

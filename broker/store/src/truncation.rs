@@ -96,8 +96,17 @@ pub async fn stays_below(log: &dyn Log, partition: Partition, offset: Offset) ->
     true
 }
 
+/// How [`find_first_unread`] searches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Search {
+    /// The records that survived a truncation come first, so a binary search finds their end.
+    Binary,
+    /// For a caller whose test can mistake a new record for an old one.
+    Linear,
+}
+
 /// Finds the offset in `range` at which the records that were read before end and new ones begin. `None` if all were
-/// read. The records that survived a truncation come first, so this is a binary search.
+/// read.
 ///
 /// # Errors
 ///
@@ -106,12 +115,16 @@ pub async fn find_first_unread(
     log: &dyn Log,
     partition: Partition,
     range: Range<Offset>,
+    search: Search,
     was_read: impl Fn(&StoredRecord) -> bool,
 ) -> Result<Option<Offset>, ReadError> {
     let Range { start: mut low, end: mut high } = range;
     let mut is_found = false;
     while low < high {
-        let middle = low + (high - low) / 2;
+        let middle = match search {
+            Search::Binary => low + (high - low) / 2,
+            Search::Linear => low,
+        };
         let records = match log.reader(partition, middle).next().await? {
             ReadEvent::Records(records) => records,
             ReadEvent::End(_) => Vec::new(),

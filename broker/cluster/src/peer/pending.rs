@@ -60,7 +60,7 @@ impl PendingRequests {
         let entry = table.entries.remove(&response.id);
         drop(table);
         let Some(Entry { mut received, caller, on_late_response }) = entry else { return };
-        if !received.is_empty() {
+        if response.data_lane || !received.is_empty() {
             received.extend_from_slice(&response.body);
             response.body = received.into();
         }

@@ -5,7 +5,7 @@ use crate::parts::OwnerParts;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
-use tidemill_store::truncation::{find_first_unread, probe_end};
+use tidemill_store::truncation::{Search, find_first_unread, probe_end};
 use tidemill_store::{Sequence, StoredRecord};
 use tokio::time::timeout;
 
@@ -53,7 +53,9 @@ pub(super) async fn find_cut(
     let start = parts.log.bounds(partition).await.map_err(|error| error.to_string())?.start;
     let memory = Memory { read, is_shorter: end < head };
     // The records that have just shown where the log ends are among them if it is shorter.
-    let search = find_first_unread(&*parts.log, partition, start..end.min(head), |record| memory.has(record));
+    let search = find_first_unread(&*parts.log, partition, start..end.min(head), Search::Binary, |record| {
+        memory.has(record)
+    });
     let found =
         timeout(SEARCH_WAIT, search).await.map_err(|_| "timed out reading the message log".to_owned())?;
     Ok(found.map_err(|error| error.to_string())?.unwrap_or(head))

@@ -1,7 +1,7 @@
 //! A log behaves as its [`Capabilities`](crate::Capabilities) and its [`LocalRecovery`](crate::LocalRecovery) declare.
 
 use super::{Store, append, append_numbers, logs, numbers, read_records, start_append, start_built, within};
-use crate::truncation::{LogEnd, find_first_unread, probe_end, reconcile};
+use crate::truncation::{LogEnd, Search, find_first_unread, probe_end, reconcile};
 use crate::{AppendError, Bounds, Log, Loss, ReadError};
 use bytes::Bytes;
 use tidemill_core::partition::Partition;
@@ -57,8 +57,11 @@ pub async fn offsets_are_reused_only_if_declared(store: &dyn Store) {
     let found = within("reconcile", reconcile(&*log, PARTITION, end, Loss::Accepted)).await;
     let filler = |_| Bytes::from_static(b"99");
     let new_end = within("probe", probe_end(&*log, PARTITION, filler)).await.expect("appends are committed");
-    let unread = find_first_unread(&*log, PARTITION, 0..end.min(new_end), |record| record.bytes != "99");
-    let unread = within("search", unread).await.expect("the log can be read");
+    let search = |search| {
+        find_first_unread(&*log, PARTITION, 0..end.min(new_end), search, |record| record.bytes != "99")
+    };
+    let unread = within("search", search(Search::Binary)).await.expect("the log can be read");
+    assert_eq!(within("search", search(Search::Linear)).await, Ok(unread));
 
     if is_truncated && reuses_offsets {
         assert_eq!(found, Ok(LogEnd::MaybeTruncated));

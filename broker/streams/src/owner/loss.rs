@@ -12,7 +12,7 @@ use tidemill_core::partition::Offset;
 use tidemill_core::stream::call::Refusal;
 use tidemill_core::stream::entry::Place;
 use tidemill_core::stream::manifest::Block;
-use tidemill_store::truncation::find_first_unread;
+use tidemill_store::truncation::{Search, find_first_unread};
 use tidemill_store::{ReadError, StoredRecord};
 use tokio::time::timeout;
 
@@ -154,7 +154,7 @@ impl Served {
         let was_folded = |record: &StoredRecord| {
             self.with(|partition| partition.was_folded(&any, &logged(record.clone(), 0)))
         };
-        Ok(find_first_unread(&*self.log, self.address.partition, log_offsets, was_folded)
+        Ok(find_first_unread(&*self.log, self.address.partition, log_offsets, Search::Linear, was_folded)
             .await?
             .unwrap_or(end))
     }
