@@ -44,13 +44,13 @@ spec:
         description: A cluster of Tidemill MQTT brokers.
         properties:
           spec:
-            description: A cluster of Tidemill MQTT brokers.
+            description: Desired state of a cluster of Tidemill MQTT brokers.
             properties:
               acl:
-                description: "What clients may publish and receive. Default: everything, unless their `MqttUser` or `auth` brings rules."
+                description: "Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for rules from `auth` or an `MqttUser`."
                 properties:
                   expect:
-                    description: Tests of the rules, such as `pump-7 may not read plant/secret/temp`. Rules that break one are not used.
+                    description: "ACL tests, such as `pump-7 may not read plant/secret/temp`. If a test fails, the brokers keep the previous rules. Default: none."
                     items:
                       maxLength: 1024
                       minLength: 1
@@ -58,24 +58,24 @@ spec:
                     maxItems: 256
                     type: array
                   files:
-                    description: Files of rules, tried after `rules` and before those of `MqttUser` resources.
+                    description: "ACL files in Secrets or ConfigMaps. They are evaluated after `rules` and before the rules of `MqttUser` resources. Default: none."
                     items:
-                      description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                      description: Reference to a key of a Secret or ConfigMap in the cluster's namespace. Brokers reload changed content without a restart.
                       properties:
                         configMapName:
-                          description: Name of the ConfigMap.
+                          description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                         key:
-                          description: The key that has the file.
+                          description: Key of the Secret or ConfigMap that contains the file. Required.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                           type: string
                         secretName:
-                          description: Name of the Secret.
+                          description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -84,29 +84,29 @@ spec:
                       - key
                       type: object
                       x-kubernetes-validations:
-                      - message: exactly one of secretName and configMapName must be given
+                      - message: exactly one of secretName and configMapName must be set
                         rule: has(self.secretName) != has(self.configMapName)
                     maxItems: 16
                     type: array
                   mode:
-                    description: "`enforce`, or `report`: what rules would refuse is counted, logged and allowed. Default: `enforce`."
+                    description: "`enforce` applies the ACL. `report` is a dry run: brokers allow every action, and log and count those that the ACL would deny. Default: `enforce`."
                     enum:
                     - enforce
                     - report
                     type: string
                   otherwise:
-                    description: "What holds where no rule decides: `allow` or `deny`. Default: `deny`."
+                    description: "Decision if no rule matches: `allow` or `deny`. Default: `deny`."
                     enum:
                     - allow
                     - deny
                     type: string
                   rules:
-                    description: Rules; the first one that applies decides. Changing them restarts no broker.
+                    description: "ACL rules, at most 1,024. The first matching rule applies. Changing them restarts no broker. Default: none."
                     items:
-                      description: A rule that says whom it is for.
+                      description: An ACL rule of the cluster. It matches if all its conditions match. A list matches if any entry does.
                       properties:
                         addresses:
-                          description: "Where the client connects from: addresses, or ranges such as `10.0.0.0/8`."
+                          description: "Client IP addresses or CIDR ranges that the rule matches, such as `10.0.0.0/8`. Default: all."
                           items:
                             maxLength: 64
                             minLength: 1
@@ -115,9 +115,9 @@ spec:
                           minItems: 1
                           type: array
                         allow:
-                          description: "What it allows: `publish`, `subscribe`, `receive` or `all`."
+                          description: "Actions to allow: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of `allow` and `deny`."
                           items:
-                            description: What a client does.
+                            description: "A client action: `publish`, `subscribe`, `receive` or `all`."
                             enum:
                             - publish
                             - subscribe
@@ -128,15 +128,15 @@ spec:
                           minItems: 1
                           type: array
                         anonymous:
-                          description: Only clients without a user, or only those with one.
+                          description: "`true` matches only anonymous clients. `false` matches only clients that have a user. Default: both."
                           type: boolean
                         clientIdRegex:
-                          description: A regular expression that is found in the client id.
+                          description: "Regular expression for the client ID. It matches anywhere in the ID unless it is anchored with `^` and `$`. Default: all client IDs."
                           maxLength: 1024
                           minLength: 1
                           type: string
                         clientIds:
-                          description: Client ids.
+                          description: "Client IDs that the rule matches. Default: all."
                           items:
                             maxLength: 256
                             minLength: 1
@@ -145,9 +145,9 @@ spec:
                           minItems: 1
                           type: array
                         deny:
-                          description: What it refuses. Give either this or `allow`.
+                          description: "Actions to deny: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of `allow` and `deny`."
                           items:
-                            description: What a client does.
+                            description: "A client action: `publish`, `subscribe`, `receive` or `all`."
                             enum:
                             - publish
                             - subscribe
@@ -158,7 +158,7 @@ spec:
                           minItems: 1
                           type: array
                         listeners:
-                          description: Names of listeners.
+                          description: "Names of the listeners that the rule matches. Default: all."
                           items:
                             maxLength: 15
                             minLength: 1
@@ -167,12 +167,12 @@ spec:
                           minItems: 1
                           type: array
                         name:
-                          description: What the log calls it.
+                          description: Name that identifies the rule in the broker log.
                           maxLength: 253
                           minLength: 1
                           type: string
                         qos:
-                          description: QoS of the message, or what the subscription asks for.
+                          description: "QoS levels that the rule matches: the QoS of the message, or the QoS that a subscription requests. Default: all."
                           items:
                             maximum: 2
                             minimum: 0
@@ -181,10 +181,10 @@ spec:
                           minItems: 1
                           type: array
                         retain:
-                          description: Only messages that are published with, or without, the retain flag.
+                          description: "`true` matches only messages that were published with the retain flag. `false` matches only messages without it. Default: both."
                           type: boolean
                         topics:
-                          description: "Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics."
+                          description: "Topic filters that the rule matches. They can contain `${username}` and `${clientid}`. `eq FILTER` matches only a subscription to exactly that filter. Default: all topics."
                           items:
                             maxLength: 1024
                             minLength: 1
@@ -193,12 +193,12 @@ spec:
                           minItems: 1
                           type: array
                         userRegex:
-                          description: A regular expression that is found in the user name.
+                          description: "Regular expression for the username. It matches anywhere in the name unless it is anchored with `^` and `$`. Default: all usernames."
                           maxLength: 1024
                           minLength: 1
                           type: string
                         users:
-                          description: User names.
+                          description: "Usernames that the rule matches. Default: all."
                           items:
                             maxLength: 256
                             minLength: 1
@@ -211,52 +211,52 @@ spec:
                     type: array
                 type: object
               admin:
-                description: "The admin API. Default: only `kubectl port-forward` reaches it."
+                description: "Access to the admin API. Default: only through `kubectl port-forward`."
                 properties:
                   tls:
-                    description: Serves the admin API at the Service `<cluster>-admin`, to clients with the certificate of the Secret `<cluster>-admin-client`. `{}` is enough.
+                    description: "Exposes the admin API with mutual TLS on the Service `<cluster>-admin`. The client certificate is in the Secret `<cluster>-admin-client`. Set `{}` to enable it. Default: disabled."
                     properties:
                       port:
                         default: 8443
-                        description: Port of the brokers and of the Service, 1024 or higher. Not that of a listener, and not 7883, 8080 or 8081.
+                        description: "Container port and Service port of the admin API, 1024 or higher. It must differ from the listener ports and from 7883, 8080 and 8081. Default: 8443."
                         maximum: 65535
                         minimum: 1024
                         type: integer
                         x-kubernetes-validations:
-                        - message: the ports 7883, 8080 and 8081 are taken by the brokers' own ports
+                        - message: ports 7883, 8080 and 8081 are reserved by the broker; choose another port
                           rule: "!(self in [7883, 8080, 8081])"
                     type: object
                 type: object
               allowRollback:
-                description: "Keeps storage format 1, so that `image` can be set back to the previous release. Features that need format 2 wait. It has no effect once format 2 is active. A change restarts the brokers one by one. Default: false."
+                description: "Keeps storage format 1 active, so that you can set `image` back to the previous release. Features that need format 2 stay disabled. It has no effect once format 2 is active. A change causes a rolling restart. Default: `false`."
                 type: boolean
               auth:
-                description: "Who may connect. Default: `MqttUser` resources, and one generated user whose Secret the status names. With `{}` only `MqttUser` resources."
+                description: "Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser` resources and the generated user."
                 properties:
                   anonymous:
                     default: false
-                    description: Allows clients without credentials.
+                    description: "Allows clients to connect without credentials. Default: `false`."
                     type: boolean
                   http:
-                    description: A service that answers as those for EMQX do.
+                    description: EMQX-compatible HTTP service for authentication and authorization. Set at least one of `login` and `rights`.
                     properties:
                       caFile:
-                        description: "The authorities of the service. Default: public authorities."
+                        description: "CA certificates that verify the HTTP service. Default: public CAs."
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -265,31 +265,31 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                       cacheSecs:
-                        description: "How long a connection remembers an answer about rights. Default: 60."
+                        description: "Time in seconds for which a connection caches an authorization response, 1 to 86,400. Default: 60."
                         maximum: 86400
                         minimum: 1
                         type: integer
                       headerFiles:
                         additionalProperties:
-                          description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                          description: Reference to a key of a Secret or ConfigMap in the cluster's namespace. Brokers reload changed content without a restart.
                           properties:
                             configMapName:
-                              description: Name of the ConfigMap.
+                              description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key that has the file.
+                              description: Key of the Secret or ConfigMap that contains the file. Required.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                               type: string
                             secretName:
-                              description: Name of the Secret.
+                              description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -298,44 +298,44 @@ spec:
                           - key
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of secretName and configMapName must be given
+                          - message: exactly one of secretName and configMapName must be set
                             rule: has(self.secretName) != has(self.configMapName)
-                        description: "Headers whose values are secret: name of the header, file with its value."
+                        description: "Request headers with secret values, at most 16. Maps each header name to the file that contains its value. Default: none."
                         maxProperties: 16
                         type: object
                       login:
-                        description: Asks whether a client may connect.
+                        description: Authentication request. The response determines whether a client may connect.
                         properties:
                           body:
                             additionalProperties:
-                              description: A value of a map.
+                              description: A string value.
                               maxLength: 4096
                               minLength: 0
                               type: string
-                            description: "Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name."
+                            description: "Request fields. Values can contain placeholders such as `${username}`. Default: one field for each placeholder, with the placeholder's name."
                             type: object
                           encoding:
-                            description: "How POST sends the fields: `json` or `form`. Default: `json`."
+                            description: "Encoding of a POST body: `json` or `form`. Default: `json`."
                             enum:
                             - json
                             - form
                             type: string
                           headers:
                             additionalProperties:
-                              description: A value of a map.
+                              description: A string value.
                               maxLength: 4096
                               minLength: 0
                               type: string
-                            description: Headers, with placeholders.
+                            description: "Request headers. Values can contain placeholders. Default: none."
                             type: object
                           method:
-                            description: "`post` or `get`. Default: `post`."
+                            description: "HTTP method. `post` sends the fields in the body, and `get` sends them in the query. Default: `post`."
                             enum:
                             - post
                             - get
                             type: string
                           url:
-                            description: "`http` or `https`. Path and query may have placeholders."
+                            description: Request URL, with the scheme `http` or `https`. The path and query can contain placeholders such as `${username}`. Required.
                             maxLength: 2048
                             minLength: 1
                             type: string
@@ -343,38 +343,38 @@ spec:
                         - url
                         type: object
                       rights:
-                        description: Asks whether it may publish or subscribe, where no rule decides.
+                        description: Authorization request. The response determines whether a client may publish or subscribe. It is sent only if no ACL rule matches.
                         properties:
                           body:
                             additionalProperties:
-                              description: A value of a map.
+                              description: A string value.
                               maxLength: 4096
                               minLength: 0
                               type: string
-                            description: "Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name."
+                            description: "Request fields. Values can contain placeholders such as `${username}`. Default: one field for each placeholder, with the placeholder's name."
                             type: object
                           encoding:
-                            description: "How POST sends the fields: `json` or `form`. Default: `json`."
+                            description: "Encoding of a POST body: `json` or `form`. Default: `json`."
                             enum:
                             - json
                             - form
                             type: string
                           headers:
                             additionalProperties:
-                              description: A value of a map.
+                              description: A string value.
                               maxLength: 4096
                               minLength: 0
                               type: string
-                            description: Headers, with placeholders.
+                            description: "Request headers. Values can contain placeholders. Default: none."
                             type: object
                           method:
-                            description: "`post` or `get`. Default: `post`."
+                            description: "HTTP method. `post` sends the fields in the body, and `get` sends them in the query. Default: `post`."
                             enum:
                             - post
                             - get
                             type: string
                           url:
-                            description: "`http` or `https`. Path and query may have placeholders."
+                            description: Request URL, with the scheme `http` or `https`. The path and query can contain placeholders such as `${username}`. Required.
                             maxLength: 2048
                             minLength: 1
                             type: string
@@ -382,39 +382,39 @@ spec:
                         - url
                         type: object
                       timeoutSecs:
-                        description: "Time limit of a request. Default: 5."
+                        description: "Request timeout in seconds, 1 to 60. Default: 5."
                         maximum: 60
                         minimum: 1
                         type: integer
                     type: object
                     x-kubernetes-validations:
-                    - message: http needs login or rights
+                    - message: http requires login or rights
                       rule: has(self.login) || has(self.rights)
                   jwt:
-                    description: JSON Web Tokens.
+                    description: Authentication with JSON Web Tokens (JWT). Set at least one of `jwksUrl`, `keysFile` and `secretFile`.
                     properties:
                       aclClaim:
-                        description: "The claim with the client's rights. Default: `acl`."
+                        description: "Claim that contains the client's permissions. Default: `acl`."
                         maxLength: 253
                         minLength: 1
                         type: string
                       caFile:
-                        description: "The authorities of `jwksUrl`. Default: public authorities."
+                        description: "CA certificates that verify the server of `jwksUrl`. Default: public CAs."
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -423,44 +423,44 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                       claims:
                         additionalProperties:
-                          description: A value of a map.
+                          description: A string value.
                           maxLength: 4096
                           minLength: 0
                           type: string
-                        description: What claims must be, such as `iss` and `aud`. Values may have `${username}` and `${clientid}`.
+                        description: "Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`. Default: none."
                         type: object
                       from:
-                        description: "The field of CONNECT that has the token: `password` or `username`. Default: `password`."
+                        description: "CONNECT field that contains the token: `password` or `username`. Default: `password`."
                         enum:
                         - password
                         - username
                         type: string
                       jwksUrl:
-                        description: Where the issuer publishes its keys.
+                        description: URL of the issuer's JSON Web Key Set (JWKS).
                         maxLength: 2048
                         minLength: 1
                         type: string
                       keysFile:
-                        description: Public keys or certificates in PEM format, or a JWKS document.
+                        description: "Public keys that verify tokens: PEM keys, PEM certificates or a JWKS document."
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -469,25 +469,25 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                       secretFile:
-                        description: The secret for HS256, HS384 and HS512.
+                        description: HMAC secret that verifies HS256, HS384 and HS512 tokens.
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -496,40 +496,40 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                       trustUserName:
-                        description: "The user is whom CONNECT names, as in EMQX: the holder of any token can be any user. Default: false."
+                        description: "Takes the username from CONNECT instead of a token claim, as EMQX does. A client with any valid token can then act as any user. Default: `false`."
                         type: boolean
                       userClaim:
-                        description: "The claim that names the user. Default: `sub`."
+                        description: "Claim that contains the username. Default: `sub`."
                         maxLength: 253
                         minLength: 1
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: jwt needs jwksUrl, keysFile or secretFile
+                    - message: jwt requires jwksUrl, keysFile or secretFile
                       rule: has(self.jwksUrl) || has(self.keysFile) || has(self.secretFile)
                   mosquitto:
-                    description: The files of mosquitto, as they are.
+                    description: Unmodified Mosquitto password and ACL files. Set at least one of them.
                     properties:
                       aclFile:
-                        description: Its `acl_file`.
+                        description: File in the format of Mosquitto's `acl_file`.
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -538,25 +538,25 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                       passwordFile:
-                        description: Its `password_file`.
+                        description: File in the format of Mosquitto's `password_file`.
                         properties:
                           configMapName:
-                            description: Name of the ConfigMap.
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                             type: string
                           key:
-                            description: The key that has the file.
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                             type: string
                           secretName:
-                            description: Name of the Secret.
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -565,19 +565,19 @@ spec:
                         - key
                         type: object
                         x-kubernetes-validations:
-                        - message: exactly one of secretName and configMapName must be given
+                        - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
                     type: object
                     x-kubernetes-validations:
-                    - message: mosquitto needs passwordFile or aclFile
+                    - message: mosquitto requires passwordFile or aclFile
                       rule: has(self.passwordFile) || has(self.aclFile)
                   mqttUsers:
-                    description: "Takes the `MqttUser` resources that name this cluster. Default: true, unless `anonymous` is true."
+                    description: "Enables the `MqttUser` resources that refer to this cluster. Default: `true`, or `false` if `anonymous` is true."
                     type: boolean
                   order:
-                    description: "The sources to try first. Default: `passwordFiles` (with `MqttUser` resources), `mosquitto`, `jwt`, `http`."
+                    description: "Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default: `passwordFiles`, `mosquitto`, `jwt`, `http`."
                     items:
-                      description: A source of users.
+                      description: "An authentication source: `passwordFiles`, `mosquitto`, `jwt` or `http`."
                       enum:
                       - passwordFiles
                       - mosquitto
@@ -587,24 +587,24 @@ spec:
                     maxItems: 4
                     type: array
                   passwordFiles:
-                    description: Files with one `user:hash` on each line.
+                    description: "Password files with one `user:hash` entry per line, at most 16. Default: none."
                     items:
-                      description: A key of a Secret or of a ConfigMap in the cluster's namespace. Changed content is used without a restart.
+                      description: Reference to a key of a Secret or ConfigMap in the cluster's namespace. Brokers reload changed content without a restart.
                       properties:
                         configMapName:
-                          description: Name of the ConfigMap.
+                          description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                         key:
-                          description: The key that has the file.
+                          description: Key of the Secret or ConfigMap that contains the file. Required.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                           type: string
                         secretName:
-                          description: Name of the Secret.
+                          description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -613,37 +613,37 @@ spec:
                       - key
                       type: object
                       x-kubernetes-validations:
-                      - message: exactly one of secretName and configMapName must be given
+                      - message: exactly one of secretName and configMapName must be set
                         rule: has(self.secretName) != has(self.configMapName)
                     maxItems: 16
                     type: array
                 type: object
               embedded:
-                description: Stores messages and state on the volume of a single broker. Give either this or `kafka`.
+                description: Stores messages and state on the persistent volume of a single broker. Set exactly one of `kafka` and `embedded`.
                 properties:
                   durability:
-                    description: "When a message counts as stored, which decides what a power failure can lose. `fsync`: nothing that was acknowledged. `interval`: messages since the last sync. `none`: messages that the operating system had not written to the disk. Default: `fsync`."
+                    description: "When the broker syncs messages to disk. With `fsync`, a power failure loses no acknowledged message. With `interval`, it can lose the messages since the last sync. With `none`, it can lose the messages that the operating system has not written to disk. Default: `fsync`."
                     enum:
                     - fsync
                     - interval
                     - none
                     type: string
                   partitionGroups:
-                    description: "Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less. Cannot change."
+                    description: "Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less."
                     maximum: 64
                     minimum: 1
                     type: integer
                   partitions:
                     default: 32
-                    description: Partitions of the log, 1 to 64. Cannot change.
+                    description: "Number of partitions of the message log, 1 to 64. Cannot change. Default: 32."
                     maximum: 64
                     minimum: 1
                     type: integer
                     x-kubernetes-validations:
-                    - message: "partitions cannot change: queues would be looked for in other partitions"
+                    - message: partitions cannot change because existing session queues would map to different partitions
                       rule: self == oldSelf
                   syncIntervalMs:
-                    description: "Milliseconds between two syncs, 1 to 60,000. Only with `durability: interval`. Default: 100."
+                    description: "Interval between disk syncs in milliseconds, 1 to 60,000. Requires `durability: interval`. Default: 100."
                     maximum: 60000
                     minimum: 1
                     type: integer
@@ -656,33 +656,33 @@ spec:
                   message: partitionGroups cannot change
                   rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
                 - fieldPath: .syncIntervalMs
-                  message: "syncIntervalMs only has a meaning with durability: interval"
+                  message: "syncIntervalMs requires durability: interval"
                   rule: "!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')"
               image:
-                description: "Image of the brokers. Default: the operator's default image at the creation of the cluster. It stays the same when the operator is upgraded, so that no broker restarts. If the key is removed, the cluster returns to the last image that all its brokers ran."
+                description: "Container image of the brokers. An operator upgrade does not change it, so it restarts no broker. If you remove the field, the cluster returns to the last image that all its brokers ran. Default: the operator's default image when the cluster was created."
                 maxLength: 512
                 minLength: 1
                 type: string
               kafka:
-                description: Stores messages and state in Kafka. Give either this or `embedded`.
+                description: Stores messages and state in Kafka. Set exactly one of `kafka` and `embedded`.
                 properties:
                   bootstrapServers:
-                    description: "`host:port,host:port` of Kafka's brokers."
+                    description: Kafka bootstrap servers, as `host:port,host:port`. Required.
                     maxLength: 2048
                     minLength: 3
                     pattern: ^[^,\s]+:[0-9]+(,[^,\s]+:[0-9]+)*$
                     type: string
                   client:
                     additionalProperties:
-                      description: The value of a setting of the Kafka client.
+                      description: Value of a librdkafka property.
                       maxLength: 1024
                       minLength: 0
                       type: string
-                    description: Further settings of the Kafka client, librdkafka, at most 64. Those that would break a promise are refused.
+                    description: "Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected. Default: none."
                     maxProperties: 64
                     type: object
                   compression:
-                    description: "How the records of messages are compressed. Default: `none`."
+                    description: "Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`."
                     enum:
                     - none
                     - gzip
@@ -692,50 +692,50 @@ spec:
                     type: string
                   minInSyncReplicas:
                     default: 2
-                    description: "`min.insync.replicas` of every topic."
+                    description: "`min.insync.replicas` of every Kafka topic. Must not exceed `replicationFactor`. Default: 2."
                     maximum: 100
                     minimum: 1
                     type: integer
                   partitionGroups:
-                    description: "Partition groups, 1 to `partitions`. Each group has one broker as its owner. Default: 16, or `partitions` if that is less. Cannot change."
+                    description: "Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot change. Default: 16, or `partitions` if that is less."
                     maximum: 64
                     minimum: 1
                     type: integer
                   partitions:
                     default: 32
-                    description: Partitions of every topic, 1 to 64. Cannot change.
+                    description: "Number of partitions of each Kafka topic, 1 to 64. Stream topics use `streams[].partitions` instead. Cannot change. Default: 32."
                     maximum: 64
                     minimum: 1
                     type: integer
                     x-kubernetes-validations:
-                    - message: "partitions cannot change: queues would be looked for in other partitions"
+                    - message: partitions cannot change because existing session queues would map to different partitions
                       rule: self == oldSelf
                   rack:
-                    description: "Where the brokers are, as `broker.rack` of Kafka names it: they read from replicas there. `{zone}` stands for the zone of each broker's node, which Kubernetes tells its pods from version 1.35 on."
+                    description: "Rack of the brokers, matching Kafka's `broker.rack`. Brokers fetch from replicas in that rack. The value `{zone}` selects the zone of each broker's node, and needs Kubernetes 1.35 or later. Default: none."
                     maxLength: 249
                     minLength: 1
                     type: string
                   replicationFactor:
                     default: 3
-                    description: Replicas of every topic. With 1 a power failure of a Kafka broker can lose acknowledged messages.
+                    description: "Replication factor of every Kafka topic. With 1, a power failure of a Kafka broker can lose acknowledged messages. Default: 3."
                     maximum: 100
                     minimum: 1
                     type: integer
                   sasl:
-                    description: Proves to Kafka who the brokers and the operator are. Not needed with a client certificate.
+                    description: "SASL authentication of the brokers and the operator to Kafka. It is not needed with a client certificate. Default: none."
                     properties:
                       caSecretName:
-                        description: "With `OAUTHBEARER`: Secret with the certificate of the token server's authority at `ca.crt`. Default: public authorities are trusted."
+                        description: "Name of the Secret with the CA certificate of the token endpoint in the key `ca.crt`. Requires `OAUTHBEARER`. Default: public CAs."
                         maxLength: 253
                         minLength: 1
                         type: string
                       clientId:
-                        description: "With `OAUTHBEARER`: the id of the client."
+                        description: OAuth 2.0 client ID. Required with `OAUTHBEARER`, and not allowed otherwise.
                         maxLength: 253
                         minLength: 1
                         type: string
                       mechanism:
-                        description: "`PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`."
+                        description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required."
                         enum:
                         - PLAIN
                         - SCRAM-SHA-256
@@ -743,23 +743,23 @@ spec:
                         - OAUTHBEARER
                         type: string
                       scope:
-                        description: "With `OAUTHBEARER`: the scope of the tokens. Default: what the server gives."
+                        description: "OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope."
                         maxLength: 1024
                         minLength: 1
                         type: string
                       secretName:
-                        description: Secret with the password at `password`, or with `OAUTHBEARER` the secret of the client at `clientSecret`. With Strimzi it has the name of the `KafkaUser`.
+                        description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
                         maxLength: 253
                         minLength: 1
                         type: string
                       tokenEndpoint:
-                        description: "With `OAUTHBEARER`: the address that gives tokens for client credentials, `https://host/path`."
+                        description: URL of the OAuth 2.0 token endpoint for the client credentials grant, as `https://host/path`. Required with `OAUTHBEARER`, and not allowed otherwise.
                         maxLength: 2048
                         minLength: 1
                         pattern: ^https?://[^/]
                         type: string
                       username:
-                        description: "Name of the user. Default: that of the Secret, as with Strimzi."
+                        description: "SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi."
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -768,52 +768,52 @@ spec:
                     - secretName
                     type: object
                     x-kubernetes-validations:
-                    - message: OAUTHBEARER needs tokenEndpoint and clientId
+                    - message: OAUTHBEARER requires tokenEndpoint and clientId
                       rule: self.mechanism != 'OAUTHBEARER' || (has(self.tokenEndpoint) && has(self.clientId))
-                    - message: "tokenEndpoint, clientId, scope and caSecretName are only for mechanism: OAUTHBEARER"
+                    - message: "tokenEndpoint, clientId, scope and caSecretName require mechanism: OAUTHBEARER"
                       rule: self.mechanism == 'OAUTHBEARER' || !(has(self.tokenEndpoint) || has(self.clientId) || has(self.scope) || has(self.caSecretName))
                     - fieldPath: .username
-                      message: OAUTHBEARER takes clientId instead of username
+                      message: username is not allowed with OAUTHBEARER; use clientId
                       rule: self.mechanism != 'OAUTHBEARER' || !has(self.username)
                   tls:
-                    description: Encrypts the connections to Kafka. `{}` trusts public authorities.
+                    description: "Enables TLS for connections to Kafka. `{}` trusts public CAs. Default: plaintext."
                     properties:
                       caSecretName:
-                        description: "Secret with the certificate of Kafka's authority at `ca.crt`. With Strimzi it is `<kafka>-cluster-ca-cert`. Default: public authorities are trusted."
+                        description: "Name of the Secret with Kafka's CA certificate in the key `ca.crt`. Strimzi names it `<kafka>-cluster-ca-cert`. Default: public CAs."
                         maxLength: 253
                         minLength: 1
                         type: string
                       secretName:
-                        description: Secret with a client certificate at `user.crt` and its key at `user.key`. With Strimzi it has the name of the `KafkaUser`.
+                        description: "Name of the Secret with a client certificate in the key `user.crt` and its private key in `user.key`. Strimzi names it after the `KafkaUser`. Default: no client certificate."
                         maxLength: 253
                         minLength: 1
                         type: string
                     type: object
                   topicManagement:
                     default: Managed
-                    description: Whether the operator creates missing topics and alters weak ones (`Managed`) or only checks all of them (`Observe`).
+                    description: "With `Managed`, the operator creates missing Kafka topics and corrects settings that are weaker than the spec. With `Observe`, it only checks the topics. Default: `Managed`."
                     enum:
                     - Managed
                     - Observe
                     type: string
                   topicPrefix:
-                    description: "Prefix of the topics. Default: `<namespace>.<name>`. Cannot change."
+                    description: "Prefix of the Kafka topic names. Cannot change. Default: `<namespace>.<name>`."
                     maxLength: 200
                     minLength: 1
                     pattern: ^[a-zA-Z0-9._-]+$
                     type: string
                     x-kubernetes-validations:
-                    - message: "topicPrefix cannot change: the messages would stay behind"
+                    - message: topicPrefix cannot change because stored messages are not migrated to new topics
                       rule: self == oldSelf
                 required:
                 - bootstrapServers
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .topicPrefix
-                  message: "topicPrefix cannot change: the messages would stay behind"
+                  message: topicPrefix cannot change because stored messages are not migrated to new topics
                   rule: has(self.topicPrefix) == has(oldSelf.topicPrefix)
                 - fieldPath: .minInSyncReplicas
-                  message: minInSyncReplicas must not exceed replicationFactor, or nothing could be written
+                  message: minInSyncReplicas must not exceed replicationFactor, or Kafka would reject every write
                   rule: self.minInSyncReplicas <= self.replicationFactor
                 - fieldPath: .partitionGroups
                   message: partitionGroups must not exceed partitions
@@ -822,75 +822,75 @@ spec:
                   message: partitionGroups cannot change
                   rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
               limits:
-                description: Limits of each broker.
+                description: Connection, rate and memory limits. They apply to each broker separately.
                 properties:
                   connections:
-                    description: "Maximum number of connections. Default: 1,000,000."
+                    description: "Maximum number of concurrent connections. Default: 1,000,000."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   connectionsPerSecond:
-                    description: "Maximum number of new connections in a second. Default: no limit."
+                    description: "Maximum rate of new connections, in connections per second. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   inFlight:
-                    description: "Maximum number of QoS 1 and 2 messages in flight to a 3.x client. Default: 100."
+                    description: "Maximum number of QoS 1 and QoS 2 messages in flight to one MQTT 3.x client. Default: 100."
                     maximum: 65535
                     minimum: 1
                     type: integer
                   mailboxBytes:
-                    description: "Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB."
+                    description: "Maximum total size of the outgoing messages that a broker buffers for one connection, in bytes. Default: 32 MiB."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   mailboxMessages:
-                    description: "Maximum number of messages in the memory of a broker that wait for one connection. Default: 1,000."
+                    description: "Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: 1,000."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   maximumPacketBytes:
-                    description: "Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with `kafka`."
+                    description: "Maximum size of an MQTT packet from a client, in bytes. A larger packet closes the connection. Default: 16 MiB, or 1 MiB with `kafka`."
                     maximum: 268435455
                     minimum: 128
                     type: integer
                   memoryBytes:
-                    description: "Memory of a broker above which new clients are refused and publishers are slowed. Default: nine tenths of `resources.limits.memory`, if that is set."
+                    description: "Memory usage in bytes above which a broker rejects new clients and throttles publishers. Default: 90% of `resources.limits.memory`, if that is set."
                     maximum: 1099511627776
                     minimum: 1048576
                     type: integer
                   pendingConnections:
-                    description: "Maximum number of connections that have not logged in yet. Default: 20,000."
+                    description: "Maximum number of connections that are not authenticated yet. Default: 20,000."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   publishBytesPerSecond:
-                    description: "Bytes of messages that are read from one client in a second. Default: no limit."
+                    description: "Maximum publish throughput of one client, in bytes per second. The broker applies back-pressure to a faster client. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   publishesPerSecond:
-                    description: "Messages that are read from one client in a second. Default: no limit."
+                    description: "Maximum publish rate of one client, in messages per second. The broker applies back-pressure to a faster client. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   receiveMaximum:
-                    description: "Maximum number of QoS 1 and 2 messages from a client that are not acknowledged yet. Default: 1,000."
+                    description: "Receive Maximum: the maximum number of unacknowledged QoS 1 and QoS 2 publishes from one client. Default: 1,000."
                     maximum: 65535
                     minimum: 1
                     type: integer
                   retainedBytes:
-                    description: "Maximum memory for retained messages, in bytes. Every broker has all of them. Default: 256 MiB."
+                    description: "Maximum memory for retained messages, in bytes. Every broker holds all retained messages of the cluster. Default: 256 MiB."
                     maximum: 1099511627776
                     minimum: 1
                     type: integer
                   subscriptions:
-                    description: "Maximum number of subscriptions of one session. Default: 10,000."
+                    description: "Maximum number of subscriptions per session. Default: 10,000."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   topicLevels:
-                    description: "Maximum number of levels of a topic or filter. Default: 128."
+                    description: "Maximum number of levels in a topic name or topic filter, 1 to 128. Default: 128."
                     maximum: 128
                     minimum: 1
                     type: integer
@@ -902,12 +902,12 @@ spec:
                   protocol: mqtt
                   service:
                     type: ClusterIP
-                description: "Ports for clients, each with its own Service. Default: MQTT on port 1883."
+                description: "Client listeners, 1 to 16. Each has its own port and Service. Default: one MQTT listener on port 1883."
                 items:
-                  description: A port for clients, with a Service `<cluster>-<name>`.
+                  description: A client listener. Its Service is named `<cluster>-<name>`.
                   properties:
                     allowedOrigins:
-                      description: "Web pages that may connect, such as `https://app.example.com`, or `*`. Default: all, unless clients get in by a certificate."
+                      description: "Browser origins that may connect, such as `https://app.example.com`, or `*` for all. Only for `ws`, `wss`, `http` and `https`. Default: all, or the broker's host name if the listener requests client certificates."
                       items:
                         maxLength: 512
                         minLength: 1
@@ -916,34 +916,34 @@ spec:
                       minItems: 1
                       type: array
                     anonymous:
-                      description: Replaces `auth.anonymous` for this listener.
+                      description: "Allows clients to connect to this listener without credentials. Default: the value of `auth.anonymous`."
                       type: boolean
                     name:
-                      description: "Unique name: at most 15 of a-z, 0-9 and '-'. Not `peers` and not `admin`."
+                      description: "Unique name of the listener: at most 15 characters from a-z, 0-9 and '-'. The names `peers` and `admin` are reserved. Required."
                       maxLength: 15
                       minLength: 1
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                       type: string
                       x-kubernetes-validations:
-                      - message: the names peers and admin are taken by the brokers' own ports
+                      - message: the names peers and admin are reserved by the broker; choose another name
                         rule: "!(self in ['peers', 'admin'])"
                     path:
-                      description: "The only path of `ws` and `wss`. Default: any."
+                      description: "URL path at which a `ws` or `wss` listener accepts connections. Default: any path."
                       maxLength: 1024
                       minLength: 1
                       pattern: ^/
                       type: string
                     port:
-                      description: Port of the brokers and of the Service, 1024 or higher. Not 7883 (peers) and not 8080 (admin).
+                      description: Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883 (peers) and 8080 (admin) are reserved. Required.
                       maximum: 65535
                       minimum: 1024
                       type: integer
                       x-kubernetes-validations:
-                      - message: the ports 7883 and 8080 are taken by the brokers' own ports
+                      - message: ports 7883 and 8080 are reserved by the broker; choose another port
                         rule: "!(self in [7883, 8080])"
                     protocol:
                       default: mqtt
-                      description: "`mqtt`, `mqtts`, `ws` or `wss`; `http` or `https` for streams."
+                      description: "Protocol of the listener. `mqtt` is MQTT over TCP, `ws` is MQTT over WebSocket, and `http` is the streams API. `mqtts`, `wss` and `https` add TLS. Default: `mqtt`."
                       enum:
                       - mqtt
                       - mqtts
@@ -953,41 +953,41 @@ spec:
                       - https
                       type: string
                     proxyProtocol:
-                      description: "Each connection begins with a PROXY header, version 1 or 2. Default: false."
+                      description: "Requires a PROXY protocol header, version 1 or 2, at the start of each connection. Default: `false`."
                       type: boolean
                     service:
                       default:
                         type: ClusterIP
-                      description: The Service of this listener. It selects ready brokers only.
+                      description: Settings of the listener's Service. The Service routes only to ready brokers.
                       properties:
                         annotations:
                           additionalProperties:
-                            description: A value of a map.
+                            description: A string value.
                             maxLength: 4096
                             minLength: 0
                             type: string
-                          description: Annotations of the Service, which configure load balancers.
+                          description: "Annotations of the Service, for example to configure a load balancer. Default: none."
                           type: object
                         externalTrafficPolicy:
-                          description: "`Cluster`, or `Local`, with which brokers see the addresses of clients. Default: `Cluster`."
+                          description: "External traffic policy of a `NodePort` or `LoadBalancer` Service: `Cluster` or `Local`. `Local` preserves the client's source IP address. Default: `Cluster`."
                           enum:
                           - Cluster
                           - Local
                           type: string
                         ipFamilyPolicy:
-                          description: "`SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: `SingleStack`."
+                          description: "IP family policy of the Service: `SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: `SingleStack`."
                           enum:
                           - SingleStack
                           - PreferDualStack
                           - RequireDualStack
                           type: string
                         loadBalancerClass:
-                          description: Which implementation makes the load balancer. Kubernetes does not let it change.
+                          description: "Load balancer implementation of a `LoadBalancer` Service. Kubernetes does not allow it to change. Default: the default implementation."
                           maxLength: 253
                           minLength: 1
                           type: string
                         loadBalancerSourceRanges:
-                          description: "Ranges of addresses that the load balancer lets in. Default: all."
+                          description: "Client CIDR ranges that a `LoadBalancer` Service accepts. Default: all."
                           items:
                             maxLength: 64
                             minLength: 1
@@ -996,18 +996,18 @@ spec:
                           minItems: 1
                           type: array
                         nodePort:
-                          description: "Port on every node. Default: Kubernetes chooses one."
+                          description: "Node port of a `NodePort` or `LoadBalancer` Service. Default: allocated by Kubernetes."
                           maximum: 65535
                           minimum: 1
                           type: integer
                         port:
-                          description: "Port of the Service, such as 443. Default: that of the listener."
+                          description: "Port of the Service, such as 443. Default: the listener's `port`."
                           maximum: 65535
                           minimum: 1
                           type: integer
                         type:
                           default: ClusterIP
-                          description: Type of the Service.
+                          description: "Service type: `ClusterIP`, `NodePort` or `LoadBalancer`. Default: `ClusterIP`."
                           enum:
                           - ClusterIP
                           - NodePort
@@ -1015,30 +1015,30 @@ spec:
                           type: string
                       type: object
                       x-kubernetes-validations:
-                      - message: externalTrafficPolicy and nodePort need the type NodePort or LoadBalancer
+                      - message: externalTrafficPolicy and nodePort require the type NodePort or LoadBalancer
                         rule: self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) || has(self.nodePort))
-                      - message: loadBalancerSourceRanges and loadBalancerClass need the type LoadBalancer
+                      - message: loadBalancerSourceRanges and loadBalancerClass require the type LoadBalancer
                         rule: self.type == 'LoadBalancer' || !(has(self.loadBalancerSourceRanges) || has(self.loadBalancerClass))
                     tls:
-                      description: Needed for `mqtts`, `wss` and `https`.
+                      description: TLS settings. Required for `mqtts`, `wss` and `https`, and not allowed otherwise.
                       properties:
                         caFile:
-                          description: The authorities of client certificates. Without it clients are not asked for one.
+                          description: "CA certificates that verify client certificates (mutual TLS). Default: no client certificate is requested."
                           properties:
                             configMapName:
-                              description: Name of the ConfigMap.
+                              description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key that has the file.
+                              description: Key of the Secret or ConfigMap that contains the file. Required.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                               type: string
                             secretName:
-                              description: Name of the Secret.
+                              description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1047,31 +1047,31 @@ spec:
                           - key
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of secretName and configMapName must be given
+                          - message: exactly one of secretName and configMapName must be set
                             rule: has(self.secretName) != has(self.configMapName)
                         clientCertificates:
-                          description: "`required` or `optional`. Default with `caFile`: `required`."
+                          description: "Whether clients must present a certificate: `required` or `optional`. Requires `caFile`. Default: `required`."
                           enum:
                           - required
                           - optional
                           type: string
                         crlFile:
-                          description: Revocation lists of these authorities.
+                          description: "Certificate revocation lists (CRLs) of the CAs in `caFile`. Requires `caFile`. Default: none."
                           properties:
                             configMapName:
-                              description: Name of the ConfigMap.
+                              description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key that has the file.
+                              description: Key of the Secret or ConfigMap that contains the file. Required.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                               type: string
                             secretName:
-                              description: Name of the Secret.
+                              description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1080,16 +1080,16 @@ spec:
                           - key
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of secretName and configMapName must be given
+                          - message: exactly one of secretName and configMapName must be set
                             rule: has(self.secretName) != has(self.configMapName)
                         secretName:
-                          description: Secret with `tls.crt` and `tls.key`, as cert-manager writes it. A renewal is used without a restart.
+                          description: Name of the Secret with the server certificate in `tls.crt` and its private key in `tls.key`, for example from cert-manager. Certificate rotation needs no restart. Required.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                         userName:
-                          description: "The part of a client's certificate that is its user name, `commonName` or `subject`; it then needs no password. Default: none."
+                          description: "Part of the client certificate to use as the username: `commonName` or `subject`. A client with a certificate then needs no password. Requires `caFile`. Default: none."
                           enum:
                           - commonName
                           - subject
@@ -1098,10 +1098,10 @@ spec:
                       - secretName
                       type: object
                       x-kubernetes-validations:
-                      - message: crlFile, clientCertificates and userName need caFile
+                      - message: crlFile, clientCertificates and userName require caFile
                         rule: has(self.caFile) || !(has(self.crlFile) || has(self.clientCertificates) || has(self.userName))
                     trustedProxies:
-                      description: "Addresses or ranges that may send a PROXY header (default: all) and `X-Forwarded-For` (default: none)."
+                      description: "IP addresses or CIDR ranges of the proxies that may send a PROXY protocol header or `X-Forwarded-For`. Default: all for the PROXY header, none for `X-Forwarded-For`."
                       items:
                         maxLength: 64
                         minLength: 1
@@ -1114,11 +1114,11 @@ spec:
                   - port
                   type: object
                   x-kubernetes-validations:
-                  - message: https, mqtts and wss need tls, and no other protocol takes it
+                  - message: tls is required for mqtts, wss and https, and is not allowed for other protocols
                     rule: has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])
-                  - message: path is only for ws and wss
+                  - message: path requires the protocol ws or wss
                     rule: self.protocol in ['ws', 'wss'] || !has(self.path)
-                  - message: allowedOrigins is only for ws, wss, http and https
+                  - message: allowedOrigins requires the protocol ws, wss, http or https
                     rule: self.protocol in ['ws', 'wss', 'http', 'https'] || !has(self.allowedOrigins)
                 maxItems: 16
                 minItems: 1
@@ -1130,86 +1130,86 @@ spec:
                 - message: two listeners have the same port
                   rule: self.all(one, self.exists_one(other, other.port == one.port))
               membership:
-                description: Lease timings.
+                description: Lease timeouts, which determine how soon failover starts. Set all three durations or none.
                 properties:
                   leaseDurationSecs:
-                    description: Seconds without a renewal after which other brokers take over.
+                    description: "Time in seconds without a lease renewal after which a broker's partition groups fail over to other brokers. Must be at least `stopAfterSecs` + 3. Default: 30."
                     maximum: 300
                     minimum: 6
                     type: integer
                   renewIntervalSecs:
-                    description: Seconds between renewals.
+                    description: "Interval between lease renewals in seconds. Default: 2, or 5 with 17 or more brokers."
                     maximum: 60
                     minimum: 1
                     type: integer
                   stopAfterSecs:
-                    description: Seconds after its last successful renewal at which a broker stops serving clients.
+                    description: "Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits. Must be more than twice `renewIntervalSecs`. Default: 25."
                     maximum: 240
                     minimum: 3
                     type: integer
                   strictIdentity:
-                    description: "A new pod of the same name does not prove that the process of the former pod has ended. Set this if pods may be force-deleted while their nodes are unreachable. Default: false."
+                    description: "If true, a replacement pod with the same name does not count as proof that the previous broker process has exited. Set it if pods may be force-deleted while their node is unreachable. Default: `false`."
                     type: boolean
                 type: object
                 x-kubernetes-validations:
-                - message: renewIntervalSecs, stopAfterSecs and leaseDurationSecs come together
+                - message: renewIntervalSecs, stopAfterSecs and leaseDurationSecs must be set together
                   rule: has(self.leaseDurationSecs) == has(self.renewIntervalSecs) && has(self.renewIntervalSecs) == has(self.stopAfterSecs)
                 - message: stopAfterSecs must exceed twice renewIntervalSecs, and leaseDurationSecs must exceed stopAfterSecs by 3 or more
                   rule: "!has(self.leaseDurationSecs) || !has(self.renewIntervalSecs) || !has(self.stopAfterSecs) || (self.stopAfterSecs > 2 * self.renewIntervalSecs && self.leaseDurationSecs >= self.stopAfterSecs + 3)"
               mqtt:
-                description: Behaviour that MQTT leaves to the broker.
+                description: Protocol options that the MQTT specification leaves to the server.
                 properties:
                   checkPayloadFormat:
-                    description: "Refuses messages whose Payload Format Indicator says UTF-8 and whose payload is not. Default: false."
+                    description: "Rejects a message whose Payload Format Indicator declares UTF-8 if its payload is not valid UTF-8. Default: `false`."
                     type: boolean
                   maximumKeepAliveSecs:
-                    description: "Maximum keep alive in seconds. A 5.0 client that asks for more, or for none, gets this value as Server Keep Alive. Default: no limit."
+                    description: "Maximum Keep Alive in seconds. An MQTT 5 client that requests more, or no Keep Alive, receives this value as Server Keep Alive. Default: no limit."
                     maximum: 65535
                     minimum: 1
                     type: integer
                   responseInformation:
-                    description: "Response Information for 5.0 clients that ask for it. `{clientId}` stands for the client id. Default: none."
+                    description: "Response Information for MQTT 5 clients that request it, at most 1,024 bytes. `{clientId}` is replaced with the client ID. Default: none."
                     maxLength: 1024
                     minLength: 1
                     type: string
                   sysIntervalSecs:
-                    description: "Interval in seconds at which each broker publishes `$SYS/broker/...`. 0: never. Default: 10."
+                    description: "Interval in seconds at which each broker publishes the `$SYS/broker/...` topics. 0 disables them. Default: 10."
                     maximum: 86400
                     minimum: 0
                     type: integer
                 type: object
               paused:
-                description: Stops all changes by the operator. It still reports the status.
+                description: "Pauses reconciliation. The operator still updates the status, but changes nothing else. Default: `false`."
                 type: boolean
               pod:
-                description: Scheduling, pull secrets, metadata, environment and volumes of the broker pods. A change restarts the brokers one by one.
+                description: Scheduling, pull secrets, metadata, environment variables and volumes of the broker pods. A change causes a rolling restart.
                 properties:
                   affinity:
-                    description: "Affinity, as in a Pod. Default: brokers prefer different zones. A `podAntiAffinity` replaces that default."
+                    description: "Affinity, as in a Pod spec. A `podAntiAffinity` replaces the default. Default: preferred anti-affinity across zones."
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
-                      description: A value of a map.
+                      description: A string value.
                       maxLength: 4096
                       minLength: 0
                       type: string
-                    description: Additional annotations of the pods.
+                    description: "Additional annotations of the pods. Default: none."
                     type: object
                   env:
-                    description: Additional environment variables of the broker container, as in a Pod.
+                    description: "Additional environment variables of the broker container, as in a Pod spec. Default: none."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 128
                     type: array
                   imagePullSecrets:
-                    description: Secrets in the cluster's namespace with credentials for the registry of the broker image.
+                    description: "Pull secrets for the broker image. They must be in the cluster's namespace. Default: none."
                     items:
                       description: A Secret with registry credentials.
                       properties:
                         name:
-                          description: Name of the Secret.
+                          description: Name of the pull secret. Required.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1221,50 +1221,50 @@ spec:
                     type: array
                   labels:
                     additionalProperties:
-                      description: A value of a map.
+                      description: A string value.
                       maxLength: 4096
                       minLength: 0
                       type: string
-                    description: Additional labels of the pods.
+                    description: "Additional labels of the pods. Default: none."
                     type: object
                   nodeSelector:
                     additionalProperties:
-                      description: A value of a map.
+                      description: A string value.
                       maxLength: 4096
                       minLength: 0
                       type: string
-                    description: Labels that a node must have to run a broker.
+                    description: "Labels that a node must have to run a broker. Default: none."
                     type: object
                   priorityClassName:
-                    description: Name of a PriorityClass. The `system-` classes are rejected.
+                    description: "Name of the PriorityClass of the pods. Names that start with `system-` are rejected. Default: none."
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   serviceAccountAnnotations:
                     additionalProperties:
-                      description: A value of a map.
+                      description: A string value.
                       maxLength: 4096
                       minLength: 0
                       type: string
-                    description: Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker.
+                    description: "Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker. Default: none."
                     type: object
                   tolerations:
-                    description: Tolerations, as in a Pod.
+                    description: "Tolerations, as in a Pod spec. Each needs a `key`. Tolerations of control-plane taints are rejected. Default: none."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
                   volumeMounts:
-                    description: Mounts of `pod.volumes` in the broker container, as in a Pod.
+                    description: "Mounts of `pod.volumes` in the broker container, as in a Pod spec. Default: none."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
                   volumes:
-                    description: Additional volumes, as in a Pod. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are allowed. The operator's chart can allow more with `extraVolumeTypes`.
+                    description: "Additional volumes, as in a Pod spec. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are allowed. The value `extraVolumeTypes` of the operator's chart allows more. Default: none."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1273,13 +1273,13 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: Number of brokers, 1 to 64.
+                description: "Number of brokers, 1 to 64. Must be 1 with `embedded`. Default: 3."
                 format: int32
                 maximum: 64
                 minimum: 1
                 type: integer
               resources:
-                description: "CPU and memory of each broker. Default: requests of 100m and 256Mi, and no limits. `{}` requests nothing."
+                description: "CPU and memory requests and limits of the broker container. `{}` sets neither. Default: requests of 100m CPU and 256Mi memory, no limits."
                 properties:
                   claims:
                     description: "Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.\n\nThis field depends on the DynamicResourceAllocation feature gate.\n\nThis field is immutable. It can only be set for containers."
@@ -1310,49 +1310,49 @@ spec:
                     type: object
                 type: object
               sessions:
-                description: Persistent sessions.
+                description: Expiry, queue limits and redelivery of persistent sessions.
                 properties:
                   maxDeliveries:
-                    description: "Deliveries of a message that the client does not acknowledge, before it is dropped. Default: no limit."
+                    description: "Maximum number of delivery attempts for an unacknowledged message. The message is then dropped, or becomes a dead letter with `queue.policy: deadLetter`. Default: no limit."
                     maximum: 65535
                     minimum: 1
                     type: integer
                   maxExpirySecs:
-                    description: "Maximum session expiry interval in seconds. MQTT 3.1.1 sessions always get this one. Default: 7 days."
+                    description: "Maximum Session Expiry Interval in seconds. Persistent MQTT 3.x sessions always use this value. Default: 604,800 (7 days)."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   parkAfterSecs:
-                    description: "Seconds after which a message that a connected client does not acknowledge is copied to the session's state, so that the log can be trimmed. Default: 3,600."
+                    description: "Time in seconds that a connected client may leave a message unacknowledged before the message is parked. A parked message is copied to the session state, so that the message log can be trimmed. Default: 3,600."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   queue:
-                    description: The queue of messages for each session.
+                    description: Limits of the message queue of each persistent session.
                     properties:
                       ageSecs:
-                        description: "Maximum age of a message in the queue, in seconds since it was published. Default: no limit."
+                        description: "Maximum age of a queued message, in seconds since it was published. Default: no limit."
                         maximum: 4294967295
                         minimum: 1
                         type: integer
                       bytes:
-                        description: "Maximum size of all messages in the queue, in bytes. Default: 256 MiB."
+                        description: "Maximum total size of the messages in the queue, in bytes. Default: 256 MiB."
                         maximum: 1099511627776
                         minimum: 1
                         type: integer
                       deadLetterTopic:
-                        description: "Topic to which `policy: deadLetter` moves messages. `{clientId}` stands for the client id. Default: `$dead/{clientId}`."
+                        description: "Topic to which `policy: deadLetter` publishes messages. `{clientId}` is replaced with the client ID. Default: `$dead/{clientId}`."
                         maxLength: 1024
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: "deadLetterTopic must be a topic name, without + and #, and not $SYS or below"
+                        - message: deadLetterTopic must be a topic name without wildcards or NUL, and must not be in $SYS
                           rule: "!self.matches('[+#\\\\x00]') && self != '$SYS' && !self.startsWith('$SYS/')"
-                        - message: "nobody could receive deadLetterTopic: $share/ and $queue/ begin shared subscriptions"
+                        - message: deadLetterTopic must not start with $share/ or $queue/, which are the prefixes of shared subscriptions
                           rule: "!self.startsWith('$share/') && !self.startsWith('$queue/')"
-                        - message: deadLetterTopic must have no word in braces but {clientId}
+                        - message: deadLetterTopic supports only the placeholder {clientId}
                           rule: "!self.replace('{clientId}', '').matches('[{][a-zA-Z0-9_.-]*[}]')"
-                        - message: deadLetterTopic must have at most 1024 bytes
+                        - message: deadLetterTopic must not exceed 1024 bytes
                           rule: bytes(self).size() <= 1024
                       messages:
                         description: "Maximum number of messages in the queue. Default: 100,000."
@@ -1360,7 +1360,7 @@ spec:
                         minimum: 1
                         type: integer
                       policy:
-                        description: "Which message leaves a full queue. `dropOldest`: the oldest one is dropped. `dropNewest`: the new one is dropped. `deadLetter`: the oldest one is published to `deadLetterTopic`. Default: `dropOldest`."
+                        description: "Overflow policy of a full queue. `dropOldest` drops the oldest message. `dropNewest` drops the new message. `deadLetter` moves the oldest message to `deadLetterTopic`. Default: `dropOldest`."
                         enum:
                         - dropOldest
                         - dropNewest
@@ -1368,34 +1368,34 @@ spec:
                         type: string
                     type: object
                   replayPerSession:
-                    description: "Maximum rate, in messages per second, at which a session receives its backlog. Default: no limit."
+                    description: "Maximum rate at which one session receives its backlog, in messages per second. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   replayTotal:
-                    description: "Maximum rate, in messages per second, at which all sessions of a broker together receive their backlogs. Default: no limit."
+                    description: "Maximum combined rate at which the sessions of one broker receive their backlogs, in messages per second. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                 type: object
               sharedSubscriptions:
-                description: How shared subscriptions distribute messages to their members.
+                description: Load balancing strategies of shared subscriptions.
                 properties:
                   groups:
-                    description: Strategies of single groups, at most 64. The first entry that matches a group applies.
+                    description: "Strategy overrides by ShareName, at most 64. The first matching entry applies. Default: none."
                     items:
-                      description: The strategy of groups whose ShareName matches.
+                      description: The strategy of the shared subscriptions whose ShareName matches `name`.
                       properties:
                         name:
-                          description: ShareName. `*` stands for any number of characters. It is an error if an earlier entry matches all groups of this one.
+                          description: ShareName to match. `*` matches any number of characters. The entry is rejected if an earlier entry already matches all its names. Required.
                           maxLength: 256
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: "a ShareName has no /, + or #"
+                          - message: "a ShareName must not contain /, +, # or NUL"
                             rule: "!self.matches('[/+#\\\\x00]')"
                         strategy:
-                          description: How messages are distributed in these groups.
+                          description: Strategy of the matching shared subscriptions, with the same values as `sharedSubscriptions.strategy`. Required.
                           enum:
                           - random
                           - roundRobin
@@ -1411,10 +1411,10 @@ spec:
                     maxItems: 64
                     type: array
                     x-kubernetes-validations:
-                    - message: two groups of sharedSubscriptions have the same name
+                    - message: two entries of sharedSubscriptions.groups have the same name
                       rule: self.all(one, self.exists_one(other, other.name == one.name))
                   strategy:
-                    description: "Which member gets a message: `random`, `roundRobin`, `sticky`, `leastInFlight`, `hashPublisher` or `hashTopic`. Default: `roundRobin`."
+                    description: "Strategy that selects the subscriber for each message: `random`, `roundRobin`, `sticky`, `leastInFlight`, `hashPublisher` or `hashTopic`. Default: `roundRobin`."
                     enum:
                     - random
                     - roundRobin
@@ -1425,45 +1425,45 @@ spec:
                     type: string
                 type: object
               storage:
-                description: "The volume of each broker: a volume claim with `embedded`, an emptyDir with `kafka`."
+                description: Data volume of each broker. With `embedded` it is a PersistentVolumeClaim and cannot change. With `kafka` it is an emptyDir.
                 properties:
                   size:
-                    description: "Size, for example `8Gi`. Default: 8Gi with `embedded`, 1Gi with `kafka`."
+                    description: "Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, `1Gi` with `kafka`."
                     maxLength: 32
                     minLength: 1
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     type: string
                   storageClassName:
-                    description: "Storage class of the volume claim. Default: the default class of the Kubernetes cluster."
+                    description: "StorageClass of the PersistentVolumeClaim. Requires `embedded`. Default: the default StorageClass."
                     maxLength: 253
                     minLength: 1
                     type: string
                 type: object
               streams:
-                description: Queues that keep the messages of topic filters. A stream that is taken out is deleted with all its messages.
+                description: "Streams, at most 256. A stream stores all messages that match its topic filters. Removing a stream from the list deletes all its messages. Default: none."
                 items:
-                  description: A queue that keeps the messages of topic filters.
+                  description: A stream, which stores all messages that match its topic filters.
                   properties:
                     archive:
-                      description: Where old messages go. Without it they stay in the log. Cannot be taken away.
+                      description: "Object store or directory to which old messages move. It cannot be removed once it is set. Default: none, so messages stay in the message log."
                       properties:
                         credentialsFile:
-                          description: A file with lines such as `AWS_ACCESS_KEY_ID=…`, or with the JSON of a Google service account.
+                          description: "Credentials for the object store: lines such as `AWS_ACCESS_KEY_ID=…`, or the JSON key of a Google service account. Default: environment variables, or the identity of the pod or node."
                           properties:
                             configMapName:
-                              description: Name of the ConfigMap.
+                              description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key that has the file.
+                              description: Key of the Secret or ConfigMap that contains the file. Required.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
                               type: string
                             secretName:
-                              description: Name of the Secret.
+                              description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1472,20 +1472,20 @@ spec:
                           - key
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of secretName and configMapName must be given
+                          - message: exactly one of secretName and configMapName must be set
                             rule: has(self.secretName) != has(self.configMapName)
                         endpoint:
-                          description: The address of a store that is not the provider's own.
+                          description: "URL of a compatible object store, such as `https://s3.example:9000`. Default: the cloud provider's endpoint."
                           maxLength: 512
                           minLength: 1
                           type: string
                         region:
-                          description: The region of an S3 bucket.
+                          description: "Region of the S3 bucket. Default: `AWS_REGION` if it is set, otherwise `us-east-1`."
                           maxLength: 255
                           minLength: 1
                           type: string
                         url:
-                          description: "`s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/FOLDER`. With `embedded` also `file:///var/lib/tidemill/archive`, on the broker's volume."
+                          description: "Location of the archive: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/DIRECTORY`. With `embedded`, `file:///var/lib/tidemill/archive` selects the broker's volume. Required."
                           maxLength: 512
                           minLength: 1
                           pattern: ^(s3|gs|az|hdfs|file)://
@@ -1494,16 +1494,16 @@ spec:
                       - url
                       type: object
                     consumerExpiry:
-                      description: "A consumer is forgotten this long after its last call. Default: `7d`."
+                      description: "Time after its last request at which a consumer expires, as a duration such as `36h`. Default: `7d`."
                       maxLength: 32
                       minLength: 2
                       pattern: ^([0-9]+(ms|s|m|h|d))+$
                       type: string
                     deliveries:
-                      description: "How often a consumer is offered a message that names no guarantee: 1 to 65535, or `untilAcked`. Default: `untilAcked`."
+                      description: "Maximum number of deliveries of a message to each consumer: 1 to 65535, or `untilAcked`. A message can override it with its own `deliveries`. Default: `untilAcked`."
                       x-kubernetes-int-or-string: true
                     filters:
-                      description: Topic filters that it captures. Whoever may read `$stream/NAME` may read all of that.
+                      description: Topic filters of the messages to store, 1 to 64. A client with permission to read `$stream/NAME` can read all these messages. Required.
                       items:
                         maxLength: 256
                         minLength: 1
@@ -1512,63 +1512,63 @@ spec:
                       minItems: 1
                       type: array
                     hotBytes:
-                      description: "With more than this in the log, the oldest messages move to the archive whatever their age. Default: 10 GiB."
+                      description: "Maximum size of the stream's message log in bytes. Above it, the oldest messages move to the archive regardless of their age. Default: 10 GiB."
                       maximum: 9007199254740991
                       minimum: 1048576
                       type: integer
                     hotFor:
-                      description: "Older messages move to the archive. Default: `1d`."
+                      description: "Age at which messages move from the message log to the archive, as a duration such as `36h`. Default: `1d`."
                       maxLength: 32
                       minLength: 2
                       pattern: ^([0-9]+(ms|s|m|h|d))+$
                       type: string
                     key:
                       default: topic
-                      description: "Messages with the same key keep their order: `topic`, `clientId`, `none`, or a level of the topic such as `level:2`. Cannot change."
+                      description: "Ordering key. Messages with the same key are delivered in order. The key is `topic`, `clientId`, `none`, or one topic level such as `level:2`. Cannot change. Default: `topic`."
                       maxLength: 9
                       minLength: 4
                       pattern: ^(topic|clientId|none|level:[1-9][0-9]*)$
                       type: string
                     maxAttempts:
-                      description: "Deliveries after which a message of `untilAcked` is a dead letter. Default: 20."
+                      description: "Number of delivery attempts after which an `untilAcked` message becomes a dead letter. Default: 20."
                       maximum: 65535
                       minimum: 1
                       type: integer
                     name:
-                      description: "Unique name: at most 63 of a-z, 0-9 and '-'."
+                      description: "Unique name of the stream: at most 63 characters from a-z, 0-9 and '-'. Required."
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     partitions:
                       default: 1
-                      description: At most as many as the cluster has. Cannot change.
+                      description: "Number of partitions of the stream. Must not exceed the number of partitions of the cluster. Cannot change. Default: 1."
                       maximum: 64
                       minimum: 1
                       type: integer
                     purgeEvery:
-                      description: "How often old messages are archived that do not fill a segment. Default: `6h`."
+                      description: "Interval at which old messages are archived even if they do not fill an archive segment, as a duration such as `30m`. Default: `6h`."
                       maxLength: 32
                       minLength: 2
                       pattern: ^([0-9]+(ms|s|m|h|d))+$
                       type: string
                     retention:
-                      description: What is kept, in log and archive together.
+                      description: Retention limits for the message log and the archive together. When either limit is exceeded, the oldest messages are deleted.
                       properties:
                         bytes:
-                          description: "Beyond this size the oldest messages are deleted. Default: `hotBytes`; with an archive no limit."
+                          description: "Maximum size of the stream in bytes. Default: the value of `hotBytes`, or no limit with an archive."
                           maximum: 9007199254740991
                           minimum: 1048576
                           type: integer
                         time:
-                          description: "Older messages are deleted. Default: `7d`; with an archive no limit."
+                          description: "Maximum age of a message, as a duration such as `30d`. Default: `7d`, or no limit with an archive."
                           maxLength: 32
                           minLength: 2
                           pattern: ^([0-9]+(ms|s|m|h|d))+$
                           type: string
                       type: object
                     visibilityTimeout:
-                      description: "How long a consumer has a message, at most `12h`. Default: `30s`."
+                      description: "Time that a consumer has to acknowledge a message before it can be redelivered, as a duration of at most `12h`. Default: `30s`."
                       maxLength: 32
                       minLength: 2
                       pattern: ^([0-9]+(ms|s|m|h|d))+$
@@ -1582,7 +1582,7 @@ spec:
                     rule: self.partitions == oldSelf.partitions
                   - message: key of a stream cannot change
                     rule: self.key == oldSelf.key
-                  - message: archive cannot be taken away, because it has messages
+                  - message: archive cannot be removed from an existing stream because it may contain messages
                     rule: has(self.archive) || !has(oldSelf.archive)
                 maxItems: 256
                 type: array
@@ -1590,35 +1590,35 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               threads:
-                description: "Threads of each broker that serve connections. Default: 1 with up to two cores, otherwise one less than there are cores."
+                description: "Number of threads that serve connections in each broker, 1 to 1,024. Default: the number of cores minus 1, and at least 1."
                 maximum: 1024
                 minimum: 1
                 type: integer
             type: object
             x-kubernetes-validations:
-            - message: "a listener has the port of the admin API: choose another admin.tls.port"
+            - message: a listener uses the port of the admin API; choose another admin.tls.port
               rule: "!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)"
-            - message: "exactly one of kafka and embedded must be given: it is where messages are kept"
+            - message: exactly one of kafka and embedded must be set to select the message store
               rule: has(self.kafka) != has(self.embedded)
-            - message: "a cluster cannot switch between kafka and embedded: its messages would stay behind"
+            - message: a cluster cannot switch between kafka and embedded because stored messages are not migrated; create a new MqttCluster
               rule: has(self.kafka) == has(oldSelf.kafka)
-            - message: a stream has at most as many partitions as the cluster
+            - message: a stream must not have more partitions than the cluster
               rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
-            - message: "a folder of a pod does not last: file:// is only for embedded, as file:///var/lib/tidemill/archive"
+            - message: a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent
               rule: "!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))"
-            - message: "embedded keeps everything in one broker: replicas must be 1"
+            - message: replicas must be 1 with embedded; use kafka to run more brokers
               rule: "!has(self.embedded) || self.replicas == 1"
             - fieldPath: .storage.storageClassName
-              message: "storageClassName is only for embedded: with kafka the volume is an emptyDir"
+              message: storageClassName requires embedded; with kafka the volume is an emptyDir
               rule: has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)
             - fieldPath: .storage
-              message: "storage of an embedded cluster cannot change yet: its volume claim is immutable"
+              message: storage of an embedded cluster cannot change because the volume claim template is immutable
               rule: "!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))"
           status:
             description: Observed state of a cluster.
             properties:
               conditions:
-                description: Conditions.
+                description: Conditions of the cluster. `Ready` summarizes them.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1654,15 +1654,15 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               defaultUserSecretName:
-                description: Secret with `username` and `password` of the generated user. Only for a spec without `auth`.
+                description: Name of the Secret with the `username` and `password` of the generated user. Present only if the spec omits `auth`.
                 type: string
               endpoints:
-                description: Addresses for clients.
+                description: Client addresses of each listener.
                 items:
                   description: Addresses of one listener.
                   properties:
                     loadBalancer:
-                      description: Addresses given by the load balancer.
+                      description: IP addresses or host names of the load balancer.
                       items:
                         type: string
                       type: array
@@ -1670,7 +1670,7 @@ spec:
                       description: Name of the listener.
                       type: string
                     nodePort:
-                      description: Port on every node, for the Service types NodePort and LoadBalancer.
+                      description: Node port of a `NodePort` or `LoadBalancer` Service.
                       format: int32
                       type: integer
                     url:
@@ -1685,23 +1685,23 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               members:
-                description: The brokers, according to their leases.
+                description: State of each broker, read from its Lease. Absent with `embedded`.
                 items:
-                  description: One broker, according to its lease.
+                  description: State of one broker, read from its Lease.
                   properties:
                     epoch:
-                      description: "Member epoch: grows with every start of the broker. 0 before the first."
+                      description: Member epoch. It increases each time the broker starts, and is 0 before the first start.
                       format: int32
                       type: integer
                     name:
-                      description: "Member id: the pod's name."
+                      description: Member ID, which is the name of the pod.
                       type: string
                     partitionGroups:
-                      description: Number of partition groups it owns.
+                      description: Number of partition groups that the broker owns.
                       format: int32
                       type: integer
                     state:
-                      description: "`Joining`, `Serving`, `Draining` or `Leaving`; `Absent` when nobody holds the lease."
+                      description: "State of the broker: `Joining`, `Serving`, `Draining` or `Leaving`. It is `Absent` if the Lease has no holder."
                       type: string
                   required:
                   - epoch
@@ -1714,22 +1714,22 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: Generation of the spec that this status belongs to.
+                description: Generation of the spec that this status describes.
                 format: int64
                 type: integer
               partitionGroups:
-                description: Ownership of the partition groups. Absent without leases.
+                description: Ownership of the partition groups. Absent with `embedded`.
                 properties:
                   owned:
-                    description: Groups with an owner.
+                    description: Number of partition groups whose owner holds its member Lease.
                     format: int32
                     type: integer
                   total:
-                    description: All groups of the cluster.
+                    description: Number of partition groups in the cluster.
                     format: int32
                     type: integer
                   unowned:
-                    description: Groups without an owner.
+                    description: Number of partition groups without such an owner.
                     format: int32
                     type: integer
                 required:
@@ -1739,27 +1739,27 @@ spec:
                 type: object
               readyReplicas:
                 default: 0
-                description: Broker pods that are ready.
+                description: Number of ready broker pods.
                 format: int32
                 type: integer
               replicas:
                 default: 0
-                description: Broker pods that exist.
+                description: Number of broker pods.
                 format: int32
                 type: integer
               selector:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string
               storageFormat:
-                description: The storage format, according to the member leases. Absent without leases, and until a broker has joined.
+                description: Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
                 properties:
                   active:
-                    description: "The format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 does not start."
+                    description: "Storage format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 cannot start."
                     maximum: 65535
                     minimum: 0
                     type: integer
                   waitingFor:
-                    description: "What the switch to the next format waits for: older brokers by name, or `allowRollback`."
+                    description: "Reasons why the next format is not active yet: the names of older brokers, or `allowRollback`."
                     items:
                       type: string
                     type: array
@@ -1767,21 +1767,21 @@ spec:
                 - active
                 type: object
               streams:
-                description: The streams of the spec.
+                description: State of each stream in the spec.
                 items:
-                  description: A stream of the spec.
+                  description: State of one stream.
                   properties:
                     message:
-                      description: Why it is not ready.
+                      description: Reason why the stream is not ready.
                       type: string
                     name:
-                      description: Its name.
+                      description: Name of the stream.
                       type: string
                     ready:
-                      description: "Whether every broker captures it as specified. Absent if that is unknown: an embedded broker has no lease to say so."
+                      description: Whether every broker captures the stream as specified. Absent if that is unknown, because an embedded broker has no Lease in which to report it.
                       type: boolean
                     topic:
-                      description: Its topic in Kafka.
+                      description: Name of the stream's Kafka topic.
                       type: string
                   required:
                   - name
@@ -1791,15 +1791,15 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               topics:
-                description: The Kafka topics of the cluster, from when all of them existed. If one disappears, or another one takes its name, that is an alarm, and the operator creates no new one.
+                description: The cluster's Kafka topics, recorded once all of them exist. If a recorded topic is deleted or recreated, `TopicsReady` becomes false. The operator does not recreate a recorded topic.
                 items:
                   description: A Kafka topic of the cluster.
                   properties:
                     id:
-                      description: Id that Kafka gave it. A topic that is deleted and made again has another one.
+                      description: Kafka topic ID. A recreated topic has a different ID.
                       type: string
                     name:
-                      description: Full name.
+                      description: Name of the topic, including the prefix.
                       type: string
                   required:
                   - name
@@ -1810,7 +1810,7 @@ spec:
                 x-kubernetes-list-type: map
               updatedReplicas:
                 default: 0
-                description: Broker pods that run the newest pod template.
+                description: Number of broker pods that run the current pod template.
                 format: int32
                 type: integer
             type: object
@@ -1819,7 +1819,7 @@ spec:
         title: MqttCluster
         type: object
         x-kubernetes-validations:
-        - message: "the name becomes part of pod and Service names: at most 40 of a-z, 0-9 and '-', starting with a letter"
+        - message: "metadata.name is used in pod and Service names: use at most 40 characters from a-z, 0-9 and '-', start with a letter, and do not end with '-'"
           rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
     served: true
     storage: true

@@ -34,30 +34,30 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A user of an MqttCluster, with credentials and rights.
+        description: A user of an MqttCluster, with credentials and permissions.
         properties:
           spec:
-            description: A user of an `MqttCluster`.
+            description: Credentials and permissions of a user of an `MqttCluster`.
             properties:
               cluster:
-                description: Name of the `MqttCluster` in the same namespace. Cannot change.
+                description: Name of the `MqttCluster`, which must be in the same namespace. Required. Cannot change.
                 maxLength: 40
                 minLength: 1
                 type: string
               external:
                 default: false
-                description: The user logs in by a certificate, a token or another source of the cluster, and only gets its rules here.
+                description: "If true, this resource supplies only ACL rules and no password. The user authenticates with a client certificate, a token or another authentication source of the cluster. Default: `false`."
                 type: boolean
               passwordFrom:
-                description: "Takes the password from a Secret. Default: one is generated into the Secret `<name>-mqtt`."
+                description: "Reads the password from an existing Secret. Not allowed with `external`. Default: a generated password in the Secret `<name>-mqtt`."
                 properties:
                   key:
-                    description: "The key with the password, which is taken byte by byte. Default: `password`."
+                    description: "Key of the Secret that contains the password. The value is used unchanged, including any trailing newline. Default: `password`."
                     maxLength: 253
                     minLength: 1
                     type: string
                   secretName:
-                    description: Name of the Secret.
+                    description: Name of the Secret, which must be in the same namespace. Required.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -66,12 +66,12 @@ spec:
                 - secretName
                 type: object
               rules:
-                description: "Tried after the cluster's `acl`; what none of them allows is refused. Default: the cluster alone decides."
+                description: "ACL rules of this user, at most 64. They are evaluated after the cluster's `acl.rules` and `acl.files`. The first matching rule applies. If no rule matches, the action is denied. Default: only the cluster's ACL applies."
                 items:
-                  description: Has either `allow` or `deny`. It applies if all its conditions hold; a list holds if one of its entries does.
+                  description: An ACL rule. It matches if all its conditions match. A list matches if any entry does.
                   properties:
                     addresses:
-                      description: "Where the client connects from: addresses, or ranges such as `10.0.0.0/8`."
+                      description: "Client IP addresses or CIDR ranges that the rule matches, such as `10.0.0.0/8`. Default: all."
                       items:
                         maxLength: 64
                         minLength: 1
@@ -80,9 +80,9 @@ spec:
                       minItems: 1
                       type: array
                     allow:
-                      description: "What it allows: `publish`, `subscribe`, `receive` or `all`."
+                      description: "Actions to allow: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of `allow` and `deny`."
                       items:
-                        description: What a client does.
+                        description: "A client action: `publish`, `subscribe`, `receive` or `all`."
                         enum:
                         - publish
                         - subscribe
@@ -93,7 +93,7 @@ spec:
                       minItems: 1
                       type: array
                     clientIds:
-                      description: Client ids.
+                      description: "Client IDs that the rule matches. Default: all."
                       items:
                         maxLength: 256
                         minLength: 1
@@ -102,9 +102,9 @@ spec:
                       minItems: 1
                       type: array
                     deny:
-                      description: What it refuses. Give either this or `allow`.
+                      description: "Actions to deny: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of `allow` and `deny`."
                       items:
-                        description: What a client does.
+                        description: "A client action: `publish`, `subscribe`, `receive` or `all`."
                         enum:
                         - publish
                         - subscribe
@@ -115,7 +115,7 @@ spec:
                       minItems: 1
                       type: array
                     listeners:
-                      description: Names of listeners.
+                      description: "Names of the listeners that the rule matches. Default: all."
                       items:
                         maxLength: 15
                         minLength: 1
@@ -124,12 +124,12 @@ spec:
                       minItems: 1
                       type: array
                     name:
-                      description: What the log calls it.
+                      description: Name that identifies the rule in the broker log.
                       maxLength: 253
                       minLength: 1
                       type: string
                     qos:
-                      description: QoS of the message, or what the subscription asks for.
+                      description: "QoS levels that the rule matches: the QoS of the message, or the QoS that a subscription requests. Default: all."
                       items:
                         maximum: 2
                         minimum: 0
@@ -138,10 +138,10 @@ spec:
                       minItems: 1
                       type: array
                     retain:
-                      description: Only messages that are published with, or without, the retain flag.
+                      description: "`true` matches only messages that were published with the retain flag. `false` matches only messages without it. Default: both."
                       type: boolean
                     topics:
-                      description: "Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics."
+                      description: "Topic filters that the rule matches. They can contain `${username}` and `${clientid}`. `eq FILTER` matches only a subscription to exactly that filter. Default: all topics."
                       items:
                         maxLength: 1024
                         minLength: 1
@@ -153,7 +153,7 @@ spec:
                 maxItems: 64
                 type: array
               username:
-                description: "The name in MQTT. Default: that of the resource. Cannot change."
+                description: "MQTT username. Cannot change. Default: the name of this resource."
                 maxLength: 256
                 minLength: 1
                 type: string
@@ -161,17 +161,17 @@ spec:
             - cluster
             type: object
             x-kubernetes-validations:
-            - message: "cluster cannot change: make another MqttUser"
+            - message: cluster cannot change; create a new MqttUser
               rule: self.cluster == oldSelf.cluster
-            - message: "username cannot change: make another MqttUser"
+            - message: username cannot change; create a new MqttUser
               rule: has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)
-            - message: an external user has no password here
+            - message: passwordFrom is not allowed for an external user
               rule: "!(self.external && has(self.passwordFrom))"
           status:
             description: Observed state of a user.
             properties:
               conditions:
-                description: The condition `Ready`.
+                description: Conditions of the user. The only type is `Ready`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -207,11 +207,11 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: Generation of the spec that this status belongs to.
+                description: Generation of the spec that this status describes.
                 format: int64
                 type: integer
               secretName:
-                description: The Secret that has the password.
+                description: Name of the Secret that contains the password. Absent for an external or rejected user.
                 type: string
             type: object
         required:
