@@ -161,6 +161,7 @@ async fn acknowledgements_alone_let_the_log_be_trimmed() {
 #[tokio::test]
 async fn a_log_that_ends_below_what_was_seen_or_starts_above_the_floor_is_refused() {
     let world = World::new().await;
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
     let client = world.subscriber("c", "a").await;
     world.publish_text("a", "m").await;
     world.deliveries(&client, 1).await;

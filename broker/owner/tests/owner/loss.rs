@@ -65,6 +65,23 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn a_store_that_never_reuses_offsets_is_not_searched_when_it_ends_too_early() {
+    let world = World::new().await;
+    let client = world.subscriber("c", "a").await;
+    let partition = partition_of(&world, "c");
+    let offsets = publish(&world, 3).await;
+    // The state then refers to the end of the log.
+    world.subscribe(&client, vec![subscription("b", options(QoS::AtLeastOnce))]).await.unwrap();
+    world.stop().await;
+    world.log.lose_from(partition, offsets[1]);
+
+    let world = world.crash(2).await;
+
+    world.until(|| world.metrics.partitions_refused.get() == 1).await;
+    assert_eq!(world.log.bounds(partition).await.unwrap().end, offsets[1], "no filler was appended");
+}
+
+#[tokio::test]
 async fn a_log_that_lost_its_end_is_refused_until_that_is_accepted_and_what_came_since_is_delivered() {
     let mut world = world().await;
     let client = world.subscriber("c", "a").await;

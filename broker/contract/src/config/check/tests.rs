@@ -109,17 +109,17 @@ fn names_and_addresses_that_must_differ_are_told_with_both_keys() {
         (
             "name: lan, address: '127.0.0.1:1'",
             "name: lan, address: '127.0.0.1:2'",
-            "listeners[1].name is 'lan', as listeners[0].name is",
+            "listeners[1].name is 'lan', the same as listeners[0].name",
         ),
         (
             "name: a, address: '127.0.0.1:1'",
             "name: b, address: '127.0.0.1:1'",
-            "listeners[1].address is '127.0.0.1:1', as listeners[0].address is",
+            "listeners[1].address is '127.0.0.1:1', the same as listeners[0].address",
         ),
         (
             "name: a, address: '127.0.0.1:8080'",
             "name: b, address: '127.0.0.1:1'",
-            "listeners[0].address is '127.0.0.1:8080', as admin.address is",
+            "listeners[0].address is '127.0.0.1:8080', the same as admin.address",
         ),
         ("name: a, address: '127.0.0.1:1'", "name: ' ', address: '127.0.0.1:2'", "listeners[1].name is ' '"),
         (
