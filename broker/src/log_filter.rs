@@ -49,11 +49,12 @@ const MOVED: &[(&str, &str)] = &[
 pub enum FilterError {
     #[error(
         "TIDEMILL_LOG: '{word}' is not a log level; expected off, error, warn, info, debug or trace; \
-         to select a module, use {word}=debug"
+         to select a module, use info,{word}=debug"
     )]
     Level { word: String },
-    #[error("TIDEMILL_LOG is not a valid log filter")]
-    Syntax(#[from] ParseError),
+    /// The text of a [`ParseError`] includes its cause, so it is not a source.
+    #[error("TIDEMILL_LOG is not a valid log filter: {0}")]
+    Syntax(ParseError),
 }
 
 /// Builds the filter for comma-separated `directives`.
@@ -88,7 +89,7 @@ pub fn parse(directives: &str) -> Result<EnvFilter, FilterError> {
                 .map(|current| format!("{current}{rest},")),
         );
     }
-    Ok(EnvFilter::builder().parse(all + directives)?)
+    EnvFilter::builder().parse(all + directives).map_err(FilterError::Syntax)
 }
 
 fn split_target(directive: &str) -> (&str, &str) {

@@ -35,9 +35,13 @@ enum Source {
         no_match: Option<emqx::NoMatch>,
     },
     /// Import Mosquitto dynamic-security.json. The broker reads password_file and acl_file directly.
-    DynamicSecurity { file: PathBuf },
+    DynamicSecurity {
+        /// The file to import.
+        file: PathBuf,
+    },
     /// Import credentials.xml of the HiveMQ File RBAC extension.
     Hivemq {
+        /// The file to import.
         file: PathBuf,
         /// The password-type setting in extension-config.xml.
         #[arg(long, default_value = "hashed", ignore_case = true)]
@@ -45,12 +49,16 @@ enum Source {
     },
     /// Import RabbitMQ definitions.json.
     Rabbitmq {
+        /// The file to import.
         file: PathBuf,
         #[command(flatten)]
         plugin: rabbitmq::Plugin,
     },
     /// Import VerneMQ vmq.acl. The broker reads vmq.passwd directly.
-    Vernemq { file: PathBuf },
+    Vernemq {
+        /// The file to import.
+        file: PathBuf,
+    },
 }
 
 /// Why an import has failed. No message quotes a password or a hash.

@@ -125,7 +125,7 @@ fn names_and_addresses_that_must_differ_are_told_with_both_keys() {
         (
             "name: a, address: '127.0.0.1:1'",
             "name: b, address: 'example.com:2'",
-            "listeners[1].address is 'example.com:2', expected",
+            "listeners[1].address is 'example.com:2', but must be host:port",
         ),
         (
             "name: a, address: '127.0.0.1:1'",
