@@ -109,7 +109,7 @@ step_interop() {
   # Not in `scripts`, so that `make check` needs neither Node.js nor Python packages.
   deploy/local/tools.sh ruff mypy
   PYTHONPATH=$TOOLS/mypy-$MYPY_VERSION:$TOOLS/interop-$INTEROP_VERSION/python python3 -B -m mypy --strict --cache-dir /dev/null \
-    deploy/ci/check_docs.py docs/examples/clients/client.py
+    --untyped-calls-exclude paho deploy/ci/check_docs.py docs/examples/clients/client.py
   cd e2e/interop
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
