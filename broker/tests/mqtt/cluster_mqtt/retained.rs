@@ -2,13 +2,16 @@
 
 use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
-use crate::client::{Client, will};
+use crate::client::{self, Client, will};
 use crate::worlds::cluster::Cluster;
 use crate::worlds::network::Wire;
-use tidemill_core::packet::{Connect, QoS, Will};
+use tidemill_core::message::Message;
+use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Will};
 use tidemill_core::partition::Partition;
-use tidemill_core::record::Record;
-use tidemill_store::{Log, ReadEvent};
+use tidemill_core::record::{Origin, Record};
+use tidemill_core::topic::TopicName;
+use tidemill_runtime::clock::unix_ms;
+use tidemill_store::{Log, ReadEvent, Sequence};
 
 /// What a new subscriber at this broker gets.
 async fn value_at(cluster: &Cluster, node: usize) -> String {
@@ -50,6 +53,39 @@ async fn a_broker_that_cannot_read_the_log_answers_subscribe_and_sends_no_old_va
     cluster.nodes[1].retained.make_readable();
 
     assert_eq!(payload(&receiver.receive().await), "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retained_value_is_omitted_if_the_queue_has_delivered_a_newer_one() {
+    let cluster = Cluster::start("").await;
+    let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
+    let end =
+        PublishPacket { retain: true, qos: QoS::AtLeastOnce, ..client::publish("marker", b"end", Some(1)) };
+    publish(&mut publisher, Packet::Publish(end)).await;
+    set(&mut publisher, "old").await;
+    assert_eq!(value_at(&cluster, 1).await, "old");
+    cluster.nodes[1].retained.make_unreadable();
+    let mut receiver = subscriber(&cluster, 1, session(2, "receiver"), "t").await;
+    receiver.subscribe(&[("marker", QoS::AtLeastOnce)]).await;
+
+    // The copy must stay behind the queue, so this update goes to the partition only.
+    let newer = Message {
+        retain: true,
+        qos: QoS::AtLeastOnce,
+        payload: "new".into(),
+        ..Message::clearing(TopicName::parse("t").unwrap(), unix_ms())
+    };
+    let own = &cluster.nodes[0].running.data_path().own;
+    let build = &mut |place: Sequence| {
+        let origin = Origin { producer: 99, ..place.origin(own) };
+        Record { origin, ..Record::outside_log(newer.clone().into()) }.encode()
+    };
+    let other_writer = cluster.nodes[0].log.another_broker();
+    other_writer.append(Partition(2), build, Box::new(drop));
+    assert_eq!(payload(&receiver.receive().await), "new");
+    cluster.nodes[1].retained.make_readable();
+
+    assert_eq!(until_end(&mut receiver).await, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

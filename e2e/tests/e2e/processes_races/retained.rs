@@ -8,6 +8,8 @@ use tidemill_e2e::raw_client::RawClient;
 
 /// Follows the last update on the same topic, and is not retained.
 const END: u32 = u32::MAX;
+/// The retained value of another topic. Retained messages are sent in the order of their subscriptions, so it comes last.
+const MARKER: u32 = END - 1;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_subscribes_during_updates_at_another_broker_gets_a_current_value_and_every_later_one() {
@@ -29,6 +31,8 @@ struct Race {
     newest: u32,
     /// Another client at the subscriber's broker has the same filter, so SUBACK waits for no new route.
     has_route: bool,
+    /// The updates reach the subscriber through the queue of its session.
+    is_queued: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,19 +44,22 @@ struct Seen {
 async fn run(lane: Lane, mut numbers: Numbers) -> Result<()> {
     let mut writer = connect(&lane.elsewhere[0], &format!("{}-writer", lane.name)).await;
     let mut neighbour = connect(&lane.here, &format!("{}-neighbour", lane.name)).await;
+    let marker = format!("{}/marker", lane.name);
+    writer.publish(&marker, &MARKER.to_be_bytes(), 1, true).await?;
     for count in 0..lane.races {
-        let before = numbers.one_of(&[0, 1, 3]);
+        let (before, qos) = (numbers.one_of(&[0, 1, 3]), numbers.one_of(&[0, 1]));
         let race = Race {
             topic: format!("{}/{count}", lane.name),
-            qos: numbers.one_of(&[0, 1]),
+            qos,
             before,
             newest: before + numbers.one_of(&[1, 1, 2, 4, 16]),
             has_route: numbers.once_in(2),
+            is_queued: !lane.clean && qos == 1,
         };
         if race.has_route {
             ensure!(neighbour.subscribe(&race.topic, 1).await? == 1, "SUBSCRIBE was refused");
         }
-        let seen = race.play(lane.subscriber(count).await, &mut writer).await;
+        let seen = race.play(lane.subscriber(count).await, &mut writer, &marker).await;
         let seen = seen.with_context(|| format!("{race:?}"))?;
         race.judge(&seen).with_context(|| format!("{race:?}: {seen:?}"))?;
         neighbour.unsubscribe(&race.topic).await?;
@@ -61,21 +68,27 @@ async fn run(lane: Lane, mut numbers: Numbers) -> Result<()> {
 }
 
 impl Race {
-    async fn play(&self, mut subscriber: RawClient, writer: &mut RawClient) -> Result<Vec<Seen>> {
+    async fn play(
+        &self,
+        mut subscriber: RawClient,
+        writer: &mut RawClient,
+        marker: &str,
+    ) -> Result<Vec<Seen>> {
         writer.publish(&self.topic, &0_u32.to_be_bytes(), 1, true).await?;
         self.update(writer, 1..=self.before).await?;
         let updates = self.update(writer, self.before + 1..=self.newest);
         let (granted, ()) = tokio::try_join!(subscriber.subscribe(&self.topic, 1), updates)?;
         ensure!(granted == 1, "SUBACK says {granted:#x}");
         writer.publish(&self.topic, &END.to_be_bytes(), self.qos, false).await?;
+        ensure!(subscriber.subscribe(marker, 1).await? == 1, "SUBSCRIBE was refused");
 
         let mut seen: Vec<Seen> = Vec::new();
-        while !(seen.iter().any(|one| one.retain) && seen.iter().any(|one| one.value == END)) {
+        while ![MARKER, END].iter().all(|last| seen.iter().any(|one| one.value == *last)) {
             let message = subscriber.next_delivery().await.with_context(|| format!("after {seen:?}"))?;
             seen.push(Seen { value: number(&message), retain: message.retain });
         }
         subscriber.disconnect().await?;
-        seen.retain(|one| one.value != END);
+        seen.retain(|one| one.value < MARKER);
         Ok(seen)
     }
 
@@ -90,12 +103,21 @@ impl Race {
     fn judge(&self, seen: &[Seen]) -> Result<()> {
         let values = |retain| seen.iter().filter(move |one| one.retain == retain).map(|one| one.value);
         let live: Vec<_> = values(false).collect();
-        let [retained] = values(true).collect::<Vec<_>>()[..] else {
-            anyhow::bail!("not exactly one retained message");
+        let retained = match (&values(true).collect::<Vec<_>>()[..], live.first()) {
+            (&[retained], _) => retained,
+            // The queue was ahead of the broker's copy, so the broker omitted the outdated retained value.
+            ([], Some(&first)) if self.is_queued => first,
+            _ => anyhow::bail!("not exactly one retained message"),
         };
         let mut earlier = seen.iter().take_while(|one| !one.retain);
-        ensure!(earlier.all(|one| one.value <= retained), "the retained value is older than one before it");
-        ensure!(self.qos == 0 || retained >= self.before, "a newer value was acknowledged before SUBSCRIBE");
+        ensure!(
+            live.len() == seen.len() || earlier.all(|one| one.value <= retained),
+            "the retained value is older than one before it"
+        );
+        ensure!(
+            self.qos == 0 || live.len() == seen.len() || retained >= self.before,
+            "a newer value was acknowledged before SUBSCRIBE"
+        );
         ensure!((retained + 1..=self.newest).all(|value| live.contains(&value)), "an update is missing");
         ensure!(live.is_sorted_by(|one, next| one < next), "updates are repeated or out of order");
         ensure!(
