@@ -180,7 +180,9 @@ def a_message_larger_than_the_client_accepts_is_left_out(names):
     for payload in ("small", "x" * 300, "small again"):
         for qos in (0, 1, 2):
             writer.publish(topic, payload, qos=qos)
-    assert [payload for _, payload, _, _ in reader.take(6)] == ["small"] * 3 + ["small again"] * 3
+    # MQTT orders messages only within one QoS, and paho reports a QoS 2 message at its PUBREL.
+    received = sorted(((qos, payload) for _, payload, qos, _ in reader.take(6)), key=lambda message: message[0])
+    assert received == [(qos, payload) for qos in (0, 1, 2) for payload in ("small", "small again")], received
     assert len(other.take(9)) == 9
 
 
