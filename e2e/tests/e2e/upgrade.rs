@@ -117,7 +117,7 @@ async fn a_cluster_rolls_forward_and_back_under_load_and_then_keeps_older_broker
         expect_format(broker, 2, &[]).await;
     }
     cluster.brokers[2].terminate().await.unwrap();
-    expect_rejection(&mut cluster.brokers[2], "membership ended: Expired").await;
+    expect_rejection(&mut cluster.brokers[2], "membership has ended: Expired").await;
     cluster.brokers[2].restart().await.unwrap();
     let verdict = audit.finish(Duration::from_secs(40)).await.unwrap();
     assert_eq!((verdict.lost, verdict.reordered), (vec![], vec![]));
