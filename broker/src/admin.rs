@@ -301,7 +301,7 @@ impl AdminState {
         match self.parts.lifecycle.phase() {
             Phase::Starting => waiting_for.push("listeners".to_owned()),
             Phase::Serving => {}
-            Phase::Draining | Phase::Stopping => waiting_for.push("the shutdown to finish".to_owned()),
+            Phase::Draining | Phase::Stopping => return vec!["the shutdown to finish".to_owned()],
         }
         if !self.parts.validity.is_valid() {
             waiting_for.push("membership".to_owned());
