@@ -156,7 +156,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let partition = self.partition_of(client_id);
         let session = self.queues.served(partition).and_then(|queues| queues.sessions.get_mut(client_id));
         if let Some(session) = session.filter(|session| session.id.number == number) {
-            (session.in_flight, session.is_restored) = (None, true);
+            session.forget_in_flight();
         }
     }
 

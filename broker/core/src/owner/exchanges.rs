@@ -8,8 +8,9 @@ use super::sessions::Session;
 use crate::attach::ConnectionEpoch;
 use crate::packet::PacketId;
 use crate::partition::{Offset, Partition};
-use crate::session::exactly_once::GivenId;
+use crate::session::exactly_once::{GivenId, OWNER_IDS_FROM};
 use crate::session::in_flight::{InFlight, IncomingPublish, OutgoingInFlight};
+use crate::session::outbound::UNSTORED_IDS_FROM;
 use crate::state::key::StateKey;
 use crate::state::value::SessionOut;
 use bytes::Bytes;
@@ -34,9 +35,7 @@ impl Session {
     pub(super) fn granted_in_flight(&self, connection: ConnectionEpoch) -> Option<Box<InFlight>> {
         let told = match &self.in_flight {
             Some(told) => InFlight::clone(told),
-            // The host died, and with it what it knew. New packet ids start elsewhere, because the client may still
-            // remember old ones.
-            None if self.is_restored => InFlight {
+            None if self.may_have_open_ids => InFlight {
                 outgoing: OutgoingInFlight { next_id: fresh_id(connection), ..OutgoingInFlight::default() },
                 ..InFlight::default()
             },
@@ -49,9 +48,14 @@ impl Session {
         }))
     }
 
+    /// Discards what hosts have reported of the deliveries in flight.
+    pub(super) fn forget_in_flight(&mut self) {
+        (self.in_flight, self.is_restored, self.may_have_open_ids) = (None, true, true);
+    }
+
     /// The log has lost the messages from `from` on, and others get their offsets. What hosts know of them is outdated.
     pub(super) fn lose_from(&mut self, from: Offset) {
-        (self.in_flight, self.is_restored) = (None, true);
+        self.forget_in_flight();
         if let Some(exactly_once) = &mut self.exactly_once {
             exactly_once.lose_from(from);
         }
@@ -170,9 +174,12 @@ impl Session {
     }
 }
 
-/// A packet id below those that the owner assigns. It differs from connection to connection.
+/// The first packet ID of a connection whose client may hold IDs from before a crash.
+///
+/// The factors are the size of the unstored range times the fractional parts of the golden ratio and of √2. Consecutive
+/// owners and consecutive connections therefore start far apart in that range.
 fn fresh_id(connection: ConnectionEpoch) -> PacketId {
-    let spread = connection.owner.0.wrapping_mul(8_191).wrapping_add(connection.counter.wrapping_mul(1_021));
-    let number = u16::try_from(spread % 32_767).unwrap_or(0) + 1;
+    let spread = connection.owner.0.wrapping_mul(5_063).wrapping_add(connection.counter.wrapping_mul(3_393));
+    let number = u16::try_from(spread % u32::from(OWNER_IDS_FROM - UNSTORED_IDS_FROM)).unwrap_or(0) + 1;
     PacketId::new(number).unwrap_or(PacketId::MIN)
 }

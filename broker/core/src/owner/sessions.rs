@@ -23,11 +23,22 @@ pub struct Session {
     pub(super) exactly_once: Option<Box<ExactlyOnce>>,
     /// No host has reported what the session has in flight since the group was opened.
     pub(super) is_restored: bool,
+    /// A crash may have left the client with QoS 2 packet IDs that no broker knows. The client holds them until its
+    /// session ends, so no later connection may start at the first ID.
+    pub(super) may_have_open_ids: bool,
 }
 
 impl Session {
     pub(super) fn new(id: QueueId, slot: QueueSlot, meta: SessionMeta) -> Self {
-        Self { id, slot, meta, in_flight: None, exactly_once: None, is_restored: false }
+        Self {
+            id,
+            slot,
+            meta,
+            in_flight: None,
+            exactly_once: None,
+            is_restored: false,
+            may_have_open_ids: false,
+        }
     }
 
     pub(super) fn restored(
@@ -36,7 +47,7 @@ impl Session {
         meta: SessionMeta,
         exactly_once: Option<Box<ExactlyOnce>>,
     ) -> Self {
-        Self { id, slot, meta, in_flight: None, exactly_once, is_restored: true }
+        Self { id, slot, meta, in_flight: None, exactly_once, is_restored: true, may_have_open_ids: true }
     }
 
     /// What is stored of it.

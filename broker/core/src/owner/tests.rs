@@ -2,6 +2,7 @@
 
 mod discards;
 mod groups;
+mod packet_ids;
 mod publishes;
 mod stage;
 mod wills;

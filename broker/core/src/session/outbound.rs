@@ -370,7 +370,7 @@ impl Outbound {
 }
 
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 #[cfg(test)]
 mod lost_tests;
 #[cfg(test)]

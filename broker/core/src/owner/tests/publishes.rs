@@ -9,7 +9,7 @@ use crate::owner::effect::Effect;
 use crate::packet::PacketId;
 use crate::session::in_flight::{Found, IncomingPublish};
 
-fn persistent() -> AttachRequest {
+pub(super) fn persistent() -> AttachRequest {
     AttachRequest {
         clean_start: false,
         lifetime: SessionLifetime::Persistent { expiry_secs: 600 },
@@ -104,14 +104,4 @@ fn an_attempt_is_fenced_only_when_it_is_stored_as_abandoned() {
     assert_eq!(searched(&mut stage), []);
     stage.stores = true;
     assert_eq!(searched(&mut stage), [1]);
-}
-
-#[test]
-fn after_the_death_of_its_host_a_session_goes_on_with_other_packet_ids() {
-    let mut stage = Stage::in_cluster();
-    stage.attach(&persistent());
-
-    stage.lose_host();
-
-    assert_ne!(stage.attach(&persistent()).1.in_flight.unwrap().outgoing.next_id, PacketId::MIN);
 }

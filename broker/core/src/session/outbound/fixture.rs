@@ -12,7 +12,7 @@ pub(super) fn id(number: u16) -> PacketId {
     PacketId::new(number).unwrap()
 }
 
-pub(super) fn outgoing(number: u64, qos: QoS, source: Source) -> OutgoingDelivery {
+pub(crate) fn outgoing(number: u64, qos: QoS, source: Source) -> OutgoingDelivery {
     let message = Message {
         topic: TopicName::parse("t").unwrap(),
         payload: Bytes::copy_from_slice(&number.to_be_bytes()),
