@@ -3,6 +3,7 @@
 Every wait has a deadline: a check fails, it never hangs.
 """
 
+import contextlib
 import queue
 import time
 
@@ -110,14 +111,22 @@ class Session:
         assert message.topic == sentinel, f"{message.topic} {message.payload[:40]} came"
 
     def disconnect(self, reason=None, **disconnect_properties):
+        """Sends DISCONNECT and waits until the broker has closed the connection."""
         more = {}
         if reason is not None:
             more["reasoncode"] = ReasonCode(PacketTypes.DISCONNECT, identifier=reason)
         if disconnect_properties:
             more["properties"] = properties("DISCONNECT", **disconnect_properties)
-        self.client.disconnect(**more)
-        self._ends.get(timeout=DEADLINE_SECS)
-        self.client.loop_stop()
+        # paho closes its socket as soon as it has written the packet. Until the broker has read it, the broker may still
+        # deliver messages to this connection.
+        with self.client.socket().dup() as connection:
+            self.client.disconnect(**more)
+            self._ends.get(timeout=DEADLINE_SECS)
+            self.client.loop_stop()
+            connection.settimeout(DEADLINE_SECS)
+            with contextlib.suppress(ConnectionResetError):
+                while connection.recv(4096):
+                    pass
 
     def vanish(self):
         """Closes the socket without a DISCONNECT, as a lost device would."""
