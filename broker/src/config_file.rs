@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protocol};
 use tidemill_contract::names;
 use tidemill_contract::network::socket_address;
+use tidemill_contract::yaml::{parse_config, parse_value};
 use tidemill_kafka::ClientSettings;
-use tidemill_server::yaml::parse;
 
 /// Most levels of a `--set` key.
 const KEY_LEVELS_MAX: usize = 16;
@@ -179,7 +179,7 @@ fn read(path: &Path) -> Result<Config, ConfigFileError> {
     if text.trim().is_empty() {
         return Ok(Config::default());
     }
-    parse(&text).map_err(|fault| invalid(fault.to_string()))
+    parse_config(&text).map_err(|fault| invalid(fault.to_string()))
 }
 
 /// The operator writes `0.0.0.0`, as it always has: another text would restart every cluster.
@@ -217,7 +217,7 @@ fn parse_listen(url: &str, earlier: &[Listener]) -> Option<Listener> {
 fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileError> {
     let wrong = |message: String| ConfigFileError::Setting { setting: setting.to_owned(), message };
     let (key, text) = setting.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".to_owned()))?;
-    let value = serde_saphyr::from_str::<Value>(text).unwrap_or_else(|_| Value::String(text.to_owned()));
+    let value = parse_value(text);
     let mut document = serde_json::to_value(config).map_err(|error| wrong(error.to_string()))?;
     // The names of these settings have dots themselves.
     let levels = match key.strip_prefix(KAFKA_CLIENT) {
@@ -245,7 +245,7 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
         };
     }
     *place = value;
-    parse(&document.to_string()).map_err(|fault| wrong(fault.message))
+    parse_config(&document.to_string()).map_err(|fault| wrong(fault.message))
 }
 
 fn host_name() -> Option<String> {

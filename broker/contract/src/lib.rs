@@ -13,3 +13,4 @@ pub mod rules;
 pub mod span;
 pub mod streams;
 pub mod topics;
+pub mod yaml;

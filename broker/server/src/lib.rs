@@ -12,4 +12,3 @@ pub mod router;
 pub mod stream_service;
 pub mod sys;
 pub mod transport;
-pub mod yaml;

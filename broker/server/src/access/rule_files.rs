@@ -1,12 +1,12 @@
 //! Reads the files of rules that the config names, and runs their tests.
 
 use crate::reload::{FileError, read_text};
-use crate::yaml;
 use std::path::PathBuf;
 use tidemill_access::policy::Policy;
 use tidemill_access::rules::RuleSet;
 use tidemill_access::{expectation, mosquitto, warnings};
 use tidemill_contract::config::Config;
+use tidemill_contract::yaml;
 
 pub fn paths(config: &Config) -> Vec<PathBuf> {
     config.acl.files.iter().chain(of_mosquitto(config)).cloned().collect()
@@ -44,7 +44,8 @@ pub fn read(config: &Config) -> Result<Policy, FileError> {
             text.lines().any(|line| line.starts_with("topic ") || line.starts_with("pattern "));
         let hint =
             if is_of_mosquitto { "; for a Mosquitto ACL file, use auth.mosquitto.aclFile" } else { "" };
-        let file = yaml::parse(&text).map_err(|fault| FileError::new(path, format_args!("{fault}{hint}")))?;
+        let file =
+            yaml::parse_rules(&text).map_err(|fault| FileError::new(path, format_args!("{fault}{hint}")))?;
         files.push(
             RuleSet::compile(&file, &path.to_string_lossy()).map_err(|error| FileError::new(path, error))?,
         );

@@ -162,7 +162,7 @@ fn definitions(catalog: &Catalog) -> Vec<Stream> {
 }
 
 fn read(path: &Path) -> Result<Catalog, FileError> {
-    tidemill_server::yaml::parse(&read_text(path)?).map_err(|fault| FileError::new(path, fault))
+    tidemill_contract::yaml::parse_catalog(&read_text(path)?).map_err(|fault| FileError::new(path, fault))
 }
 
 impl Own {

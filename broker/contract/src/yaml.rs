@@ -1,6 +1,13 @@
-//! Parses a config or a file of rules. Errors name the key, as the manual does, and no Rust types.
+//! Parses the YAML files that the broker reads. Errors name the key, as the manual does, and no Rust types.
+//!
+//! The public functions are not generic, so the deserializers are compiled once, in this crate. They are large, and the
+//! profile `quick` does not optimize this crate.
 
+use crate::config::Config;
+use crate::rules::RulesFile;
+use crate::streams::Catalog;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_saphyr::Error;
 
 /// Why a text is not valid.
@@ -19,12 +26,41 @@ impl std::fmt::Display for Fault {
     }
 }
 
-/// Reads YAML, or JSON, which is YAML, too.
+/// Parses a config file.
 ///
 /// # Errors
 ///
 /// [`Fault`] with the location and the cause.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
+pub fn parse_config(text: &str) -> Result<Config, Fault> {
+    parse(text)
+}
+
+/// Parses an ACL file.
+///
+/// # Errors
+///
+/// [`Fault`] with the location and the cause.
+pub fn parse_rules(text: &str) -> Result<RulesFile, Fault> {
+    parse(text)
+}
+
+/// Parses a stream catalog.
+///
+/// # Errors
+///
+/// [`Fault`] with the location and the cause.
+pub fn parse_catalog(text: &str) -> Result<Catalog, Fault> {
+    parse(text)
+}
+
+/// Parses the value of one config key. A text that is not valid YAML is a string.
+#[must_use]
+pub fn parse_value(text: &str) -> Value {
+    serde_saphyr::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
+}
+
+/// JSON is valid YAML, so this also reads JSON.
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
     let mut path = String::new();
     // Rules for a fleet have more nodes than the parser takes by default; aliases cannot multiply them beyond this.
     let most = text.len().max(1_000_000);
@@ -135,11 +171,6 @@ fn found_words(found: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidemill_contract::config::Config;
-
-    fn parse(text: &str) -> Result<Config, Fault> {
-        super::parse(text)
-    }
 
     #[test]
     fn what_does_not_fit_is_told_by_its_key_and_in_the_words_of_the_manual() {
@@ -183,7 +214,7 @@ mod tests {
         ];
 
         for (text, told) in cases {
-            let fault = parse(text).unwrap_err();
+            let fault = parse_config(text).unwrap_err();
             assert!(fault.message.starts_with(told), "{text}: {}", fault.message);
             assert!(fault.place.is_some(), "{text}");
             assert!(!fault.message.contains("struct") && !fault.message.contains('`'), "{}", fault.message);
@@ -192,10 +223,10 @@ mod tests {
 
     #[test]
     fn the_place_is_the_line_and_column_and_yaml_that_is_none_is_told_with_it() {
-        let fault = parse("member: a\nlimits:\n  connections: many\n").unwrap_err();
+        let fault = parse_config("member: a\nlimits:\n  connections: many\n").unwrap_err();
         assert_eq!(fault.place, Some((3, 16)));
 
-        let fault = parse("member: a: b\n").unwrap_err();
+        let fault = parse_config("member: a: b\n").unwrap_err();
         assert!(fault.message.contains("line 1, column 10"), "{}", fault.message);
     }
 }
