@@ -192,7 +192,7 @@ pub struct Detach {
     pub client_id: ByteString,
     /// The owner ignores the report if it knows a newer connection.
     pub connection: ConnectionEpoch,
-    /// The session expiry of a 5.0 DISCONNECT, if it changes that of CONNECT; 0 whenever the client has ended its session.
+    /// The session expiry of a 5.0 DISCONNECT, if it changes that of CONNECT; 0 whenever the session ends with the connection.
     pub session_expiry_secs: Option<u32>,
     /// What a persistent session has in flight. `None` if the connection never began: what was granted to it still
     /// holds.

@@ -242,7 +242,9 @@ impl Connection {
         });
         let connection = self.registered.first;
         // The next CONNECT can reach the owner before this does, and must not find a session that has ended.
-        let has_ended = self.expiry_secs() == 0 && !matches!(reason, CloseReason::Broker(_));
+        // Only a takeover continues a session whose expiry is 0.
+        let is_taken_over = reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
+        let has_ended = self.expiry_secs() == 0 && !is_taken_over;
         let session_expiry_secs = self.session_expiry_secs.or(has_ended.then_some(0));
         let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));

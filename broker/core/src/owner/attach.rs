@@ -289,7 +289,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if ended.is_none() || is_attached {
             self.clients.detach(&client_id);
         } else if session_expiry_secs != Some(0) {
-            // An attach under way has replaced it, and continues with the session: the client has not ended that.
+            // An attach under way has replaced it and continues with the session, which has not ended.
             return;
         }
         if ended.is_none_or(|ended| ended.is_persistent)

@@ -14,7 +14,7 @@ use tidemill_core::partition::Partition;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 use tidemill_core::topic::TopicFilter;
-use tidemill_server::mailbox::{LiveDelivery, WriteBatch};
+use tidemill_server::mailbox::{CloseReason, LiveDelivery, WriteBatch};
 use tidemill_store::AppendError;
 
 fn persistent(version: Version, client_id: &str) -> Connect {
@@ -355,6 +355,28 @@ async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_dis
 
     assert_eq!(last.farewell().await, 0x82);
     attach(broker.address(), persistent(Version::V5, "c"), false).await;
+}
+
+/// In a cluster, the next CONNECT can reach the owner before the detach does. The owner then ends the session only if the
+/// detach has an expiry of 0.
+#[tokio::test]
+async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken_over() {
+    let cases = [
+        (ReasonCode::PROTOCOL_ERROR, Some(0)),
+        (ReasonCode::KEEP_ALIVE_TIMEOUT, Some(0)),
+        (ReasonCode::SERVER_SHUTTING_DOWN, Some(0)),
+        (ReasonCode::SESSION_TAKEN_OVER, None),
+    ];
+    for (reason, expiry) in cases {
+        let broker = Broker::start().await;
+        let last = Connect { session_expiry_secs: None, ..persistent(Version::V5, "c") };
+        let mut client = attach(broker.address(), last, false).await;
+
+        broker.data_path.registry.find("c").unwrap().mailbox.close(CloseReason::Broker(reason));
+
+        assert_eq!(client.farewell().await, reason.0);
+        assert_eq!(broker.owner.expiries(), [expiry], "{reason:?}");
+    }
 }
 
 in_both_worlds!(
