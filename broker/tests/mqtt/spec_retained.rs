@@ -206,6 +206,8 @@ async fn a_retained_will_is_kept() {
         let (dying, _) = Client::connect_with(broker.address(), dying).await;
         drop(dying);
         worlds::until(|| broker.counted("tidemill_retained_messages ") > 0).await;
+        // The will is stored before it is routed, so a new subscriber could also receive the live message.
+        broker.until_gone("dying").await;
 
         let mut later = Client::connect(broker.address(), version, "later").await;
         let found = subscribe(&mut later, "will/#", QoS::AtLeastOnce).await;

@@ -55,6 +55,8 @@ async fn two_filters_under_one_group_name_are_two_groups() {
     for version in VERSIONS {
         let broker = World::start().await;
         let mut one = member(&broker, version, "one", "$share/g/t/+").await;
+        // An owner that still waits for brokers to re-attach would start the members in the order of their names.
+        one.ping().await;
         let mut two = member(&broker, version, "two", "$share/g/t/#").await;
         let mut three = member(&broker, version, "three", "$share/g/t/#").await;
         let mut other = member(&broker, version, "other", "$share/h/t/#").await;
@@ -91,6 +93,8 @@ async fn qos_and_identifier_are_those_of_the_member_that_gets_it() {
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
     publish(&mut publisher, "t", 1..=2).await;
+    // A message at QoS 0 does not pass through the log, so it could overtake these.
+    publisher.ping().await;
     publisher.publish("t", &[3], None).await;
     publisher.ping().await;
     publisher.publish("t", &[4], None).await;

@@ -64,6 +64,8 @@ async fn queue_is_an_alias_of_the_group_named_queue() {
 
         assert_eq!((numbers(&mut one).await, numbers(&mut two).await), (vec![1, 3], vec![2, 4]));
         one.unsubscribe(&["$share/$queue/a/+"]).await;
+        // UNSUBACK does not wait until the owner knows that the member has left.
+        one.ping().await;
         publish(&mut publisher, "a/b", 5..=6).await;
         assert_eq!((numbers(&mut one).await, numbers(&mut two).await), (vec![], vec![5, 6]));
     }
