@@ -1,5 +1,5 @@
 //! What the operator and the broker share: the config file, the names of topics, leases and labels, the ports, the
-//! documents of the admin API, and the formatting of errors. Plain types, no I/O.
+//! documents of the admin API, the YAML parser, and the formatting of errors. No I/O.
 // These types are the reference of the config file and of the admin documents.
 #![warn(missing_docs)]
 
