@@ -60,6 +60,8 @@ struct Tenancy {
     was_announced: bool,
     serving_was_announced: bool,
     leave_was_sent: bool,
+    /// When it read a view that does not list it any more. It then writes one last renewal and ends.
+    dropped_at: Option<BootTime>,
 }
 
 #[derive(Debug)]
@@ -178,6 +180,9 @@ impl Membership {
     pub fn handle_write_result(&mut self, id: WriteId, result: WriteResult, now: BootTime) {
         self.decide_validity(now);
         let Some(write) = self.outbox.take_outstanding(id) else { return };
+        if write.purpose == Purpose::ChangeView {
+            self.hold.view_failures.count(result, now);
+        }
         match result {
             WriteResult::Written(version) => self.take_written(id, version, write, now),
             WriteResult::Conflict | WriteResult::NotFound => {
@@ -259,7 +264,8 @@ impl Membership {
         self.decide(now);
     }
 
-    /// Hands the groups over and keeps serving clients (`Draining`) until [`Self::handle_leave`].
+    /// Hands the groups over and keeps serving clients (`Draining`) until [`Self::handle_leave`]. The broker keeps its
+    /// groups while no other member serves, and while it cannot write its lease.
     pub fn handle_drain(&mut self, now: BootTime) {
         if self.desired == Desired::Serve {
             self.desired = Desired::Drain;
@@ -309,13 +315,14 @@ impl Membership {
     #[must_use]
     pub fn valid_until(&self) -> BootTime {
         match &self.phase {
-            Phase::Member(tenancy) if !tenancy.leave_was_sent => self.own_valid_until(&tenancy.own),
+            Phase::Member(tenancy) if !tenancy.leave_was_sent => self.own_valid_until(tenancy),
             Phase::Member(_) | Phase::Joining { .. } | Phase::Closing | Phase::Left => BootTime::ZERO,
         }
     }
 
-    fn own_valid_until(&self, own: &OwnLease) -> BootTime {
-        self.hold.grants.valid_until(own, &self.knowledge.views.by_number)
+    fn own_valid_until(&self, tenancy: &Tenancy) -> BootTime {
+        let until = self.hold.grants.valid_until(&tenancy.own, &self.knowledge.views.by_number);
+        tenancy.dropped_at.map_or(until, |at| until.min(at + renewal::LAST_RENEWAL_WITHIN))
     }
 
     /// This broker with its present boot id; `None` before it has joined.

@@ -66,6 +66,7 @@ fn member_lease() -> MemberLease {
         view_number: 12,
         mode: Mode::Hold,
         timings: Timings::for_members(3),
+        reaches_store: false,
         log_access: Some(LogAccess::CutOff),
         troubles: "no answer".to_owned(),
         streams_revision: 5,
@@ -93,6 +94,7 @@ fn a_member_lease_is_written_like_this() {
             ("view-number", "12"),
             ("mode", "hold"),
             ("timings-ms", "2000/6000/9000/300000"),
+            ("store", "0000000000c0ffee unreachable"),
             ("log", "0000000000c0ffee cut-off"),
             ("troubles", "0000000000c0ffee no answer"),
             ("streams-revision", "0000000000c0ffee 5"),
@@ -103,6 +105,16 @@ fn a_member_lease_is_written_like_this() {
 
     assert_eq!(encode(&content), expected);
     assert_eq!(decode(&member_key(), &expected), Ok(content));
+}
+
+#[test]
+fn a_member_lease_without_the_store_annotation_reaches_the_store() {
+    let mut written = encode(&LeaseContent::Member(member_lease()));
+
+    written.annotations.remove("tidemill.dev/store");
+
+    let expected = LeaseContent::Member(MemberLease { reaches_store: true, ..member_lease() });
+    assert_eq!(decode(&member_key(), &written), Ok(expected));
 }
 
 #[test]

@@ -160,6 +160,7 @@ impl LeaseCoordination {
 
 fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
     MembershipConfig {
+        hold_limit: tidemill_core::membership::timings::HOLD_LIMIT_DEFAULT,
         member: config.member.clone(),
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),

@@ -29,6 +29,9 @@ const ROUTE_DIGEST: &str = "tidemill.dev/route-digest";
 const VIEW_NUMBER: &str = "tidemill.dev/view-number";
 const MODE: &str = "tidemill.dev/mode";
 const TIMINGS: &str = "tidemill.dev/timings-ms";
+/// `unreachable` after the incarnation that wrote it, or empty.
+const STORE: &str = "tidemill.dev/store";
+const STORE_UNREACHABLE: &str = "unreachable";
 /// This and the next three begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
 /// over.
 const LOG: &str = "tidemill.dev/log";
@@ -116,6 +119,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
                 .map(|duration| duration.as_millis().to_string())
                 .join("/"),
         ),
+        (STORE, signed(lease, if lease.reaches_store { "" } else { STORE_UNREACHABLE })),
         (LOG, signed(lease, lease.log_access.map_or("", log_access_name))),
         (TROUBLES, signed(lease, &lease.troubles)),
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),

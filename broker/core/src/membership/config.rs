@@ -1,5 +1,7 @@
 //! What one start of a broker brings along to be a member.
 
+use std::time::Duration;
+
 use super::lease::ProtocolRange;
 use super::timings::{Mode, Timings};
 use crate::format::FormatStatus;
@@ -16,10 +18,13 @@ pub struct MembershipConfig {
     /// The storage formats of this broker. The membership raises them when the cluster switches.
     pub formats: FormatStatus,
     pub group_count: u16,
-    /// The switch for [`super::hold`].
+    /// With [`Mode::Hold`] the broker takes part in [`super::hold`]. Its lease says `hold` only while the view lists
+    /// every member that serves.
     pub mode: Mode,
-    /// `None`: the defaults for the number of member leases.
+    /// `None`: the defaults for the number of members and for the mode that the lease announces.
     pub timings: Option<Timings>,
+    /// The longest time that grants keep the broker valid without a renewal. Replaces [`Timings::hold_limit`].
+    pub hold_limit: Duration,
     pub identity: StatefulSetIdentity,
     /// A new random number for each start. All boot ids are derived from it.
     pub seed: u64,

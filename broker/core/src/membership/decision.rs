@@ -6,7 +6,7 @@ use super::event::MembershipEvent;
 use super::join::LOOK_AGAIN;
 use super::lease::{LeaseContent, LeaseKey, Observed, ResourceVersion, WriteId};
 use super::outbox::{Outstanding, Purpose};
-use super::timings::Timings;
+use super::timings::{Mode, Timings};
 use super::{Membership, Phase};
 use crate::time::BootTime;
 use std::collections::BTreeSet;
@@ -18,7 +18,8 @@ impl Membership {
     pub(super) fn decide(&mut self, now: BootTime) {
         self.wake = BootTime::MAX;
         self.decide_validity(now);
-        self.decide_own_lease();
+        self.decide_own_lease(now);
+        self.decide_mode();
         self.decide_format(now);
         match &self.phase {
             Phase::Joining { since } => self.decide_join(*since, now),
@@ -31,7 +32,7 @@ impl Membership {
             self.wake_at(at);
         }
         if let Phase::Member(tenancy) = &self.phase {
-            let ends = self.own_valid_until(&tenancy.own);
+            let ends = self.own_valid_until(tenancy);
             self.wake_at(ends);
         }
     }
@@ -90,6 +91,7 @@ impl Membership {
             flips_at = flips_at.min(until);
         }
         self.wake_at(flips_at);
+        self.knowledge.links_changed |= unrenewed != self.unrenewed;
         if self.knowledge.take_changed() || unrenewed != self.unrenewed {
             self.unrenewed = unrenewed;
             self.outbox.emit(MembershipEvent::MembersChanged);
@@ -128,15 +130,11 @@ impl Membership {
                 self.trust.wrote(version, write.started);
             }
             Purpose::Claim { group, epoch } if is_own => self.ownership.claimed(*group, *epoch, now),
-            Purpose::Expire => {
-                if let LeaseKey::Member(member) = write.key {
-                    self.hold.expired.insert(member);
-                }
-            }
             Purpose::Join { .. }
             | Purpose::Renew
             | Purpose::Claim { .. }
             | Purpose::Leave
+            | Purpose::Expire
             | Purpose::Release
             | Purpose::RaiseEpoch
             | Purpose::ChangeView => {}
@@ -182,6 +180,13 @@ impl Membership {
 
     /// The timings that the next renewal announces.
     pub(super) fn timings(&self) -> Timings {
-        self.config.timings.unwrap_or_else(|| Timings::of(self.config.mode, self.knowledge.members.len()))
+        self.timings_in(self.announced_mode())
+    }
+
+    pub(super) fn timings_in(&self, mode: Mode) -> Timings {
+        let holders =
+            || self.knowledge.members.values().filter(|known| known.content.holder.is_some()).count();
+        let timings = self.config.timings.unwrap_or_else(|| Timings::of(mode, holders()));
+        Timings { hold_limit: self.config.hold_limit, ..timings }
     }
 }

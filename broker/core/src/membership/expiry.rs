@@ -12,7 +12,7 @@ use crate::member::{MemberEpoch, MemberId};
 use crate::time::BootTime;
 
 /// A holder has stopped this long after its hold limit, whatever grants it had.
-const HOLD_MARGIN: Duration = Duration::from_secs(60);
+pub(super) const HOLD_MARGIN: Duration = Duration::from_secs(60);
 /// A cluster of this size has the longest default timings. They are assumed where a lease's timings are unknown.
 const MEMBERS_MANY: usize = 65;
 /// Stands for an unknown view. Nobody can consent in it, so the hold limit must pass.
@@ -34,6 +34,7 @@ impl Membership {
     pub(super) fn decide_expiry(&mut self, now: BootTime) {
         let others: Vec<MemberId> =
             self.knowledge.members.keys().filter(|member| **member != self.config.member).cloned().collect();
+        let lacked_consent = std::mem::take(&mut self.hold.lacks_consent_since);
         for member in others {
             if self
                 .knowledge
@@ -49,6 +50,8 @@ impl Membership {
                 Judgement::NotBefore(at) => self.wake_at(at),
                 Judgement::NeedsConsent(at) => {
                     self.wake_at(at);
+                    let since = lacked_consent.get(&member).copied().unwrap_or(now);
+                    self.hold.lacks_consent_since.insert(member.clone(), since);
                     if self.holds() {
                         self.ask_consent(&member, now);
                     }

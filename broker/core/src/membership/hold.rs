@@ -1,21 +1,23 @@
-//! Holding on by consent while the API server is away. **Switched off in this release**: brokers run with
-//! [`Mode::Disconnect`], and one that cannot renew its lease stops.
+//! The mode `hold`: members keep each other valid while the API server is unavailable.
+//! See `docs/decisions/0026-hold.md`.
 //!
 //! With [`Mode::Hold`], members agree on a numbered list of themselves, the view, which a lease of its own stores:
 //! - A member that cannot renew stays valid as long as more than half of its view grants that (`grants`).
-//! - Others expire it only with the consent of at least half of its view. Who has consented grants nothing (`consent`).
-//! - If members reach the API server but not each other, the largest connected group stays in the view, and the others
-//!   stop (`split`, `view`).
+//! - Others expire it only with the consent of at least half of its view. A member that has consented grants nothing
+//!   (`consent`).
+//! - If members reach the API server but not each other, one connected side stays in the view, and the others stop
+//!   (`split`, `view`).
 //!
-//! Members with and without this mode can run in one cluster, so a rolling restart can switch it on. What is missing
-//! for that is the transport: a frame that carries [`message::PeerMessage`] between brokers.
+//! Members with and without this mode can run in one cluster. While a member serves outside the view, all leases say
+//! `disconnect`.
 
 pub mod message;
+pub mod status;
 
 pub(super) mod consent;
 pub(super) mod grants;
 mod split;
-mod view;
+pub(super) mod view;
 pub(super) mod views;
 
 use super::timings::Mode;
@@ -26,7 +28,8 @@ use consent::Promises;
 use grants::Grants;
 use message::PeerMessage;
 use split::Suspicion;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use view::ViewFailures;
 
 /// What this broker got from other members and promised to them. Matters only with [`Mode::Hold`].
 #[derive(Debug, Default)]
@@ -35,8 +38,11 @@ pub(super) struct Hold {
     pub(super) promises: Promises,
     /// A network split that has not lasted long enough for a verdict.
     suspicion: Option<Suspicion>,
-    /// Members that this broker has expired and must take out of the view.
-    pub(super) expired: BTreeSet<MemberId>,
+    /// Whether the next renewal says `hold`.
+    is_announced: bool,
+    pub(super) view_failures: ViewFailures,
+    /// Since when this broker lacks the consent to expire each member.
+    pub(super) lacks_consent_since: BTreeMap<MemberId, BootTime>,
 }
 
 impl Membership {
@@ -48,8 +54,11 @@ impl Membership {
             return;
         }
         match message {
-            PeerMessage::GrantAsk { asked_at } => {
-                if self.knowledge.lives(from) && self.hold.promises.grant(from, now) {
+            PeerMessage::GrantAsk { asked_at, progress } => {
+                if self.knowledge.lives(from)
+                    && !self.is_behind(*progress, now)
+                    && self.hold.promises.grant(from, now)
+                {
                     self.outbox.send(from.id.clone(), PeerMessage::Grant { asked_at: *asked_at });
                 }
             }
@@ -67,6 +76,11 @@ impl Membership {
     /// The next message to a peer. It may get lost, for example because there is no link.
     pub fn poll_message(&mut self) -> Option<(MemberId, PeerMessage)> {
         self.outbox.poll_message()
+    }
+
+    /// The mode that the next renewal announces.
+    pub(super) fn announced_mode(&self) -> Mode {
+        if self.hold.is_announced { Mode::Hold } else { Mode::Disconnect }
     }
 
     /// The switch for everything in this module.

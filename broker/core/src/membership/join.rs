@@ -8,6 +8,7 @@ use super::config::StatefulSetIdentity;
 use super::event::MembershipEvent;
 use super::expiry::Judgement;
 use super::hold::grants::Grants;
+use super::hold::view::ViewFailures;
 use super::lease::{Holder, LeaseContent, LeaseKey, MemberLease, MemberState, NamedMember, ResourceVersion};
 use super::outbox::{Outstanding, Purpose};
 use super::validity::{Announced, OwnLease};
@@ -44,7 +45,7 @@ impl Membership {
             member: Member { id: self.config.member.clone(), incarnation: self.next_incarnation() },
             epoch: self.next_epoch(version, stored_epoch),
         };
-        let lease = self.announcement(&named, MemberState::Joining, 0, 1);
+        let lease = self.announcement(&named, MemberState::Joining, 0, 1, now);
         self.write(key, version, LeaseContent::Member(lease), Purpose::Join { named }, now);
     }
 
@@ -96,12 +97,14 @@ impl Membership {
             return;
         }
         self.hold.grants = Grants::default();
+        self.hold.view_failures = ViewFailures::default();
         self.phase = Phase::Member(Box::new(Tenancy {
             own,
             joined_at: now,
             was_announced: false,
             serving_was_announced: false,
             leave_was_sent: false,
+            dropped_at: None,
         }));
         self.trust.reset(write.started);
     }
@@ -128,6 +131,7 @@ impl Membership {
         state: MemberState,
         view_number: u64,
         renewal: u64,
+        now: BootTime,
     ) -> MemberLease {
         MemberLease {
             holder: Some(Holder {
@@ -146,9 +150,10 @@ impl Membership {
             reachable: self.reachable.clone(),
             route_digest: self.route_digest,
             view_number,
-            mode: self.config.mode,
+            mode: self.announced_mode(),
             timings: self.timings(),
             log_access: Some(self.log_access()),
+            reaches_store: self.reaches_store(now),
             troubles: self.troubles.clone(),
             streams_revision: self.streams_revision,
             formats: self.config.formats,
@@ -160,9 +165,15 @@ impl Membership {
     pub(super) fn desired_state(&self, tenancy: &Tenancy) -> MemberState {
         match self.desired {
             Desired::Leave => MemberState::Leaving,
+            // A broker that has never served has nothing to drain, and others must not count it as serving.
+            Desired::Drain if tenancy.own.contents().all(|said| said.lease.state == MemberState::Joining) => {
+                MemberState::Joining
+            }
             Desired::Drain => MemberState::Draining,
             Desired::Serve if tenancy.own.state() == MemberState::Serving => MemberState::Serving,
-            Desired::Serve if self.ready && tenancy.was_announced && self.is_in_view(&tenancy.own.named) => {
+            Desired::Serve
+                if self.ready && tenancy.was_announced && self.view_lets_serve(&tenancy.own.named) =>
+            {
                 MemberState::Serving
             }
             Desired::Serve => MemberState::Joining,

@@ -53,6 +53,8 @@ pub(super) struct Knowledge {
     owner_epochs: BTreeMap<PartitionGroup, OwnerEpoch>,
     /// See [`Self::take_changed`].
     changed: bool,
+    /// Whether the view, a holder or a `reachable` has changed since the last check for a network split.
+    pub(super) links_changed: bool,
     seen: BTreeMap<LeaseKey, Seen>,
 }
 
@@ -165,6 +167,12 @@ impl Knowledge {
         named.max(self.views.newest.as_ref().map_or(0, |view| view.content.number))
     }
 
+    /// A number that grows with every new view and every new owner.
+    pub(super) fn progress(&self) -> u64 {
+        let view = self.views.newest.as_ref().map_or(0, |view| view.content.number);
+        self.groups.values().fold(view, |sum, known| sum.saturating_add(u64::from(known.content.epoch.0)))
+    }
+
     /// Whether members or owners have changed since the last call, renewals aside.
     pub(super) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
@@ -172,6 +180,7 @@ impl Knowledge {
 
     fn remove(&mut self, key: &LeaseKey, now: BootTime) {
         self.changed = true;
+        self.links_changed = true;
         match key {
             LeaseKey::Member(member) => {
                 if self.members.remove(member).is_some() {
@@ -200,6 +209,9 @@ impl Knowledge {
                     .members
                     .get(&member)
                     .is_none_or(|known| differs_beyond_renewal(&known.content, &lease));
+                self.links_changed |= self.members.get(&member).is_none_or(|known| {
+                    known.content.holder != lease.holder || known.content.reachable != lease.reachable
+                });
                 self.members.insert(member, Known { version, since: now, content: lease });
             }
             (LeaseKey::Group(group), LeaseContent::Group(lease)) => {
@@ -221,6 +233,7 @@ impl Knowledge {
     }
 
     fn store_view(&mut self, known: Known<View>) {
+        self.links_changed = true;
         let view = &known.content;
         let earlier = view.history.values().flat_map(BTreeMap::values);
         let named: Vec<NamedMember> = view.members.values().chain(earlier).cloned().collect();

@@ -89,6 +89,8 @@ pub struct MemberLease {
     pub timings: Timings,
     /// `None`: its release does not say it.
     pub log_access: Option<LogAccess>,
+    /// `false`: its requests to the store have failed for some seconds. The verdict on a network split uses this.
+    pub reaches_store: bool,
     /// What keeps the member from serving its users, for people and the operator. Brokers do not read it.
     pub troubles: String,
     /// Of the streams that the holder captures, for the operator.
@@ -115,11 +117,18 @@ impl MemberLease {
             mode: Mode::Disconnect,
             timings: Timings::for_members(1),
             log_access: None,
+            reaches_store: true,
             troubles: String::new(),
             streams_revision: 0,
             formats: FormatStatus::default(),
             declared_dead: None,
         }
+    }
+
+    /// Whether the lease has a holder that serves clients.
+    #[must_use]
+    pub fn serves(&self) -> bool {
+        self.holder.is_some() && matches!(self.state, MemberState::Serving | MemberState::Draining)
     }
 
     /// The boot id of the holder.

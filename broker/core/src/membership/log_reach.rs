@@ -26,6 +26,8 @@ const DOUBLINGS_MAX: u32 = 4;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 /// A broker that was cut off is trusted after this time already if no peer is better off.
 const NO_PEER_FOR: Duration = Duration::from_secs(10);
+/// How long requests must fail before the lease says that the store is unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// What a member says of its requests to the log's storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,6 +143,11 @@ impl Membership {
     /// What the next renewal says.
     pub(super) fn log_access(&self) -> LogAccess {
         if self.cut_off.is_cut_off { LogAccess::CutOff } else { LogAccess::AsOthers }
+    }
+
+    /// Whether the next renewal says that the store is reachable. Unlike [`Self::log_access`], it does not depend on peers.
+    pub(super) fn reaches_store(&self, now: BootTime) -> bool {
+        self.cut_off.reach.silent_since.is_none_or(|since| now < since + UNREACHABLE_AFTER)
     }
 
     /// The members that should own groups. Those that are cut off are left out, unless nobody else serves. They are not left

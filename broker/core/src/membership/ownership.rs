@@ -17,6 +17,9 @@ use crate::time::BootTime;
 
 /// Groups move for balance only if the members have been the same for this long.
 const STABLE: Duration = Duration::from_secs(10);
+/// After a member has stopped serving, groups do not move for balance for this long, unless it is back. Most members
+/// that stop are restarted.
+const RETURNS_WITHIN: Duration = Duration::from_secs(120);
 /// A broker that could not serve a group does not claim it again for this long.
 const GIVEN_BACK: Duration = Duration::from_secs(10);
 
@@ -40,6 +43,8 @@ pub(super) struct Ownership {
     /// The members that should own groups, and since when they have been the same.
     serving: BTreeSet<Member>,
     serving_since: BootTime,
+    /// Members that have left `serving`, and until when they delay moves for balance.
+    awaited_until: BTreeMap<MemberId, BootTime>,
     /// The member that should own each group; follows from `serving`.
     target: BTreeMap<PartitionGroup, MemberId>,
 }
@@ -102,6 +107,11 @@ impl Membership {
             let members: Vec<MemberId> = serving.iter().map(|member| member.id.clone()).collect();
             let groups: Vec<PartitionGroup> = (0..self.config.group_count).map(PartitionGroup).collect();
             self.ownership.target = assignment::target(&members, &groups);
+            let awaited = &mut self.ownership.awaited_until;
+            awaited.extend(
+                self.ownership.serving.iter().map(|member| (member.id.clone(), now + RETURNS_WITHIN)),
+            );
+            awaited.retain(|member, until| now < *until && !members.contains(member));
             self.ownership.serving = serving;
             self.ownership.serving_since = now;
         }
@@ -154,8 +164,10 @@ impl Membership {
         let is_for_other = target.is_some_and(|target| *target != self.config.member);
         let hands_over = match self.desired {
             Desired::Leave => true,
-            Desired::Drain => is_for_other && can_write,
-            Desired::Serve => is_for_other && can_write && (self.is_known_as_cut_off() || self.may_balance()),
+            Desired::Drain => is_for_other && can_write && self.is_known_as_draining(now),
+            Desired::Serve => {
+                is_for_other && can_write && (self.is_known_as_cut_off() || self.may_balance(now))
+            }
         };
         if hands_over {
             self.stop(group, StopUrgency::Handover);
@@ -172,9 +184,20 @@ impl Membership {
 
     /// Whether a renewal has succeeded since the members became stable. A lease stays valid for long while the API is away,
     /// and nobody could claim a group that is stopped then.
-    fn may_balance(&self) -> bool {
-        let stable_at = self.ownership.serving_since + STABLE;
+    ///
+    /// The members are not stable while one of them serves without renewing. It may hold, and would miss the new owner.
+    fn may_balance(&self, now: BootTime) -> bool {
+        let awaited_until = self.ownership.awaited_until.values().copied();
+        let stable_at = awaited_until.fold(self.ownership.serving_since + STABLE, BootTime::max);
+        let mut members = self.knowledge.members.values();
         matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.confirmed.started >= stable_at)
+            && members.all(|known| !known.content.serves() || known.is_renewed(now))
+    }
+
+    /// Whether the others can read that this broker drains, and can claim its groups.
+    fn is_known_as_draining(&self, now: BootTime) -> bool {
+        matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.state() == MemberState::Draining)
+            && self.renews_on_time(now)
     }
 
     /// For a group that this broker does not run: claims it if this broker should own it, and otherwise releases it if the
@@ -210,7 +233,7 @@ impl Membership {
         let own = &tenancy.own;
         own.state() == MemberState::Serving
             && self.desired == Desired::Serve
-            && self.is_in_view(&own.named)
+            && tenancy.dropped_at.is_none()
             && tenancy.was_announced
     }
 

@@ -5,27 +5,36 @@ use std::time::Duration;
 use super::event::{InvalidReason, MembershipEvent};
 use super::lease::{LeaseContent, LeaseKey, MemberLease, MemberState};
 use super::outbox::Purpose;
+use super::timings::{Mode, Timings};
 use super::validity::Announced;
 use super::{Desired, Membership, Phase, Tenancy};
 use crate::member::MemberEpoch;
 use crate::time::BootTime;
 
-/// Changes of links and troubles often come together. The renewal that announces them waits this long.
+/// Changes of the view and of troubles often come together. The renewal that announces them waits this long.
 const SETTLES: Duration = Duration::from_secs(1);
+/// A changed `reachable` is written at most this many times per renewal interval.
+const LINK_WRITES_MAX: u32 = 8;
+/// How long a member that was dropped from the view may take to write its last renewal.
+pub(super) const LAST_RENEWAL_WITHIN: Duration = Duration::from_secs(1);
+/// The longest time between the end of a dropped member and its expiry. Small clusters have the same margin.
+const LAST_RENEWAL_MARGIN_MAX: Duration = Duration::from_secs(3);
 
 impl Membership {
     /// Ends the incarnation if it is not valid any more. Must run before any input is handled, so that a late answer
     /// cannot make it valid again.
     pub(super) fn decide_validity(&mut self, now: BootTime) {
         if let Phase::Member(tenancy) = &self.phase
-            && now >= self.own_valid_until(&tenancy.own)
+            // Counting the grants is not needed while the renewals suffice.
+            && (now >= tenancy.own.lease_until() || tenancy.dropped_at.is_some())
+            && now >= self.own_valid_until(tenancy)
         {
             self.end_or_leave(InvalidReason::ValidityEnded);
         }
     }
 
     /// Ends the incarnation if its lease does not name it any more.
-    pub(super) fn decide_own_lease(&mut self) {
+    pub(super) fn decide_own_lease(&mut self, now: BootTime) {
         let Phase::Member(tenancy) = &self.phase else { return };
         let own = &tenancy.own.named;
         let Some(known) = self.knowledge.members.get(&self.config.member) else { return };
@@ -35,8 +44,14 @@ impl Membership {
             self.end_or_leave(InvalidReason::Expired);
         } else if lease.declared_dead.as_ref() == Some(&self.config.pod_uid) {
             self.end_or_leave(InvalidReason::DeclaredDead);
-        } else if self.was_dropped(tenancy) {
-            self.end_or_leave(InvalidReason::Dropped);
+        } else if tenancy.dropped_at.is_some() {
+            if is_last_renewal(&tenancy.own.confirmed.lease) {
+                self.end_or_leave(InvalidReason::Dropped);
+            }
+        } else if self.was_dropped(tenancy)
+            && let Phase::Member(tenancy) = &mut self.phase
+        {
+            tenancy.dropped_at = Some(now);
         }
     }
 
@@ -52,7 +67,10 @@ impl Membership {
         let Some(newest) = tenancy.own.contents().last() else { return };
         let renewal = newest.lease.renewal + 1;
         let (state, view_number) = (self.desired_state(tenancy), self.view_to_name(tenancy));
-        let lease = self.announcement(&tenancy.own.named, state, view_number, renewal);
+        let mut lease = self.announcement(&tenancy.own.named, state, view_number, renewal, now);
+        if tenancy.dropped_at.is_some() {
+            lease = last_renewal(lease);
+        }
         let mut due = newest.started + lease.timings.renew;
         if !self.outbox.is_outstanding(&key) {
             due = due.min(early(newest, &lease));
@@ -66,6 +84,14 @@ impl Membership {
         if let Phase::Member(tenancy) = &mut self.phase {
             tenancy.own.unanswered.push((id, Announced { started: now, lease }));
         }
+    }
+
+    /// Whether the renewal that was due last has succeeded. This ends soon after the API server has failed, long before
+    /// the validity does.
+    pub(super) fn renews_on_time(&self, now: BootTime) -> bool {
+        let Phase::Member(tenancy) = &self.phase else { return false };
+        let Timings { renew, stop_after, .. } = self.timings_in(Mode::Hold);
+        now < tenancy.own.confirmed.started + renew + stop_after.saturating_sub(renew) / 4
     }
 
     /// Whether nothing was read for so long that this broker may have missed a change. It then must not renew, because
@@ -113,6 +139,8 @@ impl Membership {
     /// Ends the incarnation. Its writes that were not sent yet are dropped.
     fn end_or_leave(&mut self, reason: InvalidReason) {
         let left = matches!(&self.phase, Phase::Member(tenancy) if tenancy.leave_was_sent);
+        let was_dropped = matches!(&self.phase, Phase::Member(tenancy) if tenancy.dropped_at.is_some());
+        let reason = if was_dropped { InvalidReason::Dropped } else { reason };
         self.outbox.cancel_unsent();
         self.ownership.clear();
         self.ready = false;
@@ -126,18 +154,34 @@ impl Membership {
     }
 }
 
+/// The last renewal of a member that was dropped from the view. It lets the others expire the lease soon and without
+/// consent, so the process can exit at once.
+fn last_renewal(lease: MemberLease) -> MemberLease {
+    let margin = lease.timings.duration.saturating_sub(lease.timings.stop_after).min(LAST_RENEWAL_MARGIN_MAX);
+    let timings =
+        Timings { stop_after: LAST_RENEWAL_WITHIN, duration: LAST_RENEWAL_WITHIN + margin, ..lease.timings };
+    MemberLease { state: MemberState::Leaving, mode: Mode::Disconnect, timings, ..lease }
+}
+
+fn is_last_renewal(lease: &MemberLease) -> bool {
+    lease.state == MemberState::Leaving && lease.timings.stop_after == LAST_RENEWAL_WITHIN
+}
+
 /// When a renewal must come before its time, because the lease has to say something else.
 fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
     let said = &newest.lease;
     let is_urgent = said.state != wanted.state
-        || said.view_number != wanted.view_number
+        || said.mode != wanted.mode
         || said.timings != wanted.timings
         || said.log_access != wanted.log_access
         || said.formats != wanted.formats
         || said.holder != wanted.holder;
     if is_urgent {
         BootTime::ZERO
-    } else if said.reachable != wanted.reachable
+    } else if said.reachable != wanted.reachable {
+        newest.started + wanted.timings.renew / LINK_WRITES_MAX
+    } else if said.view_number != wanted.view_number
+        || said.reaches_store != wanted.reaches_store
         || said.troubles != wanted.troubles
         || said.streams_revision != wanted.streams_revision
     {

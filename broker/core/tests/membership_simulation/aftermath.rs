@@ -12,7 +12,7 @@ use tidemill_core::membership::lease::{
 use tidemill_core::partition::PartitionGroup;
 
 use super::faults::Action;
-use super::world::{GROUPS, Setup, World, member};
+use super::world::{Setup, World, member};
 
 /// Runs a schedule in several worlds whose phases of renewals, delays and clocks differ.
 pub(crate) fn each_seed(setup: &Setup, schedule: impl Fn(&mut World)) {
@@ -54,8 +54,39 @@ impl World {
 
     /// Runs until every group has a valid owner, whoever else is gone; fails after `seconds`.
     pub(crate) fn expect_owned_within(&mut self, seconds: u64) -> Duration {
+        self.expect_within(seconds, |world| world.owners().iter().all(Option::is_some))
+    }
+
+    /// Whether every group is owned by the member that should own it.
+    pub(crate) fn is_balanced(&self) -> bool {
+        let members: Vec<_> = (0..self.setup.members).map(member).collect();
+        let groups: Vec<_> = (0..self.setup.groups).map(PartitionGroup).collect();
+        let target = assignment::target(&members, &groups);
+        target.into_iter().all(|(group, target)| self.owner(group).map(member) == Some(target))
+    }
+
+    pub(crate) fn expect_balance(&self) -> Result<(), String> {
+        if self.is_balanced() { Ok(()) } else { Err(format!("not balanced: {}", self.describe())) }
+    }
+
+    pub(crate) fn owners(&self) -> Vec<Option<usize>> {
+        (0..self.setup.groups).map(|group| self.owner(PartitionGroup(group))).collect()
+    }
+
+    /// Fails if a group changes its owner within `seconds`.
+    pub(crate) fn expect_nothing_moves(&mut self, seconds: u64) {
+        let starts = |world: &Self| world.processes.iter().map(|process| process.starts.len()).sum::<usize>();
+        let before = (self.owners(), starts(self));
+        for _ in 0..seconds {
+            self.run_safely(1);
+            assert_eq!((self.owners(), starts(self)), before, "{}", self.describe());
+        }
+    }
+
+    /// Runs until `is_reached`; fails after `seconds`.
+    pub(crate) fn expect_within(&mut self, seconds: u64, is_reached: impl Fn(&Self) -> bool) -> Duration {
         let start = self.at;
-        while !(0..GROUPS).all(|group| self.owner(PartitionGroup(group)).is_some()) {
+        while !is_reached(self) {
             assert!(self.at - start <= Duration::from_secs(seconds), "{}", self.describe());
             self.run(Duration::from_millis(50));
             self.expect_safe();
@@ -63,23 +94,9 @@ impl World {
         self.at - start
     }
 
-    /// Every group is owned by the member that should own it.
-    pub(crate) fn expect_balance(&self) -> Result<(), String> {
-        let members: Vec<_> = (0..self.setup.members).map(member).collect();
-        let groups: Vec<_> = (0..GROUPS).map(PartitionGroup).collect();
-        let target = assignment::target(&members, &groups);
-        let owners: BTreeMap<_, _> =
-            groups.iter().filter_map(|group| Some((*group, member(self.owner(*group)?)))).collect();
-        if owners == target {
-            Ok(())
-        } else {
-            Err(format!("{owners:?} is not {target:?}: {}", self.describe()))
-        }
-    }
-
     /// Groups that `slot` validly owns.
     pub(crate) fn owned_by(&self, slot: usize) -> Vec<PartitionGroup> {
-        (0..GROUPS).map(PartitionGroup).filter(|group| self.owner(*group) == Some(slot)).collect()
+        (0..self.setup.groups).map(PartitionGroup).filter(|group| self.owner(*group) == Some(slot)).collect()
     }
 
     pub(crate) fn is_valid(&self, slot: usize) -> bool {

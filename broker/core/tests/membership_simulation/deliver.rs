@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::membership::hold::message::PeerMessage;
-use tidemill_core::membership::lease::{LeaseContent, LeaseWrite, WriteId, WriteResult};
+use tidemill_core::membership::lease::{LeaseContent, LeaseKey, LeaseWrite, WriteId, WriteResult};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
@@ -126,7 +126,8 @@ impl World {
         {
             lease.log_access = None;
         }
-        let result = self.api.replace(&write);
+        let is_refused = self.refuses_view && write.key == LeaseKey::View;
+        let result = if is_refused { WriteResult::Refused } else { self.api.replace(&write) };
         if matches!(result, WriteResult::Written(_)) {
             self.tell_watches();
         }
@@ -163,24 +164,30 @@ impl World {
         self.after(HEARTBEAT, Happening::Heartbeats);
         let alive: Vec<usize> =
             (0..self.processes.len()).filter(|process| self.processes[*process].is_alive).collect();
+        for &index in &alive {
+            let process = &mut self.processes[index];
+            if !process.is_paused && std::mem::take(&mut process.members_changed) {
+                let members = process.membership.members(process.now(self.at));
+                process.known = members.into_values().map(|known| known.member).collect();
+            }
+        }
         for &to in &alive {
             for &from in &alive {
                 let (sender, receiver) = (self.processes[from].slot, self.processes[to].slot);
-                if sender != receiver && self.links[sender][receiver] && !self.processes[from].is_paused {
-                    self.processes[to].heard.insert(member(sender), self.at);
+                if sender == receiver || !self.processes[to].may_link(&self.processes[from]) {
+                    self.processes[to].heard.remove(&from);
+                } else if self.links[sender][receiver] && !self.processes[from].is_paused {
+                    self.processes[to].heard.insert(from, self.at);
                 }
             }
-            let process = &mut self.processes[to];
-            if process.is_paused {
+            if self.processes[to].is_paused {
                 continue;
             }
-            let fresh = |heard: &Duration| self.at - *heard < HEARD_WITHIN;
-            let reachable: BTreeSet<MemberId> = process
-                .heard
-                .iter()
-                .filter(|(_, heard)| fresh(heard))
-                .map(|(member, _)| member.clone())
-                .collect();
+            self.processes[to].heard.retain(|_, heard| self.at - *heard < HEARD_WITHIN);
+            let heard = self.processes[to].heard.keys();
+            let reachable: BTreeSet<MemberId> =
+                heard.map(|from| member(self.processes[*from].slot)).collect();
+            let process = &mut self.processes[to];
             if reachable != process.reachable {
                 process.reachable = reachable.clone();
                 let now = process.clock.local(self.at);

@@ -9,7 +9,7 @@ use tidemill_core::membership::timings::{Mode, Timings};
 use tidemill_core::partition::PartitionGroup;
 
 use super::aftermath::{cut_between, each_seed};
-use super::faults::{Action, Kubelet, SPARE_LEASES};
+use super::faults::{Action, JOINERS, Kubelet};
 use super::happening::ApiPath;
 use super::world::{GROUPS, Setup, member};
 
@@ -22,12 +22,15 @@ fn patient(members: usize) -> Setup {
 #[test]
 fn shorter_timings_whose_renewal_got_no_answer_bind_the_member() {
     let mut setup = Setup::new(3, Mode::Hold);
-    (setup.timings, setup.spare_leases) = (None, SPARE_LEASES);
+    setup.timings = None;
     each_seed(&setup, |world| {
+        world.act(Action::Joiners(JOINERS));
+        world.run_safely(3);
+        assert_eq!(world.member_lease(2).timings, Timings::for_members(20));
         // Nobody grants it anything, so its lease alone counts.
         cut_between(world, &[2], &[0, 1]);
         world.act(Action::Path(2, ApiPath::WriteAnswersLost));
-        world.act(Action::SpareLeases(0));
+        world.act(Action::Joiners(0));
         world.run_safely(7);
 
         // By its confirmed timings it would go on for 15 s.
@@ -350,10 +353,7 @@ fn an_outage_of_the_api_shorter_than_the_hold_limit_changes_nothing() {
 #[test]
 fn a_draining_member_gives_its_groups_away_and_stays() {
     each_seed(&Setup::new(3, Mode::Disconnect), |world| {
-        let current = world.current[2];
-        let now = world.processes[current].now(world.at);
-        world.processes[current].membership.handle_drain(now);
-        world.pump(current, None);
+        world.act(Action::Drain(2));
         world.run_safely(4);
 
         assert!(world.owned_by(2).is_empty() && world.is_valid(2));
@@ -368,7 +368,7 @@ fn the_view_keeps_every_view_that_a_lease_names() {
         world.act(Action::Path(4, ApiPath::RequestsLost));
         for round in 0..3 {
             world.act(Action::RestartContainer(round % 2));
-            world.run_safely(4);
+            world.run_safely(2);
         }
         let named = world.member_lease(4).view_number;
         assert!(world.view().number > named);

@@ -97,8 +97,10 @@ fn f2c_who_holds_and_who_expires_count_in_the_same_view_also_when_the_newest_is_
         world.act(Action::Path(2, ApiPath::RequestsLost));
         world.act(Action::Crash(3, Kubelet::Reports));
         world.act(Action::Crash(4, Kubelet::Reports));
-        world.run_safely(4);
+        world.run(Duration::from_millis(1_500));
         assert_eq!(world.in_view(), ["a", "b", "c"]);
+        // While a and b renew, they grant nothing to a member that has missed a view.
+        (0..2).for_each(|slot| world.act(Action::Path(slot, ApiPath::RequestsLost)));
         assert_eq!(world.view().history[&world.member_lease(2).view_number].len(), 5);
         // Granted by a and b it has three of five.
         world.run_safely(8);
@@ -107,7 +109,7 @@ fn f2c_who_holds_and_who_expires_count_in_the_same_view_also_when_the_newest_is_
         // With b alone it has two of three, but that is not the view it names.
         cut_between(world, &[0], &[2]);
         world.run_safely(8);
-        assert!(!world.is_valid(2));
+        assert!(!world.is_valid(2) && world.is_valid(1));
     });
 }
 

@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
+use tidemill_core::format::FormatStatus;
+use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId};
+use tidemill_core::membership::Membership;
 use tidemill_core::membership::config::StatefulSetIdentity;
-use tidemill_core::membership::lease::{LeaseContent, LeaseKey, MemberLease, PodStatus};
+use tidemill_core::membership::lease::{Holder, LeaseContent, LeaseKey, MemberLease, PodStatus};
 use tidemill_core::membership::timings::Mode;
 use tidemill_core::partition::PartitionGroup;
+use tidemill_core::time::BootTime;
 
 use super::happening::{ApiPath, Happening};
 use super::random::Random;
-use super::world::{GROUPS, Setup, World, member, spare_lease};
+use super::world::{GROUPS, Setup, World, member};
 
-/// With this many more member leases, the timings are those of a larger cluster.
-pub(crate) const SPARE_LEASES: usize = 17;
+/// With this many more members, the timings are those of a larger cluster.
+pub(crate) const JOINERS: usize = 17;
 
 /// Whether the kubelet reports the end of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +43,9 @@ pub(crate) enum Action {
     ForceDelete(usize),
     Delete(LeaseKey),
     Create(LeaseKey),
-    /// There are this many member leases without a broker, which changes the timings.
-    SpareLeases(usize),
+    /// This many members exist only as leases, which changes the timings.
+    Joiners(usize),
+    Drain(usize),
     DeclareDead(usize),
     Leave(usize),
 }
@@ -81,22 +86,48 @@ impl World {
                 self.api.create(key, 0);
                 self.tell_watches();
             }
-            Action::SpareLeases(count) => {
-                let before = std::mem::replace(&mut self.setup.spare_leases, count);
-                (before..count).for_each(|number| self.api.create(spare_lease(number), 0));
-                (count..before).for_each(|number| self.api.delete(&spare_lease(number)));
-                self.tell_watches();
+            Action::Joiners(count) => {
+                let before = std::mem::replace(&mut self.joiners, count);
+                self.write_joiners(before.max(count));
             }
             Action::DeclareDead(slot) => self.declare_dead(slot),
-            Action::Leave(slot) => {
-                let current = self.current[slot];
-                if self.processes[current].is_alive && !self.processes[current].is_paused {
-                    let now = self.processes[current].now(self.at);
-                    self.processes[current].membership.handle_leave(now);
-                    self.pump(current, None);
-                }
-            }
+            Action::Drain(slot) => self.request(slot, Membership::handle_drain),
+            Action::Leave(slot) => self.request(slot, Membership::handle_leave),
         }
+    }
+
+    fn request(&mut self, slot: usize, handle: fn(&mut Membership, BootTime)) {
+        let current = self.current[slot];
+        let process = &mut self.processes[current];
+        if process.is_alive && !process.is_paused {
+            let now = process.now(self.at);
+            handle(&mut process.membership, now);
+            self.pump(current, None);
+        }
+    }
+
+    /// Writes the leases of the joiners every 6 s.
+    pub(crate) fn renew_joiners(&mut self) {
+        if self.joiners > 0 && self.at.as_millis() % 6_000 < 500 {
+            self.write_joiners(self.joiners);
+        }
+    }
+
+    /// Writes the first `count` leases of joiners. Those beyond the present number of joiners have no holder.
+    fn write_joiners(&mut self, count: usize) {
+        for number in 0..count {
+            let id = MemberId::new(&format!("joiner{number}"));
+            let epoch = self.api.next_version().0;
+            let member = Member { id: id.clone(), incarnation: Incarnation(epoch) };
+            let holder = Holder { member, pod_uid: id.to_string(), container_id: None };
+            let lease = MemberLease {
+                holder: (number < self.joiners).then_some(holder),
+                formats: FormatStatus::at_start(false),
+                ..MemberLease::vacant(MemberEpoch(epoch))
+            };
+            self.api.put(LeaseKey::Member(id), LeaseContent::Member(lease));
+        }
+        self.tell_watches();
     }
 
     fn resume(&mut self, slot: usize) {
@@ -166,7 +197,7 @@ impl World {
                 self.start_new_pod(slot);
             }
         }
-        for group in 0..GROUPS {
+        for group in 0..self.setup.groups {
             self.act(Action::Create(LeaseKey::Group(PartitionGroup(group))));
         }
         self.act(Action::Create(LeaseKey::View));
@@ -229,6 +260,10 @@ impl World {
                 begin(self, Action::ForceDelete(slot))
             }
             11 => begin(self, Action::Leave(slot)),
+            15 => {
+                begin(self, Action::Drain(slot));
+                self.after(end, Happening::Act(Action::StartNewPod(slot)));
+            }
             12 | 13 => {
                 let key = match self.random.below(4) {
                     0 => LeaseKey::Member(member(slot)),
@@ -241,8 +276,8 @@ impl World {
                 self.after(start + gone, Happening::Act(Action::Create(key)));
             }
             _ => {
-                begin(self, Action::SpareLeases(SPARE_LEASES));
-                self.after(end, Happening::Act(Action::SpareLeases(0)));
+                begin(self, Action::Joiners(JOINERS));
+                self.after(end, Happening::Act(Action::Joiners(0)));
             }
         }
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tidemill_core::membership::timings::Mode;
-use tidemill_core::partition::PartitionGroup;
 
 use super::aftermath::each_seed;
 use super::faults::{Action, Kubelet};
@@ -13,36 +12,23 @@ use super::world::{GROUPS, Setup, World};
 
 const ALL: usize = GROUPS as usize;
 
-fn owners(world: &World) -> Vec<Option<usize>> {
-    (0..GROUPS).map(|group| world.owner(PartitionGroup(group))).collect()
-}
-
-/// Fails if a group changes its owner within `seconds`.
-fn expect_nothing_moves(world: &mut World, seconds: u64) {
-    let before = owners(world);
-    for _ in 0..seconds {
-        world.run_safely(1);
-        assert_eq!(owners(world), before, "{}", world.describe());
-    }
-}
-
 #[test]
 fn f15_a_broker_cut_off_from_the_log_alone_gives_its_groups_to_others_and_gets_them_back_when_it_is_trusted()
 {
     each_seed(&Setup::new(3, Mode::Disconnect), |world| {
-        let before = owners(world);
+        let before = world.owners();
         world.act(Action::Log(2, false));
-        expect_nothing_moves(world, 9);
+        world.expect_nothing_moves(9);
         world.run_safely(4);
         assert!(world.owned_by(2).is_empty() && world.is_valid(2));
         assert_eq!(world.owned_by(0).len() + world.owned_by(1).len(), ALL);
-        expect_nothing_moves(world, 60);
+        world.expect_nothing_moves(60);
 
         world.act(Action::Log(2, true));
-        expect_nothing_moves(world, 28);
+        world.expect_nothing_moves(28);
         world.run_safely(20);
 
-        assert_eq!(owners(world), before);
+        assert_eq!(world.owners(), before);
         assert!((0..3).all(|slot| world.ends(slot).is_empty()));
     });
 }
@@ -52,14 +38,14 @@ fn f15_nothing_moves_while_the_log_is_away_for_everybody_and_when_it_comes_back_
     each_seed(&Setup::new(3, Mode::Disconnect), |world| {
         for slot in 0..3 {
             world.act(Action::Log(slot, false));
-            expect_nothing_moves(world, 4);
+            world.expect_nothing_moves(4);
         }
-        expect_nothing_moves(world, 60);
+        world.expect_nothing_moves(60);
         for slot in 0..3 {
             world.act(Action::Log(slot, true));
-            expect_nothing_moves(world, 4);
+            world.expect_nothing_moves(4);
         }
-        expect_nothing_moves(world, 60);
+        world.expect_nothing_moves(60);
     });
 }
 
@@ -85,7 +71,7 @@ fn f15_groups_stay_while_a_member_runs_a_release_that_would_compute_other_owners
         world.run_safely(4);
         world.act(Action::Log(2, false));
 
-        expect_nothing_moves(world, 40);
+        world.expect_nothing_moves(40);
     });
 }
 
@@ -96,7 +82,7 @@ fn f15_links_to_the_log_that_come_and_go_at_random_move_groups_seldom_and_never_
         let mut world = World::running(Setup::new(4, Mode::Disconnect), 11_000 + seed);
         world.run_safely(14);
         let mut moves = 0;
-        let mut before = owners(&world);
+        let mut before = world.owners();
         for _ in 0..600 {
             if random.percent(12) {
                 let slot = random.index(4);
@@ -104,7 +90,7 @@ fn f15_links_to_the_log_that_come_and_go_at_random_move_groups_seldom_and_never_
                 world.act(Action::Log(slot, works));
             }
             world.run_safely(1);
-            let now = owners(&world);
+            let now = world.owners();
             moves += before.iter().zip(&now).filter(|(before, now)| now.is_some() && before != now).count();
             before = now;
         }
@@ -121,18 +107,18 @@ fn f15_links_to_the_log_that_come_and_go_at_random_move_groups_seldom_and_never_
 #[test]
 fn no_group_is_given_up_for_balance_while_the_api_is_away_and_nobody_could_claim_it() {
     each_seed(&Setup { timings: None, ..Setup::new(3, Mode::Disconnect) }, |world| {
-        let balanced = owners(world);
+        let balanced = world.owners();
         world.act(Action::Log(2, false));
         world.run_safely(20);
         world.act(Action::Log(2, true));
         // It is trusted again, and would get its groups back in about 5 s.
-        expect_nothing_moves(world, 35);
+        world.expect_nothing_moves(35);
 
         (0..3).for_each(|slot| world.act(Action::Path(slot, ApiPath::RequestsLost)));
-        expect_nothing_moves(world, 15);
+        world.expect_nothing_moves(15);
         world.heal();
         world.run_safely(20);
 
-        assert_eq!(owners(world), balanced);
+        assert_eq!(world.owners(), balanced);
     });
 }

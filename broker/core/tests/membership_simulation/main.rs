@@ -14,6 +14,8 @@ mod failure_schedules;
 mod faults;
 mod format_switch;
 mod happening;
+mod hold;
+mod large_cluster;
 mod log_reach;
 mod mutations;
 mod process;

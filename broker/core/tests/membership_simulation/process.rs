@@ -72,7 +72,13 @@ pub(crate) struct Process {
     pub(crate) timer_due: BootTime,
     /// Timeouts in a row after which something was due at once.
     pub(crate) idle_timeouts: u32,
-    pub(crate) heard: BTreeMap<MemberId, Duration>,
+    /// The incarnations to which it accepts links.
+    pub(crate) known: BTreeSet<Member>,
+    pub(crate) members_changed: bool,
+    /// Since when it has not known the owner of each group.
+    pub(crate) behind_since: BTreeMap<PartitionGroup, Duration>,
+    /// When it last heard each process.
+    pub(crate) heard: BTreeMap<usize, Duration>,
     pub(crate) reachable: BTreeSet<MemberId>,
     pub(crate) log_reach: LogReach,
     /// Its identity when a mutation made it continue after its end.
@@ -87,6 +93,13 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn now(&self, at: Duration) -> BootTime {
         self.clock.local(at)
+    }
+
+    /// Whether both know the present incarnation of the other, which a link needs.
+    pub(crate) fn may_link(&self, other: &Self) -> bool {
+        let knows =
+            |one: &Self, other: &Self| other.own.as_ref().is_some_and(|own| one.known.contains(&own.member));
+        knows(self, other) && knows(other, self)
     }
 
     /// Whether it may act at `at`, as far as it knows. A paused process counts: it may be about to act.

@@ -10,7 +10,7 @@ use tidemill_core::time::BootTime;
 
 use super::happening::{Answer, ApiPath, Happening, Input};
 use super::process::Mutation;
-use super::world::{CALL_DEADLINE, World};
+use super::world::{CALL_DEADLINE, World, member, slot_of};
 
 impl World {
     /// Polls everything of a process after an input. A message to the sender of the input goes back on the same link.
@@ -99,15 +99,14 @@ impl World {
     fn send_message(&mut self, from: usize, to: &MemberId, message: PeerMessage, reply_to: Option<usize>) {
         let Some(sender) = self.processes[from].membership.own().map(|own| own.member) else { return };
         let slot = self.processes[from].slot;
-        let is_reply = reply_to.filter(|process| super::world::member(self.processes[*process].slot) == *to);
-        let newest = (0..self.setup.members)
-            .find(|slot| super::world::member(*slot) == *to)
-            .map(|slot| self.current[slot])
-            .filter(|process| *process != usize::MAX);
+        let is_reply = reply_to.filter(|process| member(self.processes[*process].slot) == *to);
+        let newest = slot_of(to).map(|slot| self.current[slot]).filter(|process| *process != usize::MAX);
         let Some(target) = is_reply.or(newest) else { return };
         let target_slot = self.processes[target].slot;
         let noisy = self.setup.is_noisy;
-        if !self.links[slot][target_slot] || (noisy && self.random.percent(1)) {
+        let is_linked =
+            self.links[slot][target_slot] && self.processes[from].may_link(&self.processes[target]);
+        if !is_linked || (noisy && self.random.percent(1)) {
             return;
         }
         let delay = if noisy && self.random.percent(2) {
@@ -139,7 +138,7 @@ impl World {
                 let delay = self.random.millis(1, 400);
                 self.after(delay, Happening::Input(index, Input::GroupStopped { group }));
             }
-            MembershipEvent::MembersChanged => {}
+            MembershipEvent::MembersChanged => self.processes[index].members_changed = true,
             MembershipEvent::Invalid { reason } => {
                 self.processes[index].ends.push(reason);
                 self.close(index);
@@ -161,6 +160,7 @@ impl World {
             return;
         }
         process.owned.clear();
+        process.is_alive = !self.setup.exits;
         let delay = self.random.millis(1, 1_500);
         self.after(delay, Happening::Input(index, Input::Closed));
     }

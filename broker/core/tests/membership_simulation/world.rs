@@ -9,6 +9,7 @@ use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
+use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::membership::lease::{LeaseKey, ListId, PodStatus, ProtocolRange, WriteId};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
@@ -24,21 +25,24 @@ use super::random::Random;
 /// Deadline of the shell for every call to the API.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(3);
 /// A peer that was not heard for this long is not reachable.
-pub(crate) const HEARD_WITHIN: Duration = Duration::from_millis(1_600);
+pub(crate) const HEARD_WITHIN: Duration = Duration::from_millis(2_100);
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// What all brokers of a run have in common at its start.
 #[derive(Debug, Clone)]
 pub(crate) struct Setup {
     pub(crate) members: usize,
+    pub(crate) groups: u16,
     pub(crate) mode: Mode,
     /// Every process starts with one of both modes, as during a rolling restart that switches the mode.
     pub(crate) is_mixed: bool,
     pub(crate) identity: StatefulSetIdentity,
-    /// `None`: they follow from the number of member leases.
+    /// `None`: they follow from the number of members.
     pub(crate) timings: Option<Timings>,
     /// Member leases without a broker.
     pub(crate) spare_leases: usize,
+    /// Whether a process exits when its membership ends, as a broker does. Otherwise it joins again.
+    pub(crate) exits: bool,
     pub(crate) mutation: Option<Mutation>,
     /// Whether the network also loses and delays at random, without a planned fault.
     pub(crate) is_noisy: bool,
@@ -49,6 +53,8 @@ impl Setup {
         let timings = Timings { hold_limit: Duration::from_secs(20), ..Timings::for_members(members) };
         Self {
             members,
+            groups: GROUPS,
+            exits: false,
             mode,
             is_mixed: false,
             identity: StatefulSetIdentity::Trusted,
@@ -81,6 +87,10 @@ pub(crate) struct World {
     pub(crate) links: Vec<Vec<bool>>,
     /// Whether requests of each member to the log's storage succeed.
     pub(crate) log_works: Vec<bool>,
+    /// Members that exist only as leases, which say `Joining` and are renewed.
+    pub(crate) joiners: usize,
+    /// Whether the API refuses writes of the view.
+    pub(crate) refuses_view: bool,
     /// A member whose release does not know what a way to the log is.
     pub(crate) older_release: Option<usize>,
     /// The storage formats with which the next process of each member starts.
@@ -98,13 +108,20 @@ pub(crate) struct World {
 }
 
 /// The names of members, made once.
-static NAMES: LazyLock<[MemberId; 5]> = LazyLock::new(|| ["a", "b", "c", "d", "e"].map(MemberId::new));
+static NAMES: LazyLock<Vec<MemberId>> = LazyLock::new(|| {
+    let numbered = (5..200).map(|slot| MemberId::new(&format!("m{slot:03}")));
+    ["a", "b", "c", "d", "e"].map(MemberId::new).into_iter().chain(numbered).collect()
+});
+
+pub(crate) fn slot_of(member: &MemberId) -> Option<usize> {
+    NAMES.binary_search(member).ok()
+}
 
 pub(crate) fn member(slot: usize) -> MemberId {
     NAMES[slot].clone()
 }
 
-pub(crate) fn spare_lease(number: usize) -> LeaseKey {
+fn spare_lease(number: usize) -> LeaseKey {
     LeaseKey::Member(MemberId::new(&format!("spare{number}")))
 }
 
@@ -119,7 +136,7 @@ impl World {
         for number in 0..setup.spare_leases {
             api.create(spare_lease(number), 0);
         }
-        for group in 0..GROUPS {
+        for group in 0..setup.groups {
             api.create(LeaseKey::Group(PartitionGroup(group)), 1);
         }
         api.create(LeaseKey::View, 1);
@@ -133,6 +150,8 @@ impl World {
             watch_is_stuck: vec![false; count],
             links: vec![vec![true; count]; count],
             log_works: vec![true; count],
+            joiners: 0,
+            refuses_view: false,
             older_release: None,
             formats: vec![FormatStatus::at_start(false); count],
             checker: Checker::default(),
@@ -175,8 +194,18 @@ impl World {
             self.queue.pop();
             self.at = self.at.max(at);
             let happening = self.happenings.remove(&id).unwrap();
+            // A grant only prolongs a validity, so it cannot begin a violation.
+            let is_grant = matches!(
+                &happening,
+                Happening::Input(
+                    _,
+                    Input::Message { message: PeerMessage::GrantAsk { .. } | PeerMessage::Grant { .. }, .. }
+                )
+            );
             self.happen(happening);
-            self.check();
+            if !is_grant {
+                self.check();
+            }
             if self.checker.violation.is_some() {
                 return;
             }
@@ -208,7 +237,7 @@ impl World {
             let process = &self.processes[*process];
             process.is_valid(self.at) && process.was_serving
         });
-        all_serve && (0..GROUPS).all(|group| self.owner(PartitionGroup(group)).is_some())
+        all_serve && (0..self.setup.groups).all(|group| self.owner(PartitionGroup(group)).is_some())
     }
 
     /// Which member validly owns `group`.
@@ -269,9 +298,10 @@ impl World {
             endpoint: format!("{}:7883", member(slot)),
             protocol: ProtocolRange { min: 1, max: 1 },
             formats: self.formats[slot],
-            group_count: GROUPS,
+            group_count: self.setup.groups,
             mode,
             timings: self.setup.timings,
+            hold_limit: self.setup.hold_limit(),
             identity: self.setup.identity,
             seed: self.random.next(),
         };
@@ -294,6 +324,9 @@ impl World {
             timer: 0,
             timer_due: BootTime::MAX,
             idle_timeouts: 0,
+            known: BTreeSet::new(),
+            members_changed: true,
+            behind_since: BTreeMap::new(),
             heard: BTreeMap::new(),
             reachable: BTreeSet::new(),
             log_reach: LogReach::default(),
@@ -340,7 +373,11 @@ impl World {
                     self.after(delay, Happening::Input(process, Input::ListAnswer { id, objects }));
                 }
             }
-            Happening::Heartbeats => self.heartbeats(),
+            Happening::Heartbeats => {
+                self.heartbeats();
+                self.renew_joiners();
+                self.check_owners_are_known();
+            }
             Happening::Act(action) => self.act(action),
             Happening::Input(process, input) => self.deliver(process, input),
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{
     CONTAINER, DECLARED_DEAD, DecodeError, ENDPOINT, EPOCH, FORMAT, LOG, LeaseFields, MEMBER_EPOCH, MODE,
-    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STORAGE_FORMAT, STREAMS_REVISION, TIMINGS, TROUBLES,
-    VERDICT, VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
+    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STORAGE_FORMAT, STORE, STORE_UNREACHABLE,
+    STREAMS_REVISION, TIMINGS, TROUBLES, VERDICT, VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
 };
 use crate::format::{FormatStatus, StorageFormat};
 use crate::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
@@ -55,6 +55,7 @@ impl<'a> Reader<'a> {
         let holder = self.holder().map(|identity| self.member_holder(identity)).transpose()?;
         let route_digest = u128::from_str_radix(self.text(ROUTE_DIGEST)?, 16)
             .map_err(|_| DecodeError::Field { field: ROUTE_DIGEST })?;
+        let reaches_store = self.signed(STORE, holder.as_ref()) != STORE_UNREACHABLE;
         let log_access = match self.signed(LOG, holder.as_ref()) {
             "as-others" => Some(LogAccess::AsOthers),
             "cut-off" => Some(LogAccess::CutOff),
@@ -76,6 +77,7 @@ impl<'a> Reader<'a> {
             mode: self.mode()?,
             timings: self.timings()?,
             log_access,
+            reaches_store,
             troubles,
             streams_revision,
             formats,

@@ -12,8 +12,9 @@ use crate::membership::validity::{Announced, OwnLease};
 use crate::membership::{Membership, Phase};
 use crate::time::BootTime;
 
-/// Time between two questions for grants.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// Questions for grants per self-stop time. That is one every 500 ms in a small cluster.
+const ASKS_PER_STOP_AFTER: u32 = 12;
+const ASK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// The grants that this incarnation has received.
 #[derive(Debug, Default)]
@@ -75,28 +76,39 @@ impl Grants {
 }
 
 impl Membership {
+    /// Whether a member that has read the leases up to `progress` gets no grant. It has missed a new owner or member, so
+    /// its clients would receive nothing.
+    ///
+    /// This applies only while the renewals of this broker succeed. When the API server fails for all members, some may
+    /// have missed its last write. Grants then resume before the previous ones have run out.
+    pub(super) fn is_behind(&self, progress: u64, now: BootTime) -> bool {
+        progress < self.knowledge.progress() && self.renews_on_time(now)
+    }
+
     /// Asks the members of all views that this broker's lease may name.
     pub(in crate::membership) fn decide_grants(&mut self, now: BootTime) {
         let Phase::Member(tenancy) = &self.phase else { return };
         if tenancy.leave_was_sent {
             return;
         }
-        let next_round = self.hold.grants.last_round + ASK_INTERVAL;
+        let interval = ASK_INTERVAL_MIN.max(self.timings_in(Mode::Hold).stop_after / ASKS_PER_STOP_AFTER);
+        let next_round = self.hold.grants.last_round + interval;
         if now < next_round {
             return self.wake_at(next_round);
         }
         let views = &self.knowledge.views.by_number;
         let named = tenancy.own.contents().filter_map(|content| views.get(&content.lease.view_number));
         let asked: BTreeSet<MemberId> = named.flat_map(|view| view.keys().cloned()).collect();
+        let progress = self.knowledge.progress();
         for member in asked.into_iter().filter(|member| *member != self.config.member) {
-            self.outbox.send(member, PeerMessage::GrantAsk { asked_at: now });
+            self.outbox.send(member, PeerMessage::GrantAsk { asked_at: now, progress });
         }
         self.hold.grants.last_round = now;
         self.hold.grants.retain(views);
         let knowledge = &self.knowledge;
         let is_newest = |member: &Member| knowledge.last_incarnation(&member.id) == Some(member.incarnation);
         self.hold.promises.retain(is_newest);
-        self.wake_at(now + ASK_INTERVAL);
+        self.wake_at(now + interval);
     }
 }
 

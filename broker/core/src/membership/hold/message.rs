@@ -9,10 +9,12 @@ use crate::time::BootTime;
 /// A message of one member to another. Messages may get lost, late or repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// "Confirm that I stay valid." Sent every 500 ms to the members of the sender's view.
+    /// "Confirm that I stay valid." Sent regularly to the members of the sender's view.
     GrantAsk {
         /// The time of the question by the sender's clock.
         asked_at: BootTime,
+        /// The view number plus the sum of the epochs in the group leases, as the sender has read them.
+        progress: u64,
     },
     /// "I confirm that you stay valid."
     Grant {

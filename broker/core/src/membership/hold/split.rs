@@ -1,11 +1,12 @@
 //! The verdict on a network split: which members stay when all of them reach the API server but not each other.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::member::{Member, MemberId};
+use crate::member::MemberId;
 use crate::membership::Membership;
-use crate::membership::lease::{NamedMember, ResourceVersion};
+use crate::membership::lease::ResourceVersion;
 use crate::time::BootTime;
 
 /// How long a split must stay the same before the verdict.
@@ -14,11 +15,13 @@ const UNCHANGED: Duration = Duration::from_secs(10);
 /// The members that each member lists as reachable in its lease.
 type Links = BTreeMap<MemberId, BTreeSet<MemberId>>;
 
-/// The members that stay. Of the largest connected group (of two equal ones, that with the lowest name) the member with
-/// the fewest links (of two equal ones, that with the higher name) leaves, until all that are left reach each other.
+/// The members that stay. The largest connected side wins, and of two equal ones that with the lowest name. A side
+/// without a member of `with_store` loses against every side with one. Members of the winning side then leave one by
+/// one, until all that are left reach each other.
 ///
 /// A link exists only if both ends list each other. Members that are not keys of `links` do not count.
-fn verdict(links: &Links) -> BTreeSet<MemberId> {
+fn verdict(links: &Links, with_store: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
+    let rank = |side: &BTreeSet<MemberId>| (!side.is_disjoint(with_store), side.len());
     let mut stay = BTreeSet::new();
     let mut left: BTreeSet<&MemberId> = links.keys().collect();
     while let Some(first) = left.first().copied() {
@@ -33,23 +36,27 @@ fn verdict(links: &Links) -> BTreeSet<MemberId> {
                 }
             }
         }
-        // Groups are found in the order of their lowest names, so the first of the largest wins.
-        if component.len() > stay.len() {
+        // Sides are found in the order of their lowest names, so the first of the best wins.
+        if rank(&component) > rank(&stay) {
             stay = component;
         }
     }
-    while let Some(worst) = weakest(links, &stay) {
+    while let Some(worst) = weakest(links, &stay, with_store) {
         stay.remove(&worst);
     }
     stay
 }
 
-/// The member with the fewest links within `members`, if not all of them are linked to each other.
-fn weakest(links: &Links, members: &BTreeSet<MemberId>) -> Option<MemberId> {
+/// The member with the fewest links within `members`, if not all of them are linked to each other. Of equal ones it is
+/// one without the store, and then that with the highest name. The only member that reaches the store is never chosen.
+fn weakest(links: &Links, members: &BTreeSet<MemberId>, with_store: &BTreeSet<MemberId>) -> Option<MemberId> {
     let count = |member: &MemberId| members.iter().filter(|peer| are_linked(links, member, peer)).count();
     let all = members.len().saturating_sub(1);
-    let weakest = members.iter().map(|member| (count(member), std::cmp::Reverse(member))).min()?;
-    (weakest.0 < all).then(|| weakest.1.0.clone())
+    let only_one_has_store = members.intersection(with_store).count() == 1;
+    let candidates = members.iter().filter(|member| !(only_one_has_store && with_store.contains(*member)));
+    let (count, _, Reverse(weakest)) =
+        candidates.map(|member| (count(member), with_store.contains(member), Reverse(member))).min()?;
+    (count < all).then(|| weakest.clone())
 }
 
 fn are_linked(links: &Links, one: &MemberId, other: &MemberId) -> bool {
@@ -61,106 +68,98 @@ fn are_linked(links: &Links, one: &MemberId, other: &MemberId) -> bool {
 /// The part of a member's lease that a verdict rests on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Published {
-    member: Member,
     version: ResourceVersion,
-    reachable: BTreeSet<MemberId>,
+    /// The other members of the view that it does not list as reachable.
+    unreached: BTreeSet<MemberId>,
 }
 
 /// A split that has not lasted long enough.
 #[derive(Debug)]
 pub(super) struct Suspicion {
-    /// When the answer came in that showed the split first.
-    since: BootTime,
+    noticed_at: BootTime,
+    /// When a consistent list confirmed the split.
+    confirmed_at: Option<BootTime>,
     view_number: u64,
     published: BTreeMap<MemberId, Published>,
 }
 
-/// Tells which members stay in the view.
-pub(super) type Stays = Box<dyn Fn(&NamedMember) -> bool>;
-
 impl Membership {
-    /// Returns the verdict on a split that was the same in two consistent lists at least [`UNCHANGED`] apart and in
-    /// everything read between them. It concerns only members that have renewed their leases in that time. A member
-    /// that would not stay itself returns no verdict.
-    pub(super) fn decide_split(&mut self, own: &NamedMember, now: BootTime) -> Option<Stays> {
-        let (number, published) = self.published(now)?;
-        let links = published.iter().map(|(member, said)| (member.clone(), said.reachable.clone())).collect();
-        let suspicion = self.hold.suspicion.take();
-        if verdict(&links).len() == links.len() {
+    /// Returns the members that a verdict drops. The split must be the same in two consistent lists at least
+    /// [`UNCHANGED`] apart and in everything read between them. The verdict concerns only members that have renewed
+    /// their leases in that time. A member that would not stay itself returns no verdict.
+    pub(super) fn decide_split(&mut self, now: BootTime) -> Option<BTreeSet<MemberId>> {
+        if std::mem::take(&mut self.knowledge.links_changed) {
+            let former = self.hold.suspicion.take();
+            self.hold.suspicion = self.suspect(former, now);
+        }
+        let suspicion = self.hold.suspicion.as_mut()?;
+        if !self.lists.covers(suspicion.noticed_at) {
+            self.want_list(now);
             return None;
         }
-        let is_same = |suspicion: &Suspicion| {
-            suspicion.view_number == number
-                && suspicion.published.iter().all(|(member, said)| is_unchanged(&published, member, said))
-        };
-        let Some(suspicion) = suspicion.filter(is_same) else {
-            // The time begins with a consistent list.
-            if self.lists.newest_answered == Some(now) {
-                self.hold.suspicion = Some(Suspicion { since: now, view_number: number, published });
-            } else {
-                self.want_list(now);
-            }
-            return None;
-        };
-        let slowest = self
-            .knowledge
-            .members
-            .values()
-            .map(|known| known.content.timings.renew)
-            .max()
-            .unwrap_or_default();
-        let ends = suspicion.since + UNCHANGED.max(slowest * 3 / 2);
-        if now < ends || !self.lists.covers(ends) {
-            self.hold.suspicion = Some(suspicion);
-            if now < ends {
-                self.wake_at(ends)
-            } else {
-                self.want_list(now)
-            }
+        let confirmed_at = *suspicion.confirmed_at.get_or_insert(now);
+        let renewals = self.knowledge.members.values().map(|known| known.content.timings.renew);
+        let ends = confirmed_at + UNCHANGED.max(renewals.max().unwrap_or_default() * 3 / 2);
+        if now < ends {
+            self.wake_at(ends);
             return None;
         }
-        let judged: Links = published
-            .iter()
-            .filter(|(member, said)| {
-                suspicion.published.get(*member).is_some_and(|first| first.version < said.version)
-            })
-            .map(|(member, said)| (member.clone(), said.reachable.clone()))
-            .collect();
-        let stay = verdict(&judged);
-        let members: BTreeMap<MemberId, Member> =
-            published.into_iter().map(|(member, said)| (member, said.member)).collect();
-        if !stay.contains(&own.member.id) || stay.len() == judged.len() {
+        if !self.lists.covers(ends) {
+            self.want_list(now);
             return None;
         }
-        Some(Box::new(move |named: &NamedMember| {
-            let was_judged =
-                judged.contains_key(&named.member.id) && members.get(&named.member.id) == Some(&named.member);
-            !was_judged || stay.contains(&named.member.id)
-        }))
+        // If the split outlasts this attempt, the time begins again.
+        let suspicion = self.hold.suspicion.take()?;
+        self.knowledge.links_changed = true;
+        let dropped = self.losers(&suspicion, now);
+        (!dropped.is_empty() && !dropped.contains(&self.config.member)).then_some(dropped)
     }
 
-    /// The leases of the members of the view that renew, with the number of the view.
-    fn published(&self, now: BootTime) -> Option<(u64, BTreeMap<MemberId, Published>)> {
-        let view = &self.knowledge.views.newest.as_ref()?.content;
-        let mut published = BTreeMap::new();
-        for (member, named) in &view.members {
+    /// The split that the leases show; `former` if it is still the same.
+    fn suspect(&self, former: Option<Suspicion>, now: BootTime) -> Option<Suspicion> {
+        let view_number = self.knowledge.views.newest.as_ref()?.content.number;
+        let published = self.published(now);
+        if !published.values().flat_map(|said| &said.unreached).any(|peer| published.contains_key(peer)) {
+            return None;
+        }
+        // A member that has stopped renewing is no change.
+        let is_unchanged = |(member, said): (&MemberId, &Published)| {
+            published.get(member).is_none_or(|latest| latest.unreached == said.unreached)
+        };
+        let same = former
+            .filter(|former| former.view_number == view_number && former.published.iter().all(is_unchanged));
+        Some(same.unwrap_or(Suspicion { noticed_at: now, confirmed_at: None, view_number, published }))
+    }
+
+    fn losers(&self, suspicion: &Suspicion, now: BootTime) -> BTreeSet<MemberId> {
+        let (mut links, mut with_store) = (Links::new(), BTreeSet::new());
+        for (member, first) in &suspicion.published {
             let Some(known) = self.knowledge.members.get(member) else { continue };
-            if known.content.incarnation() == Some(named.member.incarnation) && known.is_renewed(now) {
-                let said = Published {
-                    member: named.member.clone(),
-                    version: known.version,
-                    reachable: known.content.reachable.clone(),
-                };
+            let is_listed = self.knowledge.views.lists_holder(&known.content);
+            if is_listed && known.is_renewed(now) && known.version > first.version {
+                links.insert(member.clone(), known.content.reachable.clone());
+                with_store.extend(known.content.reaches_store.then(|| member.clone()));
+            }
+        }
+        let stay = verdict(&links, &with_store);
+        links.into_keys().filter(|member| !stay.contains(member)).collect()
+    }
+
+    /// The leases of the members of the view that renew.
+    fn published(&self, now: BootTime) -> BTreeMap<MemberId, Published> {
+        let Some(view) = &self.knowledge.views.newest else { return BTreeMap::new() };
+        let listed: BTreeSet<MemberId> = view.content.members.keys().cloned().collect();
+        let mut published = BTreeMap::new();
+        for member in &listed {
+            let Some(known) = self.knowledge.members.get(member) else { continue };
+            if self.knowledge.views.lists_holder(&known.content) && known.is_renewed(now) {
+                let unreached = listed.difference(&known.content.reachable).filter(|peer| *peer != member);
+                let said = Published { version: known.version, unreached: unreached.cloned().collect() };
                 published.insert(member.clone(), said);
             }
         }
-        Some((view.number, published))
+        published
     }
-}
-
-/// Whether `member` lists the same members as before, or has stopped renewing.
-fn is_unchanged(published: &BTreeMap<MemberId, Published>, member: &MemberId, said: &Published) -> bool {
-    published.get(member).is_none_or(|now| now.member == said.member && now.reachable == said.reachable)
 }
 
 #[cfg(test)]
@@ -184,7 +183,26 @@ mod tests {
     }
 
     fn stay(links: &Links) -> String {
-        verdict(links).iter().map(MemberId::as_str).collect()
+        stay_with_store(links, "abcdef")
+    }
+
+    fn stay_with_store(links: &Links, with_store: &str) -> String {
+        let with_store = with_store.chars().map(|letter| MemberId::new(&letter.to_string())).collect();
+        verdict(links, &with_store).iter().map(MemberId::as_str).collect()
+    }
+
+    #[test]
+    fn a_side_without_the_store_loses_unless_no_side_reaches_it() {
+        let links = links("abc", &["ab"], &[]);
+
+        assert_eq!(stay_with_store(&links, "c"), "c");
+        assert_eq!(stay_with_store(&links, "bc"), "ab");
+        assert_eq!(stay_with_store(&links, ""), "ab");
+    }
+
+    #[test]
+    fn the_only_member_that_reaches_the_store_stays() {
+        assert_eq!(stay_with_store(&links("abcd", &["ab", "ac", "bc", "cd"], &[]), "d"), "cd");
     }
 
     #[test]
@@ -233,7 +251,7 @@ mod tests {
                 .map(|(_, pair)| *pair)
                 .collect();
             let links = links("abcde", &there, &[]);
-            let stay = verdict(&links);
+            let stay = verdict(&links, &BTreeSet::new());
             assert!(!stay.is_empty());
             for one in &stay {
                 assert!(stay.iter().all(|other| one == other || are_linked(&links, one, other)), "{there:?}");

@@ -4,20 +4,71 @@
 use std::time::Duration;
 
 use super::views::ViewMembers;
-use crate::member::Member;
-use crate::membership::lease::{LeaseContent, LeaseKey, MemberState, NamedMember, Verdict, View};
+use crate::member::{Member, MemberId};
+use crate::membership::expiry::HOLD_MARGIN;
+use crate::membership::lease::{LeaseContent, LeaseKey, NamedMember, Verdict, View, WriteResult};
 use crate::membership::outbox::Purpose;
 use crate::membership::validity::OwnLease;
-use crate::membership::{Membership, Phase, Tenancy};
+use crate::membership::{Desired, Membership, Phase, Tenancy};
 use crate::time::BootTime;
 
-/// The member that expires another also takes it out of the view. The others do so after this time.
+/// The living member with the lowest name takes dead members out of the view. The others do so after this time.
 const OTHERS_REMOVE_DEAD: Duration = Duration::from_secs(2);
+/// After this many failed writes in a row the view counts as unwritable.
+const FAILURES_MAX: u32 = 3;
+/// Time between two attempts to write a view that is unwritable.
+const UNWRITABLE_RETRY: Duration = Duration::from_secs(5);
+
+/// Writes of the view that have failed in a row. A conflict is no failure.
+#[derive(Debug, Default)]
+pub(in crate::membership) struct ViewFailures {
+    count: u32,
+    last: BootTime,
+}
+
+impl ViewFailures {
+    pub(in crate::membership) fn count(&mut self, result: WriteResult, now: BootTime) {
+        match result {
+            WriteResult::Written(_) | WriteResult::Conflict => self.count = 0,
+            WriteResult::NotFound | WriteResult::Refused | WriteResult::NoAnswer => {
+                *self = Self { count: self.count.saturating_add(1), last: now };
+            }
+        }
+    }
+
+    fn is_unwritable(&self) -> bool {
+        self.count >= FAILURES_MAX
+    }
+}
 
 impl Membership {
-    /// Whether this incarnation may serve: with [`holds`](Self::holds) it must be in the view.
-    pub(in crate::membership) fn is_in_view(&self, own: &NamedMember) -> bool {
-        !self.holds() || self.knowledge.views.lists(own)
+    /// Whether this incarnation may begin to serve. With [`holds`](Self::holds) it must be in the view, unless the view
+    /// is missing or unwritable.
+    pub(in crate::membership) fn view_lets_serve(&self, own: &NamedMember) -> bool {
+        let views = &self.knowledge.views;
+        !self.holds() || views.lists(own) || views.newest.is_none() || self.hold.view_failures.is_unwritable()
+    }
+
+    /// The lease says `hold` only while the view describes the cluster. Otherwise its majorities mean nothing: the first
+    /// upgraded broker would be a view of one, and nobody could consent to its expiry.
+    ///
+    /// The result must not depend on time. A renewal that says `disconnect` limits the validity even without an answer,
+    /// so it would end a hold.
+    pub(in crate::membership) fn decide_mode(&mut self) {
+        let is_listed =
+            matches!(&self.phase, Phase::Member(tenancy) if self.knowledge.views.lists(&tenancy.own.named));
+        self.hold.is_announced = self.holds()
+            && is_listed
+            && !self.is_served_outside_view()
+            && self.living_in_view().all(|named| self.knowledge.lives(&named.member));
+    }
+
+    /// Whether a member serves that has never been in the view. A member that was dropped from it is about to end.
+    fn is_served_outside_view(&self) -> bool {
+        let mut leases = self.knowledge.members.values().map(|known| &known.content);
+        leases.any(|lease| {
+            lease.serves() && lease.view_number == 0 && !self.knowledge.views.lists_holder(lease)
+        })
     }
 
     /// Whether a view that is at least as new as the one this broker's lease names does not list it.
@@ -46,34 +97,52 @@ impl Membership {
             return;
         }
         let Some(known) = &self.knowledge.views.newest else { return };
+        let retry_at = self.hold.view_failures.last + UNWRITABLE_RETRY;
+        if self.hold.view_failures.is_unwritable() && now < retry_at {
+            return self.wake_at(retry_at);
+        }
         let own = tenancy.own.named.clone();
-        let may_join = tenancy.was_announced && tenancy.own.state() == MemberState::Joining;
+        let joined_at = tenancy.joined_at;
+        let may_join =
+            tenancy.was_announced && self.desired == Desired::Serve && view_number_max(&tenancy.own) == 0;
         let named_max = self.knowledge.view_number_max().max(view_number_max(&tenancy.own));
         if known.content.number < named_max {
             self.refill(named_max, now);
             return;
         }
-        if !self.is_in_view(&own) {
-            if may_join && self.reaches_all(now) {
+        if !self.knowledge.views.lists(&own) {
+            if may_join && self.unreached(now).next().is_none() {
                 let mut members = self.view_without_dead();
                 members.insert(own.member.id.clone(), own);
                 self.change_view(members, None, now);
             }
             return;
         }
-        if self.removes_dead_at().is_some_and(|at| at <= now) {
-            let members = self.view_without_dead();
-            self.change_view(members, None, now);
+        let removals: Vec<_> = known
+            .content
+            .members
+            .values()
+            .filter_map(|named| Some((self.removes_at(named, joined_at)?, named.member.id.clone())))
+            .collect();
+        match removals.into_iter().min() {
+            Some((at, member)) if at <= now => {
+                let mut members = self.view_without_dead();
+                members.remove(&member);
+                return self.change_view(members, None, now);
+            }
+            Some((at, _)) => self.wake_at(at),
+            None => {}
+        }
+        if self.is_served_outside_view() {
+            // A verdict would count only a part of each side.
+            self.hold.suspicion = None;
+            self.knowledge.links_changed = true;
             return;
         }
-        if let Some(at) = self.removes_dead_at() {
-            self.wake_at(at);
-        }
-        if let Some(stay) = self.decide_split(&own, now) {
+        if let Some(losers) = self.decide_split(now) {
             let mut members = self.view_without_dead();
             let dropped =
-                members.values().filter(|named| !stay(named)).map(|named| named.member.clone()).collect();
-            members.retain(|_, named| stay(named));
+                losers.iter().filter_map(|member| members.remove(member)).map(|named| named.member).collect();
             self.change_view(members, Some(dropped), now);
         }
     }
@@ -92,39 +161,44 @@ impl Membership {
         self.change_view(members, None, now);
     }
 
+    fn living_in_view(&self) -> impl Iterator<Item = &NamedMember> {
+        let listed = self.knowledge.views.newest.iter().flat_map(|view| view.content.members.values());
+        listed.filter(|named| !self.knowledge.is_dead(&named.member.id, named.epoch))
+    }
+
     fn view_without_dead(&self) -> ViewMembers {
-        let view = self.knowledge.views.newest.as_ref();
-        let mut members = view.map(|view| view.content.members.clone()).unwrap_or_default();
-        members.retain(|member, named| !self.knowledge.is_dead(member, named.epoch));
-        members
+        self.living_in_view().map(|named| (named.member.id.clone(), named.clone())).collect()
     }
 
-    /// When this broker must take dead members out of the view; `None` if there are none.
-    fn removes_dead_at(&self) -> Option<BootTime> {
-        let view = self.knowledge.views.newest.as_ref()?;
-        let dead = view
-            .content
-            .members
-            .values()
-            .filter(|named| self.knowledge.is_dead(&named.member.id, named.epoch));
-        dead.map(|named| {
-            let since = self.knowledge.dead_since(named).unwrap_or(BootTime::ZERO);
-            if self.hold.expired.contains(&named.member.id) { since } else { since + OTHERS_REMOVE_DEAD }
-        })
-        .min()
+    /// When this broker takes `named` out of the view; `None` if it stays.
+    fn removes_at(&self, named: &NamedMember, joined_at: BootTime) -> Option<BootTime> {
+        let member = &named.member.id;
+        if let Some(since) = self.knowledge.dead_since(named) {
+            let is_first =
+                self.living_in_view().next().is_some_and(|first| first.member.id == self.config.member);
+            return Some(if is_first { since } else { since + OTHERS_REMOVE_DEAD });
+        }
+        if self.knowledge.members.contains_key(member) {
+            return None;
+        }
+        // A deleted lease cannot be expired. Its holder has stopped after the hold limit.
+        let missing_since = self.knowledge.deleted.get(member).copied().unwrap_or(joined_at);
+        let announced = self.knowledge.last_held.get(member).map(|lease| lease.timings.hold_limit);
+        Some(missing_since + announced.unwrap_or(self.config.hold_limit) + HOLD_MARGIN)
     }
 
-    /// Whether this broker has links to all living members of the view. Members that renew must confirm it in their
-    /// leases.
-    fn reaches_all(&self, now: BootTime) -> bool {
+    /// The living members of the view to which this broker has no link. Members that renew must confirm the link in
+    /// their leases. A member whose lease this broker has never read has no known address, and is left out.
+    pub(super) fn unreached(&self, now: BootTime) -> impl Iterator<Item = &MemberId> {
         let own = &self.config.member;
-        self.view_without_dead().keys().filter(|member| *member != own).all(|member| {
+        let known = self.living_in_view().filter(|named| self.knowledge.lives(&named.member));
+        known.map(|named| &named.member.id).filter(move |member| {
             let they_reach = self
                 .knowledge
                 .members
-                .get(member)
+                .get(*member)
                 .is_none_or(|known| !known.is_renewed(now) || known.content.reachable.contains(own));
-            self.reachable.contains(member) && they_reach
+            *member != own && !(self.reachable.contains(*member) && they_reach)
         })
     }
 

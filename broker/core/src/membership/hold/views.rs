@@ -2,7 +2,7 @@
 
 use crate::member::MemberId;
 use crate::membership::knowledge::Known;
-use crate::membership::lease::{NamedMember, View};
+use crate::membership::lease::{MemberLease, NamedMember, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Views that are kept although no lease names them, because a renewal that names one may be under way.
@@ -47,6 +47,12 @@ impl Views {
             .filter(|(index, (number, _))| *index >= newest || in_use.contains(number))
             .map(|(_, (number, members))| (*number, members.clone()))
             .collect()
+    }
+
+    /// Whether the newest view lists the holder of `lease`.
+    pub(super) fn lists_holder(&self, lease: &MemberLease) -> bool {
+        let (Some(view), Some(holder)) = (&self.newest, &lease.holder) else { return false };
+        view.content.members.get(&holder.member.id).is_some_and(|named| named.member == holder.member)
     }
 
     /// Whether the newest view lists this incarnation.

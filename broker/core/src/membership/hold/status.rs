@@ -1,0 +1,48 @@
+//! What the shell reports about the mode `hold`.
+
+use std::time::Duration;
+
+use crate::member::MemberId;
+use crate::membership::lease::MemberState;
+use crate::membership::{Membership, Phase};
+use crate::time::BootTime;
+
+/// Consent that is still missing after this time is reported. Members that can give it do so within one round.
+const BLOCKED_AFTER: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HoldStatus {
+    /// The time since the last confirmed renewal, while only grants keep this broker valid.
+    pub holding_for: Option<Duration>,
+    /// Living members of the view that keep this joining broker out of it, because it has no link to them.
+    pub unreached: Vec<MemberId>,
+    /// Members that neither renew nor have a link to this broker, and that cannot be expired for lack of consent. They
+    /// keep their partition groups until the hold limit has passed or an administrator declares them dead.
+    pub blocked_expiries: Vec<MemberId>,
+}
+
+impl Membership {
+    /// The state at `now`. It also changes with time alone, and no event reports a change.
+    #[must_use]
+    pub fn hold_status(&self, now: BootTime) -> HoldStatus {
+        let Phase::Member(tenancy) = &self.phase else { return HoldStatus::default() };
+        let own = &tenancy.own;
+        let mut status = HoldStatus::default();
+        if now >= self.valid_until() {
+            return status;
+        }
+        if now >= own.confirmed.stops_at() {
+            status.holding_for = Some(now.since(own.confirmed.started));
+        }
+        if self.holds() && own.state() == MemberState::Joining && !self.knowledge.views.lists(&own.named) {
+            status.unreached = self.unreached(now).cloned().collect();
+        }
+        if now < own.lease_until() {
+            let blocked = self.hold.lacks_consent_since.iter().filter(|(member, since)| {
+                now >= **since + BLOCKED_AFTER && !self.reachable.contains(*member)
+            });
+            status.blocked_expiries = blocked.map(|(member, _)| member.clone()).collect();
+        }
+        status
+    }
+}
