@@ -10,6 +10,7 @@ mod descriptors;
 mod gap_closer;
 mod health;
 pub mod membership;
+mod membership_health;
 mod partitions;
 mod queues;
 mod running;
@@ -238,7 +239,7 @@ fn wire(
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let view = coordination.view();
     let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));
-    let reported = Arc::clone(&data_path.troubles);
+    let (reported, fencings) = (Arc::clone(&data_path.troubles), Arc::clone(&surroundings.fencings));
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
         homes,
@@ -272,8 +273,13 @@ fn wire(
         tasks.spawn(Arc::clone(&owner).run(commands));
     }
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
-    let observed =
-        Observed { logs, reported, coordination: Arc::clone(&coordination), node: Arc::clone(&node) };
+    let observed = Observed {
+        logs,
+        reported,
+        fencings,
+        coordination: Arc::clone(&coordination),
+        node: Arc::clone(&node),
+    };
     let (health, troubles) = HealthWatch::new(observed, registry)?;
     tasks.spawn(health.run(stop.clone()));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));

@@ -26,7 +26,7 @@ pub use cluster::listener::{
 };
 pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};
 pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
-pub use cluster::settings::{Limits, Membership, Mqtt, Storage, Text};
+pub use cluster::settings::{CoordinationLoss, Limits, Membership, Mqtt, Storage, Text};
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
     Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, StorageFormatStatus, StreamStatus,

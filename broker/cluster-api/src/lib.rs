@@ -10,11 +10,13 @@ use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
+use tidemill_core::membership::hold::message::PeerMessage;
+use tidemill_core::membership::hold::status::HoldStatus;
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::record::Record;
@@ -67,24 +69,36 @@ pub struct GroupOwner {
 #[derive(Debug)]
 pub struct Validity {
     valid_until_nanos: AtomicU64,
+    is_joining: AtomicBool,
 }
 
 impl Validity {
     /// Valid without end: for `coordination: local`, where the lock of the data directory excludes a second broker.
     #[must_use]
     pub fn always() -> Self {
-        Self { valid_until_nanos: AtomicU64::new(u64::MAX) }
+        Self { valid_until_nanos: AtomicU64::new(u64::MAX), is_joining: AtomicBool::new(false) }
     }
 
     /// Not valid until [`Self::set`] says so.
     #[must_use]
     pub fn never() -> Self {
-        Self { valid_until_nanos: AtomicU64::new(0) }
+        Self { valid_until_nanos: AtomicU64::new(0), is_joining: AtomicBool::new(false) }
     }
 
     /// Sets the end, in nanoseconds of the boot-time clock ([`boot_time_nanos`]).
     pub fn set(&self, until_nanos: u64) {
         self.valid_until_nanos.store(until_nanos, Ordering::Release);
+    }
+
+    /// Sets whether the member Lease says `Joining`.
+    pub fn set_joining(&self, is_joining: bool) {
+        self.is_joining.store(is_joining, Ordering::Release);
+    }
+
+    /// Whether this broker may accept a client. A joining broker may not, because it may be unable to reach the owners.
+    #[must_use]
+    pub fn admits_clients(&self) -> bool {
+        self.is_valid() && !self.is_joining.load(Ordering::Acquire)
     }
 
     /// Whether it never ends, because this broker is a cluster of its own.
@@ -140,6 +154,35 @@ pub trait Coordination: Send + Sync + 'static {
 
     /// Sets which members answer on their peer links; written into the member lease with the next renewal.
     fn set_reachable(&self, reachable: Vec<MemberId>);
+
+    /// The membership messages for peers. Taken once; `None` afterwards. Messages may be dropped.
+    fn take_messages(&self) -> Option<mpsc::Receiver<(MemberId, PeerMessage)>> {
+        None
+    }
+
+    /// Takes a membership message of a peer. Never waits.
+    fn handle_message(&self, from: &Member, message: PeerMessage) {
+        let _ = (from, message);
+    }
+
+    /// What keeps the membership from its normal operation.
+    fn hold_status(&self) -> HoldStatus {
+        HoldStatus::default()
+    }
+
+    /// If the member Lease may list `peer` as reachable: how long after the end of its link the messages that cannot
+    /// be forwarded to it must stay unacknowledged. Includes the effect of every earlier [`Self::set_reachable`].
+    fn forward_wait(&self, peer: &MemberId) -> Option<Duration> {
+        let _ = peer;
+        None
+    }
+
+    /// If the incarnation of `peer` with this epoch was expired while its Lease listed this broker: its
+    /// [`Self::forward_wait`]. Known before the view omits the peer.
+    fn forward_wait_of_expired(&self, peer: &MemberId, epoch: MemberEpoch) -> Option<Duration> {
+        let _ = (peer, epoch);
+        None
+    }
 
     /// Sets the digest of this broker's routes, for people and for members that join; written with the next renewal.
     fn set_route_digest(&self, digest: u128) {
@@ -226,7 +269,7 @@ pub struct Forwarded {
 /// Sends messages to peers that have live routes.
 pub trait Forwarder: Send + Sync + 'static {
     /// Queues one message for one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
-    /// answer within 2 s, its link is broken and it counts as gone. Never waits.
+    /// answer within 2 s, its link is broken, and `done` is called once the peer is sure to notice the gap. Never waits.
     fn forward(&self, to: &MemberId, record: &[u8], done: Option<ForwardDone>);
 
     /// Queues a QoS 0 message that is also for one member of each of `groups`.

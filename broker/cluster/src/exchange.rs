@@ -18,14 +18,14 @@ use futures::future::BoxFuture;
 use own::Delta;
 use parking_lot::Mutex;
 use peers::{Heard, Peers};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, DurableGate, GateClosed, GroupOwner, LocalBroker, RouteExchange};
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
-use tidemill_core::routes::LiveChanges;
+use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -114,6 +114,23 @@ impl Exchange {
     #[must_use]
     pub fn counts(&self) -> &GateCounts {
         &self.inner.counts
+    }
+
+    /// Whether all routes of this incarnation have arrived once.
+    #[must_use]
+    pub fn has_routes_of(&self, member: &Member) -> bool {
+        self.inner.state.lock().peers.is_complete(member)
+    }
+
+    /// For each peer that `view` omits: the live routes of this broker that it has not acknowledged, if there are any.
+    #[must_use]
+    pub fn routes_unknown_to_former_members(&self, view: &ClusterView) -> BTreeMap<Member, Vec<LiveRoute>> {
+        let state = self.inner.state.lock();
+        let unknown = |member: Member| {
+            let routes = state.own.live_since(state.peers.acknowledged(&member));
+            (!routes.is_empty()).then_some((member, routes))
+        };
+        state.peers.gone(view).into_iter().filter_map(unknown).collect()
     }
 
     /// A link is up: the peer gets a snapshot.

@@ -4,6 +4,9 @@
 //! Each incarnation numbers what it forwards at QoS > 0 to each incarnation of a peer. A number is used up even if the
 //! message cannot be sent, so that the receiver notices the gap: from the numbers, from the `Resume` of the next link,
 //! or, if the sender never comes back, from how its last link ended.
+//!
+//! A message that cannot be forwarded stays unacknowledged while the sender's Lease lists the receiver. A receiver that
+//! the last Lease of an expired sender lists has therefore missed no acknowledged message.
 
 mod incoming;
 mod outgoing;
@@ -21,8 +24,9 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 use tidemill_cluster_api::{ForwardDone, Forwarded, Forwarder, LocalBroker};
-use tidemill_core::member::{Member, MemberId};
+use tidemill_core::member::{Member, MemberEpoch, MemberId};
 use tidemill_core::record::Record;
 
 /// Messages that were not forwarded, and gaps; for metrics.
@@ -34,6 +38,16 @@ pub struct ForwardCounts {
     pub given_up: AtomicU64,
     /// Gaps found in what peers sent.
     pub gaps: AtomicU64,
+}
+
+/// What the end of a peer's membership means for the messages that it forwarded to this broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// Its last link ended in a way that lost nothing.
+    Clean,
+    /// Its last link fell silent, but its Lease proves that it acknowledged no message that it could not forward.
+    SilentWithoutGap,
+    Gap,
 }
 
 /// Both directions of forwarding.
@@ -68,15 +82,24 @@ impl Forwards {
         self.give_up(stale);
     }
 
-    /// A link is down: gives up what the peer did not take.
+    /// A link is down: defers what the peer did not take.
     pub fn link_down(&self, link: &Arc<Link>, end: &LinkEnd) {
         let entry = self.outgoing.read().get(&link.peer().id).cloned();
-        let given_up = entry.map(|entry| entry.lock().stop(link)).unwrap_or_default();
-        self.give_up(given_up);
+        entry.inspect(|entry| entry.lock().stop(link));
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
         if let Some(entry) = entry {
             entry.lock().stop(link, end);
         }
+    }
+
+    /// Gives up the deferred forwards whose receivers are sure to notice the gap. See
+    /// [`tidemill_cluster_api::Coordination::forward_wait`].
+    pub fn release_deferred(&self, forward_wait: impl Fn(&MemberId) -> Option<Duration>, now: Instant) {
+        let mut released = Vec::new();
+        for (peer, entry) in self.outgoing.read().iter() {
+            released.extend(entry.lock().release_deferred(|| forward_wait(peer), now));
+        }
+        self.give_up(released);
     }
 
     /// Called every 250 ms: breaks a link whose peer has not taken a forward for 2 s.
@@ -145,8 +168,14 @@ impl Forwards {
         Ok(())
     }
 
-    /// This incarnation is no longer a member. If it may have given up forwards to this broker, that is a gap.
-    pub fn drop_member(&self, member: &Member, broker: &dyn LocalBroker) {
+    /// This incarnation is no longer a member. If it may have given up forwards to this broker, that is a gap. See
+    /// [`tidemill_cluster_api::Coordination::forward_wait_of_expired`].
+    pub fn drop_member(
+        &self,
+        member: &Member,
+        forward_wait: impl Fn(MemberEpoch) -> Option<Duration>,
+        broker: &dyn LocalBroker,
+    ) -> Ending {
         let mut outgoing = self.outgoing.write();
         if outgoing.get(&member.id).is_some_and(|entry| entry.lock().is_to(member)) {
             let entry = outgoing.remove(&member.id);
@@ -156,16 +185,14 @@ impl Forwards {
             drop(outgoing);
         }
         let mut incoming = self.incoming.lock();
-        let suspect = match incoming.get(&member.id) {
-            Some(entry) if entry.lock().is_from(member) => {
-                incoming.remove(&member.id).is_some_and(|entry| entry.lock().is_suspect())
-            }
-            Some(_) | None => false,
-        };
+        let is_known = incoming.get(&member.id).is_some_and(|entry| entry.lock().is_from(member));
+        let entry = if is_known { incoming.remove(&member.id) } else { None };
         drop(incoming);
-        if suspect {
+        let ending = entry.map_or(Ending::Clean, |entry| entry.lock().ending(forward_wait));
+        if ending == Ending::Gap {
             self.report_gap(member, broker);
         }
+        ending
     }
 
     fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {

@@ -8,5 +8,6 @@ pub mod forward;
 pub mod local;
 pub mod node;
 pub mod peer;
+mod reachability;
 pub mod requests;
 pub mod wire;

@@ -3,22 +3,26 @@
 use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
-use super::forward::Forwards;
+use super::forward::{Ending, Forwards};
 use super::peer::LinkHandler;
 use super::peer::end::LinkEnd;
 use super::peer::handshake::LinkTerms;
+use super::peer::lane::Crowding;
 use super::peer::link::Link;
 use super::peer::mesh::{Mesh, MeshConfig};
+use super::peer::protocol::HOLD;
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
+use super::reachability::Reachability;
 use super::requests::Requests;
 use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
+use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_cluster_api::{Coordination, DurableGate, LocalParts};
 use tidemill_core::member::MemberId;
 use tokio::net::TcpListener;
@@ -28,6 +32,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the digest of this broker's routes is passed on for its lease; the lease is renewed less often.
 const DIGEST: Duration = Duration::from_secs(1);
+
+/// How often the reachable peers are determined.
+const REACHABILITY: Duration = Duration::from_millis(50);
 
 /// The links to the peers, for a broker that has any.
 pub struct PeerAccess {
@@ -154,6 +161,10 @@ impl ClusterNode {
                 links: Arc::clone(&self.links),
                 other_releases: Arc::clone(&self.other_releases),
             };
+            tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self).send_messages()).map(drop));
+            tasks.spawn(
+                stop.clone().run_until_cancelled_owned(Arc::clone(&self).report_reachable()).map(drop),
+            );
             let handler: Arc<dyn LinkHandler> = self;
             tasks.spawn(Mesh::new(config, handler).run(peers.listener, stop));
         }
@@ -165,15 +176,52 @@ impl ClusterNode {
         }
     }
 
+    async fn send_messages(self: Arc<Self>) {
+        let Some(mut messages) = self.coordination.take_messages() else { return };
+        while let Some((to, message)) = messages.recv().await {
+            if let Some(link) = self.links.get(&to).filter(|link| link.protocol().has(HOLD)) {
+                // The membership repeats what gets lost.
+                let _ = link.send(Body::Membership((&message).into()), Crowding::Urgent);
+            }
+        }
+    }
+
+    /// One task reports the reachable peers and releases the forwards to the others. So no forward is acknowledged
+    /// while a report that lists its receiver is still on its way.
+    async fn report_reachable(self: Arc<Self>) {
+        let (mut reachability, mut reported) = (Reachability::default(), Vec::new());
+        let mut every = tidemill_runtime::tick::every(REACHABILITY);
+        let view = self.coordination.view();
+        loop {
+            every.tick().await;
+            let (links, now) = (self.links.all(), Instant::now());
+            let working =
+                links.iter().filter(|link| link.is_confirmed() && self.exchange.has_routes_of(link.peer()));
+            let reachable = reachability.update(working.map(|link| (link.peer(), link.number())), now);
+            let view = view.borrow().clone();
+            reachability.retain(|peer| view.members.get(&peer.id).is_some_and(|info| info.member == *peer));
+            if reachable != reported {
+                self.coordination.set_reachable(reachable.clone());
+                reported = reachable;
+            }
+            self.forwards.release_deferred(|peer| self.coordination.forward_wait(peer), now);
+        }
+    }
+
     async fn follow_view(self: Arc<Self>, stop: CancellationToken) {
         let mut view = self.coordination.view();
         let mut digests = interval(DIGEST);
         digests.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let current = view.borrow_and_update().clone();
+            let mut unknown_routes = self.exchange.routes_unknown_to_former_members(&current);
             for gone in self.exchange.follow(&current) {
-                if let Some(local) = self.local.get() {
-                    self.forwards.drop_member(&gone, &*local.broker);
+                let Some(local) = self.local.get() else { continue };
+                let forward_wait = |epoch| self.coordination.forward_wait_of_expired(&gone.id, epoch);
+                if self.forwards.drop_member(&gone, forward_wait, &*local.broker) == Ending::SilentWithoutGap
+                    && let Some(routes) = unknown_routes.remove(&gone)
+                {
+                    local.broker.handle_late_routes(&gone.id, &routes);
                 }
             }
             tokio::select! {
@@ -202,6 +250,7 @@ impl LinkHandler for ClusterNode {
             Body::Request(request) => self.requests.handle_request(link, request)?,
             Body::Response(response) => link.pending().handle_response(response),
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
+            Body::Membership(frame) => self.coordination.handle_message(link.peer(), (&frame).try_into()?),
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),

@@ -12,6 +12,7 @@ pub mod forward;
 pub mod group;
 pub mod in_flight;
 pub mod link;
+pub mod membership;
 pub mod method;
 pub mod part;
 pub mod request;
@@ -88,7 +89,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 64, 65, 66, 67, 68, 69"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 64, 65, 66, 67, 68, 69"
     )]
     pub body: Option<Body>,
 }
@@ -141,6 +142,9 @@ pub enum Body {
     /// Control lane: a part of a larger frame.
     #[prost(message, tag = "53")]
     Part(part::Part),
+    /// Needs the capability `hold`.
+    #[prost(message, tag = "60")]
+    Membership(membership::Membership),
     #[prost(message, tag = "68")]
     Request(request::Request),
     /// On the lane that it names.
@@ -191,6 +195,7 @@ impl Body {
             | Self::Ask(_)
             | Self::Answer(_)
             | Self::Tell(_)
+            | Self::Membership(_)
             | Self::Inquiry(_)
             | Self::Report(_)
             | Self::StreamCall(_)

@@ -12,6 +12,7 @@ pub mod event;
 pub mod format_switch;
 pub mod hold;
 pub mod lease;
+pub mod listing;
 pub mod log_reach;
 pub mod timings;
 

@@ -5,18 +5,27 @@ use super::object::{name_of, replacement, version_of};
 use futures::stream::{BoxStream, StreamExt};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::serde::de::DeserializeOwned;
 use kube::api::{ListParams, PostParams};
-use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Client, Config};
+use kube::{Api, Client, Config, Resource};
+use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::names::LABEL_CLUSTER;
 use tidemill_core::membership::lease::{LeaseContent, LeaseKey, WriteResult};
-use tokio::time::timeout;
+use tidemill_runtime::random::random_u64;
+use tokio::time::{sleep, timeout};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The API server ends a watch after this time, and it is resumed. A watch that stays silent 5 s longer has lost its
+/// connection, which nothing else would reveal.
+const WATCH_SECS: u32 = 15;
+const WATCH_SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECS as u64 + 5);
+/// The pause after a failed watch is random, from this to three times this.
+const WATCH_RETRY: Duration = Duration::from_millis(500);
 
 /// The events of a watch, which starts again after an error.
 pub(super) type Events<T> = BoxStream<'static, Result<Event<T>, watcher::Error>>;
@@ -57,8 +66,9 @@ impl LeaseApi {
         calls.write_timeout = Some(CALL_TIMEOUT);
         calls.reset_reader_on_write = true;
         calls.default_retry = false;
-        // A watch may be silent for long. It has an idle timeout of its own.
         let mut watches = config;
+        watches.read_timeout = Some(WATCH_SILENCE_MAX);
+        watches.reset_reader_on_write = true;
         watches.connect_timeout = Some(CALL_TIMEOUT);
         watches.default_retry = false;
         let calls = Client::try_from(calls).map_err(access)?;
@@ -123,13 +133,25 @@ impl LeaseApi {
     }
 
     pub(super) fn watch_leases(&self) -> Events<Lease> {
-        let config = watcher::Config::default().labels(&self.selector());
-        watcher(self.watched_leases.clone(), config).default_backoff().boxed()
+        self.watch(self.watched_leases.clone())
     }
 
     pub(super) fn watch_pods(&self) -> Events<Pod> {
-        let config = watcher::Config::default().labels(&self.selector());
-        watcher(self.watched_pods.clone(), config).default_backoff().boxed()
+        self.watch(self.watched_pods.clone())
+    }
+
+    fn watch<T: Resource + Clone + DeserializeOwned + Debug + Send + 'static>(
+        &self,
+        api: Api<T>,
+    ) -> Events<T> {
+        let config = watcher::Config::default().labels(&self.selector()).timeout(WATCH_SECS);
+        let pause_after_error = |event: Result<Event<T>, watcher::Error>| async {
+            if event.is_err() {
+                sleep(WATCH_RETRY + WATCH_RETRY * (random_u64() % 200) as u32 / 100).await;
+            }
+            event
+        };
+        watcher(api, config).then(pause_after_error).boxed()
     }
 
     fn selector(&self) -> String {

@@ -3,7 +3,7 @@
 use super::api::{Events, LeaseApi};
 use super::object::{key_of, observe, version_of};
 use super::pods::{own_container, status_of};
-use super::{CoordinationState, LeaseConfig, Requests};
+use super::{Channels, CoordinationState, Findings, LeaseConfig, Requests};
 use crate::identity::{Location, process_started};
 use futures::StreamExt;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -17,8 +17,9 @@ use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, GroupCommand, GroupOwner, MemberInfo};
 use tidemill_core::member::{Member, MemberEpoch};
 use tidemill_core::membership::Membership;
-use tidemill_core::membership::event::MembershipEvent;
+use tidemill_core::membership::event::{InvalidReason, MembershipEvent};
 use tidemill_core::membership::format_switch::FormatBlocker;
+use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::membership::lease::{
     LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
 };
@@ -26,7 +27,7 @@ use tidemill_core::membership::log_reach::LogAccess;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
 use tidemill_runtime::clock::boot_time_nanos;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -41,13 +42,21 @@ enum Answer {
     Listed(ListId, Option<Vec<Lease>>),
 }
 
+/// What the membership has handled last.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Input {
+    /// A grant, or a request for one. These are frequent and change nothing but the validity.
+    Grant,
+    Other,
+}
+
 /// Runs the lease protocol. One per process; see [`super::LeaseCoordination::new`].
 pub struct LeaseDriver {
     membership: Membership,
     config: LeaseConfig,
     api: LeaseApi,
     state: Arc<CoordinationState>,
-    commands: mpsc::Sender<GroupCommand>,
+    channels: Channels,
     /// The newest object of each lease. A write replaces it and keeps what others have written there.
     objects: BTreeMap<LeaseKey, Lease>,
     /// The leases in the initial list of the watch, while that comes in.
@@ -66,14 +75,14 @@ impl LeaseDriver {
         config: LeaseConfig,
         api: LeaseApi,
         state: Arc<CoordinationState>,
-        commands: mpsc::Sender<GroupCommand>,
+        channels: Channels,
     ) -> Self {
         Self {
             membership,
             config,
             api,
             state,
-            commands,
+            channels,
             objects: BTreeMap::new(),
             listing: None,
             calls: JoinSet::new(),
@@ -93,11 +102,19 @@ impl LeaseDriver {
             // Only the status of a pod can prove that a broker is dead.
             Location::DataDirectory { .. } => futures::stream::pending().boxed(),
         };
-        while self.poll_membership().is_continue() {
+        let mut input = Input::Other;
+        while self.poll_membership(input).is_continue() {
+            input = Input::Other;
             let due = self.membership.poll_timeout().since(now()).min(SLEEP_MAX);
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.state.requested.notified() => self.take_requests(),
+                Some((from, message)) = self.channels.received.recv() => {
+                    if matches!(message, PeerMessage::GrantAsk { .. } | PeerMessage::Grant { .. }) {
+                        input = Input::Grant;
+                    }
+                    self.membership.handle_message(&from, &message, now());
+                }
                 Some(event) = leases.next() => self.handle_lease_event(event),
                 Some(event) = pods.next() => self.handle_pod_event(event),
                 Some(Ok(answer)) = self.calls.join_next() => self.handle_answer(answer),
@@ -110,9 +127,11 @@ impl LeaseDriver {
     }
 
     /// Carries out everything that the protocol asks for. `Break`: the driver ends.
-    fn poll_membership(&mut self) -> ControlFlow<()> {
+    fn poll_membership(&mut self, input: Input) -> ControlFlow<()> {
         self.state.validity.set(self.membership.valid_until().0);
-        self.update_format();
+        if input == Input::Other {
+            self.update_format();
+        }
         let mut flow = ControlFlow::Continue(());
         while let Some(event) = self.membership.poll_event() {
             if let MembershipEvent::Joined { member, epoch } = &event {
@@ -133,9 +152,26 @@ impl LeaseDriver {
             let api = self.api.clone();
             self.calls.spawn(async move { Answer::Listed(id, api.list().await) });
         }
+        while let Some(message) = self.membership.poll_message() {
+            // The membership repeats what gets lost.
+            let _ = self.channels.sent.try_send(message);
+        }
         self.state.validity.set(self.membership.valid_until().0);
-        self.publish_view();
+        if input == Input::Other {
+            self.publish_view();
+        }
         flow
+    }
+
+    fn publish_findings(&self) {
+        let mut findings = Findings {
+            listed: self.membership.listed_peers(),
+            expired_listers: self.membership.expired_listers(),
+            hold: self.membership.hold_status(now()),
+        };
+        let requests = self.state.requests.lock();
+        findings.listed.peers.extend(requests.reachable.iter().flatten().cloned());
+        *self.state.findings.lock() = findings;
     }
 
     /// Gives the format gate and the membership the newer of their two formats.
@@ -170,7 +206,7 @@ impl LeaseDriver {
             }
             MembershipEvent::MembersChanged => {}
             MembershipEvent::Invalid { reason } => {
-                return self.end(format!("cluster membership ended: {reason:?}"));
+                return self.end(format!("cluster membership ended: {reason:?}: {}", explain(reason)));
             }
             MembershipEvent::Left => {
                 tracing::info!("released the member lease");
@@ -182,7 +218,7 @@ impl LeaseDriver {
     }
 
     fn command(&self, command: GroupCommand) -> ControlFlow<()> {
-        match self.commands.try_send(command) {
+        match self.channels.commands.try_send(command) {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => self.end("the partition group owner task is not accepting commands".into()),
         }
@@ -346,11 +382,14 @@ impl LeaseDriver {
     }
 
     fn publish_view(&self) {
+        self.publish_findings();
         let (own, own_epoch) = self.joined.clone().unwrap_or_else(|| {
             let own = self.state.view.borrow().own.clone();
             (own, MemberEpoch(0))
         });
         let known = self.membership.members(now());
+        let own_state = known.get(&own.id).filter(|known| known.member == own).map(|known| known.lease.state);
+        self.state.validity.set_joining(own_state.is_none_or(|state| state == MemberState::Joining));
         let members = known.into_iter().map(|(id, known)| {
             let state = known.lease.state;
             let info = MemberInfo {
@@ -377,6 +416,19 @@ impl LeaseDriver {
             }
             is_new
         });
+    }
+}
+
+fn explain(reason: InvalidReason) -> &'static str {
+    match reason {
+        InvalidReason::ValidityEnded => {
+            "this broker could not renew its Lease in time, and other brokers did not or could not extend it"
+        }
+        InvalidReason::Expired => "another broker has expired or taken over the Lease of this broker",
+        InvalidReason::Dropped => {
+            "the network between the brokers is split, and the other side keeps serving"
+        }
+        InvalidReason::DeclaredDead => "the Lease has the annotation tidemill.dev/declared-dead for this pod",
     }
 }
 

@@ -20,12 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, Validity};
 use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
-use tidemill_contract::config::Membership as MembershipSettings;
+use tidemill_contract::config::{CoordinationLoss, Membership as MembershipSettings};
 use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
+use tidemill_core::membership::hold::message::PeerMessage;
+use tidemill_core::membership::hold::status::HoldStatus;
 use tidemill_core::membership::lease::ProtocolRange;
+use tidemill_core::membership::listing::{ExpiredLister, ListedPeers};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
 use tidemill_core::partition::PartitionGroup;
@@ -36,8 +39,8 @@ use tidemill_runtime::random::random_u64;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-/// Brokers do not exchange grants yet.
-const MODE: Mode = Mode::Disconnect;
+/// Membership messages that may wait in each direction: two rounds in the largest cluster. Further ones are dropped.
+const MESSAGES_MAX: usize = 1_024;
 /// The longest wait for the lease to be given up when the broker stops.
 const LEAVE_WAIT: Duration = Duration::from_secs(15);
 
@@ -63,6 +66,8 @@ pub struct LeaseConfig {
     pub group_count: u16,
     /// `None`: the defaults for the number of members.
     pub timings: Option<Timings>,
+    pub mode: Mode,
+    pub hold_limit: Duration,
     /// A pod of the same name with another UID does not prove that the broker before is dead. Without pods it never
     /// does.
     pub strict_identity: bool,
@@ -70,6 +75,19 @@ pub struct LeaseConfig {
     pub format: FormatGate,
     /// This member does not agree to a newer storage format.
     pub allow_rollback: bool,
+}
+
+#[must_use]
+pub fn mode_of(settings: &MembershipSettings) -> Mode {
+    match settings.on_coordination_loss.unwrap_or_default() {
+        CoordinationLoss::Hold => Mode::Hold,
+        CoordinationLoss::Disconnect => Mode::Disconnect,
+    }
+}
+
+#[must_use]
+pub fn hold_limit_of(settings: &MembershipSettings) -> Duration {
+    settings.hold_limit_secs.map_or(HOLD_LIMIT_DEFAULT, |secs| Duration::from_secs(secs.into()))
 }
 
 /// The timings of the config file; `None` if it has none. Those that it leaves out get the defaults of a cluster of up
@@ -80,21 +98,22 @@ pub fn timings_of(settings: &MembershipSettings) -> Option<Timings> {
     if given.iter().all(Option::is_none) {
         return None;
     }
-    let defaults = Timings::of(MODE, 1);
+    let defaults = Timings::of(mode_of(settings), 1);
     let or =
         |secs: Option<u16>, default: Duration| secs.map_or(default, |secs| Duration::from_secs(secs.into()));
     Some(Timings {
         renew: or(settings.renew_interval_secs, defaults.renew),
         stop_after: or(settings.stop_after_secs, defaults.stop_after),
         duration: or(settings.lease_duration_secs, defaults.duration),
-        hold_limit: HOLD_LIMIT_DEFAULT,
+        hold_limit: hold_limit_of(settings),
     })
 }
 
-/// The longest wait of a durable SUBACK for the confirmation of all members: the lease duration + 5 s.
+/// The longest wait of a durable SUBACK for the confirmation of all members: the lease duration + 5 s. Any member
+/// may use the longer lease of [`Mode::Disconnect`].
 #[must_use]
 pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
-    timings.unwrap_or_else(|| Timings::of(MODE, member_count)).duration + Duration::from_secs(5)
+    timings.unwrap_or_else(|| Timings::of(Mode::Disconnect, member_count)).duration + Duration::from_secs(5)
 }
 
 /// What the broker has asked for since the driver last looked.
@@ -121,12 +140,31 @@ struct CoordinationState {
     requests: Mutex<Requests>,
     requested: Notify,
     leave_timeout: Duration,
+    /// Locked after `requests`.
+    findings: Mutex<Findings>,
+}
+
+/// What the driver has found, besides the view.
+#[derive(Default)]
+struct Findings {
+    listed: ListedPeers,
+    expired_listers: BTreeMap<MemberId, ExpiredLister>,
+    hold: HoldStatus,
+}
+
+/// The driver's ends of the channels to the broker.
+struct Channels {
+    commands: mpsc::Sender<GroupCommand>,
+    sent: mpsc::Sender<(MemberId, PeerMessage)>,
+    received: mpsc::Receiver<(Member, PeerMessage)>,
 }
 
 /// Membership and ownership by leases, as the broker sees them.
 pub struct LeaseCoordination {
     state: Arc<CoordinationState>,
     commands: Mutex<Option<mpsc::Receiver<GroupCommand>>>,
+    sent: Mutex<Option<mpsc::Receiver<(MemberId, PeerMessage)>>>,
+    received: mpsc::Sender<(Member, PeerMessage)>,
 }
 
 impl LeaseCoordination {
@@ -142,7 +180,7 @@ impl LeaseCoordination {
         };
         // At most one stop that the owner has not confirmed and one start after it are under way for each group.
         let (commands, taken) = mpsc::channel(2 * usize::from(config.group_count) + 1);
-        let timings = config.timings.unwrap_or_else(|| Timings::of(MODE, 1));
+        let timings = config.timings.unwrap_or_else(|| Timings::of(Mode::Disconnect, 1));
         let state = Arc::new(CoordinationState {
             view: watch::Sender::new(Arc::new(view)),
             validity: Arc::new(Validity::never()),
@@ -151,23 +189,33 @@ impl LeaseCoordination {
             requests: Mutex::default(),
             requested: Notify::new(),
             leave_timeout: timings.duration.min(LEAVE_WAIT),
+            findings: Mutex::default(),
         });
+        let (sent, to_send) = mpsc::channel(MESSAGES_MAX);
+        let (to_receive, received) = mpsc::channel(MESSAGES_MAX);
         let membership = Membership::new(protocol_config(&config), BootTime(boot_time_nanos()));
-        let driver = LeaseDriver::new(membership, config, api, Arc::clone(&state), commands);
-        (Arc::new(Self { state, commands: Mutex::new(Some(taken)) }), driver)
+        let driver = LeaseDriver::new(
+            membership,
+            config,
+            api,
+            Arc::clone(&state),
+            Channels { commands, sent, received },
+        );
+        let (commands, sent) = (Mutex::new(Some(taken)), Mutex::new(Some(to_send)));
+        (Arc::new(Self { state, commands, sent, received: to_receive }), driver)
     }
 }
 
 fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
     MembershipConfig {
-        hold_limit: tidemill_core::membership::timings::HOLD_LIMIT_DEFAULT,
         member: config.member.clone(),
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),
         protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
         formats: FormatStatus::at_start(config.allow_rollback),
         group_count: config.group_count,
-        mode: MODE,
+        mode: config.mode,
+        hold_limit: config.hold_limit,
         timings: config.timings,
         // Only a StatefulSet guarantees that one pod of a name runs at a time.
         identity: match &config.place {
@@ -215,7 +263,33 @@ impl Coordination for LeaseCoordination {
     }
 
     fn set_reachable(&self, reachable: Vec<MemberId>) {
-        self.state.request(|requests| requests.reachable = Some(reachable.into_iter().collect()));
+        self.state.request(|requests| {
+            self.state.findings.lock().listed.peers.extend(reachable.iter().cloned());
+            requests.reachable = Some(reachable.into_iter().collect());
+        });
+    }
+
+    fn take_messages(&self) -> Option<mpsc::Receiver<(MemberId, PeerMessage)>> {
+        self.sent.lock().take()
+    }
+
+    fn handle_message(&self, from: &Member, message: PeerMessage) {
+        // The sender repeats what gets lost.
+        let _ = self.received.try_send((from.clone(), message));
+    }
+
+    fn hold_status(&self) -> HoldStatus {
+        self.state.findings.lock().hold.clone()
+    }
+
+    fn forward_wait(&self, peer: &MemberId) -> Option<Duration> {
+        let listed = &self.state.findings.lock().listed;
+        listed.peers.contains(peer).then_some(listed.forward_wait)
+    }
+
+    fn forward_wait_of_expired(&self, peer: &MemberId, epoch: MemberEpoch) -> Option<Duration> {
+        let lister = *self.state.findings.lock().expired_listers.get(peer)?;
+        (lister.vacant_epoch.0 == epoch.0 + 1).then_some(lister.forward_wait)
     }
 
     fn set_route_digest(&self, digest: u128) {

@@ -31,12 +31,23 @@ impl Background {
                 tracing::debug!(%error, "cannot lower the thread priority");
             }
         };
-        let runtime = Builder::new_multi_thread()
-            .worker_threads((cores - 1).clamp(1, threads_max))
-            .thread_name(name)
-            .on_thread_start(step_back)
-            .enable_all()
-            .build()?;
+        let threads = (cores - 1).clamp(1, threads_max);
+        Self::build(
+            Builder::new_multi_thread().worker_threads(threads).thread_name(name).on_thread_start(step_back),
+        )
+    }
+
+    /// Starts one thread of normal priority, for work that must not wait for other tasks.
+    ///
+    /// # Errors
+    ///
+    /// [`io::Error`] if the system cannot create the thread.
+    pub fn start_dedicated(name: &str) -> io::Result<Self> {
+        Self::build(Builder::new_multi_thread().worker_threads(1).thread_name(name))
+    }
+
+    fn build(builder: &mut Builder) -> io::Result<Self> {
+        let runtime = builder.enable_all().build()?;
         Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 

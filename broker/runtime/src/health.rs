@@ -16,6 +16,8 @@ pub enum Affected {
     Topics,
     /// Appends: some wait, and none is committed.
     Appends,
+    /// The membership: this broker cannot renew its lease, join, or take over from other brokers.
+    Membership,
     /// The queues of a group: they are not served, or cannot store their progress.
     Group(PartitionGroup),
     /// A partition: it is refused, or cannot be read or written.

@@ -1,15 +1,17 @@
 //! Connects the owner and the cluster, which do not know router and registry, to them.
 
 use super::gap_closer::GapCloser;
+use super::membership_health::Fencings;
 use crate::assembly::DataPath;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::table::LinkTable;
-use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker};
+use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo};
 use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
@@ -161,11 +163,12 @@ pub(super) struct BrokerContext {
     coordination: Arc<dyn Coordination>,
     data_path: DataPath,
     links: Arc<LinkTable>,
+    pub(super) fencings: Arc<Fencings>,
 }
 
 impl BrokerContext {
     pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
-        Self { coordination, data_path, links: Arc::clone(node.links()) }
+        Self { coordination, data_path, links: Arc::clone(node.links()), fencings: Arc::default() }
     }
 }
 
@@ -177,8 +180,11 @@ impl OwnerContext for BrokerContext {
     fn awaited_members(&self) -> Vec<MemberId> {
         let view = self.coordination.view();
         let view = view.borrow();
-        let peers = view.members.values().filter(|info| info.member != view.own);
-        if view.members.len() > 1 { peers.map(|info| info.member.id.clone()).collect() } else { Vec::new() }
+        // A joining member has no clients. If it is linked, it may have started to serve since this broker read its Lease.
+        let may_have_clients =
+            |info: &&MemberInfo| info.serving || info.leaving || self.links.to(&info.member).is_some();
+        let peers = view.members.values().filter(|info| info.member != view.own).filter(may_have_clients);
+        peers.map(|info| info.member.id.clone()).collect()
     }
 
     fn is_dead(&self, host: Incarnation) -> bool {
@@ -231,6 +237,11 @@ impl OwnerContext for BrokerContext {
     }
 
     fn fenced(&self, group: PartitionGroup) {
+        let view = self.coordination.view().borrow().clone();
+        let owner = view.owners.get(usize::from(group.0)).and_then(Option::as_ref);
+        if owner.is_some_and(|owner| owner.member == view.own) {
+            self.fencings.record(group, Instant::now());
+        }
         self.coordination.group_lost(group);
     }
 }

@@ -1,6 +1,7 @@
 //! Looks regularly for what keeps users from being served, and tells it to people and to the cluster.
 
 use super::absent_owners::AbsentOwners;
+use super::membership_health::{Fencings, membership_issue};
 use crate::admin::moment::rfc_3339;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ pub(super) struct Observed {
     pub(super) logs: Arc<dyn Logs>,
     /// What the owner and the data path report.
     pub(super) reported: Arc<Troubles>,
+    pub(super) fencings: Arc<Fencings>,
     pub(super) coordination: Arc<dyn Coordination>,
     pub(super) node: Arc<ClusterNode>,
 }
@@ -64,7 +66,7 @@ impl HealthWatch {
         let mut memory = Memory::default();
         let mut reach = LogReach::default();
         let mut absent_owners = AbsentOwners::default();
-        let clock = Troubles::default();
+        let found = Troubles::default();
         while stop.run_until_cancelled(every.tick()).await.is_some() {
             let now = Instant::now();
             let absent = absent_owners.look(
@@ -72,9 +74,10 @@ impl HealthWatch {
                 |member| self.observed.node.links().to(member).is_some(),
                 now,
             );
-            self.observed.check_clock(&clock);
+            self.observed.check_clock(&found);
+            self.observed.check_membership(&found, now);
             let troubles =
-                [self.observed.logs.troubles(), self.observed.reported.all(), absent, clock.all()].concat();
+                [self.observed.logs.troubles(), self.observed.reported.all(), absent, found.all()].concat();
             self.observed.report_reach(&troubles, &mut reach, now);
             self.observed.send_publishers_away(&troubles, now);
             let told = memory.tell(&troubles, now, calendar_ms());
@@ -93,6 +96,13 @@ impl HealthWatch {
 }
 
 impl Observed {
+    fn check_membership(&self, troubles: &Troubles, now: Instant) {
+        match membership_issue(&self.coordination.hold_status(), &self.fencings, now) {
+            Some(reason) => troubles.report(Trouble::new(Affected::Membership, reason)),
+            None => troubles.end(Affected::Membership),
+        }
+    }
+
     fn check_clock(&self, troubles: &Troubles) {
         let view = self.coordination.view().borrow().clone();
         let ahead_ms = self.node.clocks().compare(&view);
@@ -219,6 +229,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Appends => (Named::Appends, None),
         Affected::Group(group) => (Named::PartitionGroups, Some(group.0)),
         Affected::Partition(partition) => (Named::Partitions, Some(partition.0)),
+        Affected::Membership => (Named::Membership, None),
         Affected::Clock => (Named::Clock, None),
         Affected::Access => (Named::Access, None),
         Affected::Memory => (Named::Memory, None),

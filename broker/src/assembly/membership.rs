@@ -13,7 +13,10 @@ use tidemill_core::member::{MemberEpoch, MemberId};
 use tidemill_core::partition::Partitioning;
 use tidemill_leases::api::LeaseApi;
 use tidemill_leases::identity::Location;
-use tidemill_leases::{LeaseConfig, LeaseCoordination, LeaseError, durable_gate, timings_of};
+use tidemill_leases::{
+    LeaseConfig, LeaseCoordination, LeaseError, durable_gate, hold_limit_of, mode_of, timings_of,
+};
+use tidemill_runtime::background::Background;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +38,8 @@ pub enum MembershipError {
     /// A key that leases need is missing. The check of the config refuses it earlier.
     #[error("{0} is missing")]
     Missing(&'static str),
+    #[error("cannot start the thread for Leases")]
+    Thread(#[source] io::Error),
     /// The membership ended before it began.
     #[error("cannot join the cluster: {0}")]
     Ended(String),
@@ -91,14 +96,20 @@ async fn by_leases(
         endpoint: endpoint(peers, &listener)?,
         group_count: config.group_count(),
         timings,
+        mode: mode_of(&config.membership),
+        hold_limit: hold_limit_of(&config.membership),
         strict_identity: config.membership.strict_identity,
         format: storage.format.clone(),
         allow_rollback: config.allow_rollback,
     };
-    let api = LeaseApi::connect(&config.cluster.0, config.membership.namespace.as_deref()).await?;
+    // Renewals and grants must not wait for owners that load their state. The client runs where it is created.
+    let thread = Background::start_dedicated("leases").map_err(MembershipError::Thread)?;
+    let (cluster, namespace) = (config.cluster.0.clone(), config.membership.namespace.clone());
+    let api = thread.run(async move { LeaseApi::connect(&cluster, namespace.as_deref()).await });
+    let api = api.await.map_err(|error| MembershipError::Ended(error.to_string()))??;
     let (leases, driver) = LeaseCoordination::new(lease_config, api);
     let mut tasks = JoinSet::new();
-    tasks.spawn(driver.run(CancellationToken::new()));
+    tasks.spawn(async move { drop(thread.run(driver.run(CancellationToken::new())).await) });
     wait_until_joined(&leases).await?;
     Ok(Joined {
         coordination: leases,

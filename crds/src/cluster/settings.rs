@@ -102,18 +102,20 @@ pub struct Limits {
     pub memory_bytes: Option<u64>,
 }
 
-/// Lease timeouts.
+/// Lease timeouts, and the behavior during an outage of the Kubernetes API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[x_kube(
     validation = Rule::new("has(self.leaseDurationSecs) == has(self.renewIntervalSecs) && has(self.renewIntervalSecs) == has(self.stopAfterSecs)")
         .message("renewIntervalSecs, stopAfterSecs and leaseDurationSecs must be set together"),
     validation = Rule::new("!has(self.leaseDurationSecs) || !has(self.renewIntervalSecs) || !has(self.stopAfterSecs) || (self.stopAfterSecs > 2 * self.renewIntervalSecs && self.leaseDurationSecs >= self.stopAfterSecs + 3)")
-        .message("stopAfterSecs must exceed twice renewIntervalSecs, and leaseDurationSecs must exceed stopAfterSecs by 3 or more")
+        .message("stopAfterSecs must exceed twice renewIntervalSecs, and leaseDurationSecs must exceed stopAfterSecs by 3 or more"),
+    validation = Rule::new("!has(self.holdLimitSecs) || !has(self.leaseDurationSecs) || self.holdLimitSecs >= self.leaseDurationSecs")
+        .message("holdLimitSecs must be at least leaseDurationSecs")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Membership {
     /// Time in seconds without a lease renewal after which a broker's partition groups fail over to other brokers.
-    /// Must be at least `stopAfterSecs` + 3. Default: 30.
+    /// Must be at least `stopAfterSecs` + 3. Default: 9, or 20 with 17 or more brokers, or 30 with `disconnect`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 6, max = 300))]
     pub lease_duration_secs: Option<u16>,
@@ -121,8 +123,9 @@ pub struct Membership {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60))]
     pub renew_interval_secs: Option<u16>,
-    /// Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits.
-    /// Must be more than twice `renewIntervalSecs`. Default: 25.
+    /// Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits,
+    /// unless other brokers confirm its membership. Must be more than twice `renewIntervalSecs`. Default: 6, or 15
+    /// with 17 or more brokers, or 25 with `disconnect`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 3, max = 240))]
     pub stop_after_secs: Option<u16>,
@@ -130,6 +133,24 @@ pub struct Membership {
     /// exited. Set it if pods may be force-deleted while their node is unreachable. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict_identity: Option<bool>,
+    /// What a broker does when it cannot renew its Lease. With `hold` it keeps serving while more than half of the
+    /// brokers confirm its membership. With `disconnect` it disconnects its clients and exits. Default: `hold`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_coordination_loss: Option<CoordinationLoss>,
+    /// The longest outage of the Kubernetes API that brokers tolerate with `hold`, in seconds. Default: 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 30, max = 3600))]
+    pub hold_limit_secs: Option<u16>,
+}
+
+/// What a broker does when it cannot renew its Lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum CoordinationLoss {
+    /// It keeps serving while more than half of the brokers confirm its membership.
+    Hold,
+    /// It disconnects its clients and exits.
+    Disconnect,
 }
 
 /// The data volume of each broker.

@@ -88,6 +88,11 @@ fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {
         renew_interval_secs: wanted.renew_interval_secs,
         stop_after_secs: wanted.stop_after_secs,
         strict_identity: wanted.strict_identity.unwrap_or_default(),
+        on_coordination_loss: wanted.on_coordination_loss.map(|loss| match loss {
+            tidemill_crds::CoordinationLoss::Hold => config::CoordinationLoss::Hold,
+            tidemill_crds::CoordinationLoss::Disconnect => config::CoordinationLoss::Disconnect,
+        }),
+        hold_limit_secs: wanted.hold_limit_secs,
     }
 }
 

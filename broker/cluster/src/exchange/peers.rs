@@ -116,13 +116,17 @@ impl Peers {
         self.get(member).is_some_and(Peer::is_complete)
     }
 
+    /// The peers that are no longer members.
+    pub(super) fn gone(&self, view: &ClusterView) -> Vec<Member> {
+        let is_gone =
+            |peer: &&Peer| view.members.get(&peer.member.id).is_none_or(|info| info.member != peer.member);
+        self.peers.values().filter(is_gone).map(|peer| peer.member.clone()).collect()
+    }
+
     /// Forgets peers that are no longer members; returns them.
     pub(super) fn retain(&mut self, view: &ClusterView) -> Vec<Member> {
-        let is_gone =
-            |peer: &Peer| view.members.get(&peer.member.id).is_none_or(|info| info.member != peer.member);
-        let gone: Vec<_> =
-            self.peers.values().filter(|peer| is_gone(peer)).map(|peer| peer.member.clone()).collect();
-        self.peers.retain(|_, peer| !is_gone(peer));
+        let gone = self.gone(view);
+        self.peers.retain(|_, peer| !gone.contains(&peer.member));
         gone
     }
 }

@@ -1,16 +1,21 @@
 //! Numbered forwards from one peer, and which of them were acknowledged.
 
+use super::Ending;
 use crate::peer::end::LinkEnd;
 use crate::peer::link::Link;
+use crate::peer::protocol::HOLD;
 use crate::wire::WireError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::Forwarded;
-use tidemill_core::member::Member;
+use tidemill_core::member::{Member, MemberEpoch};
 
 /// If the peer had answered a ping this recently when the connection ended, it had not given up the link before.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Subtracted from the peer's wait, because the clocks of two machines run at slightly different rates.
+const WAIT_MARGIN: Duration = Duration::from_secs(1);
 
 /// What one incarnation of a peer forwards to this broker.
 #[derive(Default)]
@@ -25,6 +30,8 @@ pub(super) struct Incoming {
     suspect: bool,
     /// `Resume` has arrived over the current link.
     resumed: bool,
+    /// The last link, if it has ended, brought `Resume`, and belongs to a peer that defers forwards.
+    last_complete_link: Option<Arc<Link>>,
 }
 
 /// What the numbers of forwards show.
@@ -49,6 +56,7 @@ impl Incoming {
         }
         self.open.clear();
         self.resumed = false;
+        self.last_complete_link = None;
         self.link = Some(Arc::clone(link));
         lost
     }
@@ -72,6 +80,7 @@ impl Incoming {
             return;
         }
         self.link = None;
+        self.last_complete_link = (self.resumed && link.protocol().has(HOLD)).then(|| Arc::clone(link));
         let unresolved = self.suspect && !self.resumed;
         self.suspect = unresolved
             || match end {
@@ -86,8 +95,19 @@ impl Incoming {
         self.peer.as_ref() == Some(member)
     }
 
-    pub(super) fn is_suspect(&self) -> bool {
-        self.suspect
+    /// The peer is no longer a member.
+    pub(super) fn ending(&self, forward_wait: impl Fn(MemberEpoch) -> Option<Duration>) -> Ending {
+        // The peer's wait began after it had answered the last ping, and it stopped acknowledging before it was expired.
+        let was_waiting = |link: &Arc<Link>| {
+            forward_wait(link.peer_epoch()).is_some_and(|wait| link.silence() + WAIT_MARGIN < wait)
+        };
+        if !self.suspect {
+            Ending::Clean
+        } else if self.last_complete_link.as_ref().is_some_and(was_waiting) {
+            Ending::SilentWithoutGap
+        } else {
+            Ending::Gap
+        }
     }
 
     fn is_over(&self, link: &Arc<Link>) -> bool {

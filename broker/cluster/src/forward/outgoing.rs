@@ -5,6 +5,7 @@ use crate::peer::link::Link;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 use tidemill_cluster_api::ForwardDone;
 use tokio::sync::watch;
 
@@ -28,6 +29,12 @@ struct Unacknowledged {
     done: ForwardDone,
 }
 
+/// Forwards that did not reach the peer and must not count as done yet. The in-flight limits of their publishers bound them.
+struct Deferred {
+    since: Instant,
+    done: Vec<ForwardDone>,
+}
+
 /// What this broker forwards to one incarnation of a peer.
 #[derive(Default)]
 pub(super) struct Outgoing {
@@ -38,6 +45,8 @@ pub(super) struct Outgoing {
     is_unflushed: bool,
     unacknowledged: VecDeque<Unacknowledged>,
     unacknowledged_bytes: usize,
+    /// Present from the end of a link until the peer is sure to notice a gap.
+    deferred: Option<Deferred>,
     /// Present while the peer is crowded; its end is the relief.
     crowd: Option<watch::Sender<()>>,
     /// Counts all peers that are.
@@ -66,8 +75,9 @@ impl Outgoing {
     /// Begins with a new link; for another incarnation, the numbering restarts. Returns the forwards that nobody will
     /// answer any more.
     pub(super) fn start(&mut self, link: &Arc<Link>) -> Vec<ForwardDone> {
-        let stale = self.give_up_all();
+        let mut stale = Vec::new();
         if self.peer.as_ref() != Some(link.peer()) {
+            stale = self.give_up_all();
             self.peer = Some(link.peer().clone());
             self.last_sent = 0;
         }
@@ -75,17 +85,34 @@ impl Outgoing {
         stale
     }
 
-    /// The link is down. Returns what was given up.
-    pub(super) fn stop(&mut self, link: &Arc<Link>) -> Vec<ForwardDone> {
+    /// The link is down. What the peer has not taken is deferred.
+    pub(super) fn stop(&mut self, link: &Arc<Link>) {
         if !self.is_over(link) {
-            return Vec::new();
+            return;
         }
         self.link = None;
-        self.give_up_all()
+        let lost = self.take_oldest(self.unacknowledged.len());
+        self.deferred.get_or_insert(Deferred { since: Instant::now(), done: Vec::new() }).done.extend(lost);
+    }
+
+    /// Returns the deferred forwards once the peer is sure to notice the gap: it runs a new link, this broker's Lease
+    /// omits it, or the wait is over.
+    pub(super) fn release_deferred(
+        &mut self,
+        forward_wait: impl FnOnce() -> Option<Duration>,
+        now: Instant,
+    ) -> Vec<ForwardDone> {
+        let is_linked = self.link.as_ref().is_some_and(|link| link.is_confirmed());
+        let is_due = |deferred: &mut Deferred| {
+            is_linked || forward_wait().is_none_or(|wait| now >= deferred.since + wait)
+        };
+        self.deferred.take_if(is_due).map(|deferred| deferred.done).unwrap_or_default()
     }
 
     pub(super) fn give_up_all(&mut self) -> Vec<ForwardDone> {
-        self.take_oldest(self.unacknowledged.len())
+        let mut all = self.deferred.take().map(|deferred| deferred.done).unwrap_or_default();
+        all.extend(self.take_oldest(self.unacknowledged.len()));
+        all
     }
 
     pub(super) fn last_sent(&self) -> u64 {
@@ -114,12 +141,16 @@ impl Outgoing {
         self.link.as_ref().is_some_and(|current| Arc::ptr_eq(current, link))
     }
 
-    /// Sends a numbered forward. Returns `done` when it cannot be sent now, or never over this link; its number is used
-    /// up all the same. A full lane breaks the link, and the end of the link gives up this forward with all others.
+    /// Sends a numbered forward. Returns `done` when it is given up at once; its number is used up all the same. A full
+    /// lane breaks the link, and the end of the link defers this forward with all others.
     pub(super) fn send(&mut self, record: &[u8], done: ForwardDone) -> Option<ForwardDone> {
         self.last_sent += 1;
         self.is_unflushed = true;
-        let Some(link) = &self.link else { return Some(done) };
+        let Some(link) = &self.link else {
+            let Some(deferred) = &mut self.deferred else { return Some(done) };
+            deferred.done.push(done);
+            return None;
+        };
 
         if let Err(PushError::TooLarge { .. }) = link.queue_forward(self.last_sent, record) {
             return Some(done);

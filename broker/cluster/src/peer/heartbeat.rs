@@ -42,6 +42,10 @@ impl Heartbeat {
         self.answered_nanos.fetch_max(sent_at_nanos.min(boot_time_nanos()), Ordering::AcqRel);
     }
 
+    pub(super) fn was_answered(&self) -> bool {
+        self.answered.load(Ordering::Acquire) > 0
+    }
+
     /// Time since the last answered ping was sent.
     pub(super) fn silence(&self) -> Duration {
         Duration::from_nanos(boot_time_nanos().saturating_sub(self.answered_nanos.load(Ordering::Acquire)))

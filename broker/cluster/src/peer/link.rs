@@ -207,6 +207,17 @@ impl Link {
         self.data_received.load(Ordering::SeqCst)
     }
 
+    /// Whether the peer has answered a ping, and so runs this link too.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.heartbeat.was_answered()
+    }
+
+    #[must_use]
+    pub fn peer_epoch(&self) -> MemberEpoch {
+        self.peer_epoch
+    }
+
     /// Time since the last answered ping was sent.
     #[must_use]
     pub fn silence(&self) -> Duration {

@@ -25,7 +25,7 @@ use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +37,8 @@ const CERTIFICATE: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Longest pause between dials.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// After a link that ends sooner, the pause before the next dial keeps growing.
+const STABLE: Duration = Duration::from_secs(10);
 /// Accepted connections in handshake at the same time; further ones are closed at once, and their peers dial again.
 /// Anybody can open them, so those from one address must leave room for others.
 const HANDSHAKES: AdmissionLimits = AdmissionLimits { total: 64, per_source: 8 };
@@ -51,7 +53,7 @@ pub struct MeshConfig {
     /// What must be the same for all brokers.
     pub terms: LinkTerms,
     pub tls: Arc<PeerTls>,
-    /// Provides the members, and is told which of them can be reached.
+    /// Provides the members.
     pub coordination: Arc<dyn Coordination>,
     pub links: Arc<LinkTable>,
     /// Records members that run a release which this broker cannot talk to.
@@ -65,19 +67,12 @@ pub struct Mesh {
     /// Accepted control lanes that wait for their data lane.
     halves: Mutex<HashMap<u64, oneshot::Sender<Stream>>>,
     handshakes: Arc<Admission>,
-    reporting: Mutex<()>,
 }
 
 impl Mesh {
     #[must_use]
     pub fn new(config: MeshConfig, handler: Arc<dyn LinkHandler>) -> Arc<Self> {
-        Arc::new(Self {
-            config,
-            handler,
-            halves: Mutex::default(),
-            handshakes: Admission::new(HANDSHAKES),
-            reporting: Mutex::new(()),
-        })
+        Arc::new(Self { config, handler, halves: Mutex::default(), handshakes: Admission::new(HANDSHAKES) })
     }
 
     /// Keeps the links until `stop`, then ends them all. Completes when all are down.
@@ -157,8 +152,11 @@ impl Mesh {
         loop {
             match timeout(HANDSHAKE, self.dial(&info)).await {
                 Ok(Ok((link, streams))) => {
+                    let started = Instant::now();
                     self.run_link(link, streams).await;
-                    backoff.reset();
+                    if started.elapsed() >= STABLE {
+                        backoff.reset();
+                    }
                 }
                 Ok(Err(DialError::Handshake(error @ HandshakeError::Release { .. }))) => {
                     self.config.other_releases.report(info.member.clone(), &error);
@@ -280,17 +278,8 @@ impl Mesh {
             former.ended().await;
         }
         self.handler.link_up(&link);
-        self.report_reachable();
         tracing::info!(peer = %link.peer().id, protocol = link.protocol().version, "peer link is up");
         Arc::clone(&link).run(streams, Arc::clone(&self.handler), &self.config.links).await;
-        self.report_reachable();
-    }
-
-    fn report_reachable(&self) {
-        // Read and reported under one lock: if two links change at the same time, the later report must include both.
-        let _reporting = self.reporting.lock();
-        let reachable = self.config.links.all().into_iter().map(|link| link.peer().id.clone()).collect();
-        self.config.coordination.set_reachable(reachable);
     }
 
     fn link_to(&self, info: &MemberInfo, hello: &Hello) -> Arc<Link> {

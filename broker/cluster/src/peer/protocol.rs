@@ -5,7 +5,10 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] = &[];
+const CAPABILITIES: &[&str] = &[HOLD];
+
+/// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
+pub const HOLD: &str = "hold";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]
@@ -34,4 +37,11 @@ impl ProtocolSupport {
 pub struct LinkProtocol {
     pub version: u16,
     pub capabilities: Vec<&'static str>,
+}
+
+impl LinkProtocol {
+    #[must_use]
+    pub fn has(&self, capability: &str) -> bool {
+        self.capabilities.contains(&capability)
+    }
 }

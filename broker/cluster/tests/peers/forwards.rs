@@ -1,13 +1,15 @@
 //! Messages to other brokers: acknowledged once accepted, never lost silently, and never delaying control frames.
 
 use super::network::Wire;
-use super::node::{TestNode, filter, member, record, three};
+use super::node::{TestNode, added, filter, live, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ForwardDone, Forwarder, RouteExchange};
 use tidemill_core::member::{MemberId, OwnerEpoch};
+use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::Partition;
+use tidemill_core::time::BootTime;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -117,6 +119,72 @@ async fn a_sender_that_gave_a_forward_up_and_expires_is_a_gap() {
     assert_eq!(seen.gaps, vec![a.member.id.clone()]);
     assert!(seen.forwarded.is_empty());
     assert!(c.seen().gaps.is_empty(), "others are not concerned");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_forward_is_not_done_while_the_lease_lists_the_receiver() {
+    let [a, b, c] = three(LONG).await;
+    *a.coordination.forward_wait.lock() = Some(LONG * 10);
+    b.proxy.set(Wire::Cut);
+    let mut first = forward(&a, &b, "lost");
+    a.linked_to(&["c"]).await;
+    let mut second = forward(&a, &b, "not sent");
+    done(forward(&a, &c, "to another peer")).await;
+    assert!(first.try_recv().is_err() && second.try_recv().is_err());
+
+    *a.coordination.forward_wait.lock() = None;
+
+    done(first).await;
+    done(second).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deferred_forward_is_done_after_the_wait_or_with_a_new_link() {
+    for (wait, wire) in [(Duration::from_millis(100), Wire::Cut), (LONG * 10, Wire::Open)] {
+        let [a, b, _c] = three(LONG).await;
+        *a.coordination.forward_wait.lock() = Some(wait);
+        b.proxy.set(Wire::Cut);
+        a.linked_to(&["c"]).await;
+        let deferred = forward(&a, &b, "lost");
+
+        b.proxy.set(wire);
+
+        done(deferred).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_sender_that_listed_the_receiver_is_a_gap_only_if_its_wait_may_have_ended() {
+    for (wait, is_gap) in [(LONG * 10, false), (Duration::from_secs(1), true)] {
+        let [a, b, _c] = three(LONG).await;
+        done(forward(&a, &b, "before")).await;
+        *a.coordination.forward_wait.lock() = Some(wait);
+        *b.coordination.forward_wait.lock() = Some(wait);
+        b.proxy.set(Wire::DataStalled);
+        let _lost = forward(&a, &b, "never arrives");
+        b.linked_to(&["c"]).await;
+        b.proxy.set(Wire::Cut);
+        b.node.exchange().announce_live(added("late")).await;
+
+        b.see(|view| drop(view.members.remove(&MemberId::new("a"))));
+
+        let seen = b.until("a result", |seen| !seen.gaps.is_empty() || !seen.late.is_empty()).await;
+        let late = if is_gap { vec![] } else { vec![(a.member.id.clone(), vec![live("late")])] };
+        assert_eq!((!seen.gaps.is_empty(), seen.late), (is_gap, late));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_membership_message_passes_a_stalled_data_lane_and_names_its_sender() {
+    let [a, b, _c] = three(LONG).await;
+    let message = PeerMessage::Grant { asked_at: BootTime(7) };
+    b.proxy.set(Wire::DataStalled);
+
+    a.coordination.send.send((b.member.id.clone(), message.clone())).await.unwrap();
+
+    let mut received = b.coordination.received.subscribe();
+    let received = timeout(LONG, received.wait_for(|all| !all.is_empty())).await.unwrap().unwrap().clone();
+    assert_eq!(received, [(a.member.clone(), message)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,7 +33,7 @@ pub(crate) struct TestNode {
     pub(crate) address: String,
     /// The other brokers reach the node through it.
     pub(crate) proxy: Proxy,
-    coordination: Arc<FakeCoordination>,
+    pub(crate) coordination: Arc<FakeCoordination>,
     stop: CancellationToken,
     running: JoinHandle<()>,
 }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_cluster_api::Forwarded;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::{ClusterView, Coordination, ForwardDone, GroupCommand, LocalBroker, Validity};
@@ -15,7 +16,9 @@ use tidemill_core::attach::{
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release, SessionNumber,
     StoredSubscription, SubscribeRequest,
 };
+use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
+use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::routes::{LiveChanges, LiveRoute};
@@ -26,11 +29,24 @@ use tokio::sync::{mpsc, watch};
 pub(crate) struct FakeCoordination {
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
     pub(crate) reachable: watch::Sender<BTreeSet<MemberId>>,
+    /// What [`Coordination::forward_wait`] and [`Coordination::forward_wait_of_expired`] return for every peer.
+    pub(crate) forward_wait: Mutex<Option<Duration>>,
+    pub(crate) send: mpsc::Sender<(MemberId, PeerMessage)>,
+    sent: Mutex<Option<mpsc::Receiver<(MemberId, PeerMessage)>>>,
+    pub(crate) received: watch::Sender<Vec<(Member, PeerMessage)>>,
 }
 
 impl FakeCoordination {
     pub(crate) fn new(view: ClusterView) -> Self {
-        Self { view: watch::Sender::new(Arc::new(view)), reachable: watch::Sender::new(BTreeSet::new()) }
+        let (send, sent) = mpsc::channel(8);
+        Self {
+            view: watch::Sender::new(Arc::new(view)),
+            reachable: watch::Sender::default(),
+            forward_wait: Mutex::default(),
+            send,
+            sent: Mutex::new(Some(sent)),
+            received: watch::Sender::default(),
+        }
     }
 }
 
@@ -49,6 +65,18 @@ impl Coordination for FakeCoordination {
     fn ready_to_serve(&self) {}
     fn set_reachable(&self, reachable: Vec<MemberId>) {
         self.reachable.send_replace(reachable.into_iter().collect());
+    }
+    fn take_messages(&self) -> Option<mpsc::Receiver<(MemberId, PeerMessage)>> {
+        self.sent.lock().take()
+    }
+    fn handle_message(&self, from: &Member, message: PeerMessage) {
+        self.received.send_modify(|received| received.push((from.clone(), message)));
+    }
+    fn forward_wait(&self, _: &MemberId) -> Option<Duration> {
+        *self.forward_wait.lock()
+    }
+    fn forward_wait_of_expired(&self, _: &MemberId, _: MemberEpoch) -> Option<Duration> {
+        *self.forward_wait.lock()
     }
     fn ended(&self) -> BoxFuture<'static, String> {
         Box::pin(std::future::pending())

@@ -32,6 +32,8 @@ pub enum Affected {
     Topics,
     /// Publishes that must be stored are blocked.
     Appends,
+    /// The broker cannot renew its Lease, cannot join the cluster, or cannot take over from failed brokers.
+    Membership,
     /// The persistent sessions in some partition groups are unavailable.
     PartitionGroups,
     /// The persistent sessions in some partitions are unavailable.
@@ -50,10 +52,11 @@ pub enum Affected {
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 9] = [
+    pub const NAMES: [(Self, &str); 10] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
+        (Self::Membership, "membership"),
         (Self::PartitionGroups, "partition_groups"),
         (Self::Partitions, "partitions"),
         (Self::Clock, "clock"),
@@ -70,6 +73,7 @@ impl fmt::Display for Trouble {
         match self.affected {
             Affected::Storage
             | Affected::Topics
+            | Affected::Membership
             | Affected::Clock
             | Affected::Access
             | Affected::Memory

@@ -291,6 +291,15 @@ impl Config {
             }
         }
         let membership = &self.membership;
+        if let Some(limit) = membership.hold_limit_secs {
+            range("membership.holdLimitSecs", u64::from(limit), 30..=3_600, "30 to 3600")?;
+            if membership.lease_duration_secs.is_some_and(|duration| limit < duration) {
+                return Err(conflict(
+                    "membership.holdLimitSecs",
+                    "must be at least membership.leaseDurationSecs",
+                ));
+            }
+        }
         if let (Some(renew), Some(stop), Some(duration)) =
             (membership.renew_interval_secs, membership.stop_after_secs, membership.lease_duration_secs)
         {

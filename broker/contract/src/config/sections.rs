@@ -156,6 +156,23 @@ pub struct Membership {
     /// A new pod of the same name does not prove that the process of the former pod has ended: its lease must expire.
     #[serde(deserialize_with = "plain_bool")]
     pub strict_identity: bool,
+    /// What this broker does when it cannot renew its lease. Default: `hold`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_coordination_loss: Option<CoordinationLoss>,
+    /// Seconds after its last successful renewal at which a broker that holds stops serving clients. Default: 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold_limit_secs: Option<u16>,
+}
+
+/// What a broker does when it cannot renew its lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase")]
+pub enum CoordinationLoss {
+    /// It keeps serving while more than half of the brokers confirm its membership.
+    #[default]
+    Hold,
+    /// It disconnects its clients and exits.
+    Disconnect,
 }
 
 /// Links to the other brokers.

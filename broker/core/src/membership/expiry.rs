@@ -148,8 +148,9 @@ impl Membership {
         if !self.outbox.may_write(&key, now) {
             return;
         }
-        let Some(version) = self.knowledge.members.get(member).map(|known| known.version) else { return };
+        let Some(known) = self.knowledge.members.get(member) else { return };
         let epoch = MemberEpoch(self.knowledge.epoch_max(member).0 + 1);
-        self.write(key, version, LeaseContent::Member(MemberLease::vacant(epoch)), Purpose::Expire, now);
+        let (version, vacant) = (known.version, super::listing::expired(&known.content, epoch));
+        self.write(key, version, LeaseContent::Member(vacant), Purpose::Expire, now);
     }
 }

@@ -14,6 +14,7 @@ use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand};
 use tidemill_contract::names;
 use tidemill_core::member::{MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::lease::{LeaseContent, MemberLease};
+use tidemill_core::membership::timings::Mode;
 use tidemill_core::membership::timings::Timings;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_leases::api::LeaseApi;
@@ -123,6 +124,8 @@ impl Leases {
             endpoint: format!("{id}.example:7883"),
             group_count: GROUPS,
             timings: Some(timings),
+            mode: Mode::Disconnect,
+            hold_limit: timings.hold_limit,
             strict_identity: true,
             format: FormatGate::default(),
             allow_rollback: false,

@@ -18,7 +18,7 @@ pub(super) fn check(services: &Services, connect: &Connect) -> Result<(), Reason
         let refusal = |reason| if connect.version.is_v5() { reason } else { ReasonCode::NOT_AUTHORIZED };
         check_will(will, services).map_err(refusal)?;
     }
-    if !services.validity.is_valid() || services.is_stopping() {
+    if !services.validity.admits_clients() || services.is_stopping() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     Ok(())
