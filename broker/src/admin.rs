@@ -13,11 +13,13 @@ mod retained;
 mod route;
 pub mod sessions;
 mod settings;
+mod startup;
 mod streams;
 pub(crate) mod survey;
 mod tls;
 
 pub use callers::Token;
+pub use startup::StartupPort;
 pub use tidemill_streams::http::moment;
 
 use axum::Json;
@@ -130,16 +132,23 @@ struct AdminState {
 }
 
 impl Admin {
-    /// Binds the admin port.
+    /// Binds the admin port, or takes it over from `startup`.
     ///
     /// # Errors
     ///
     /// [`AdminError`]: the broker must not start without it.
-    pub async fn bind(whole: &Config, parts: AdminParts) -> Result<Self, AdminError> {
+    pub async fn bind(
+        whole: &Config,
+        parts: AdminParts,
+        startup: Option<StartupPort>,
+    ) -> Result<Self, AdminError> {
         let config = &whole.admin;
         let failed = |source| AdminError { address: config.address.clone(), source };
         let probe = RouterProbe::new(&parts.router).map_err(|error| failed(io::Error::other(error)))?;
-        let socket = sockets::bind(&config.address).await.map_err(failed)?;
+        let socket = match startup.map(|startup| startup.socket) {
+            Some(socket) => socket,
+            None => sockets::bind(&config.address).await.map_err(failed)?,
+        };
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
@@ -301,7 +310,9 @@ impl AdminState {
         match self.parts.lifecycle.phase() {
             Phase::Starting => waiting_for.push("listeners".to_owned()),
             Phase::Serving => {}
-            Phase::Draining | Phase::Stopping => return vec!["the shutdown to finish".to_owned()],
+            Phase::Unready | Phase::Draining | Phase::Closing | Phase::Stopping => {
+                return vec!["the shutdown to finish".to_owned()];
+            }
         }
         if !self.parts.validity.is_valid() {
             waiting_for.push("membership".to_owned());

@@ -7,6 +7,7 @@ mod adapters;
 mod counts;
 mod data_path;
 mod descriptors;
+mod drain;
 mod gap_closer;
 mod health;
 pub mod membership;
@@ -18,9 +19,10 @@ pub mod storage;
 mod watermark;
 
 pub use data_path::{DataPath, Foundation, PeerWiring, Wiring};
+pub use drain::Drainer;
 pub use running::Running;
 
-use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, Token};
+use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Token};
 use crate::config_file::Environment;
 use futures::FutureExt;
 use std::io;
@@ -124,11 +126,12 @@ const SHARED_SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub async fn start(config: &Config, environment: &Environment) -> Result<Running, AssemblyError> {
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let directory = DataDirectory::lock(&config.data.directory)?;
+    let startup_port = StartupPort::open(config).await.map_err(StartError::from)?;
     // Before the membership: it may wait some seconds for Kafka, and a member without links holds up the others' durable
     // SUBACKs.
     let storage = storage::open(config, environment, directory, partitioning).await?;
     let joined = membership::join(config, environment, &storage, partitioning).await?;
-    start_on(config, storage, joined).await
+    start_joined(config, storage, joined, startup_port).await
 }
 
 /// Starts a broker on a storage and a membership that are there already.
@@ -137,6 +140,15 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
 ///
 /// As [`start`].
 pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Result<Running, AssemblyError> {
+    start_joined(config, storage, joined, None).await
+}
+
+async fn start_joined(
+    config: &Config,
+    storage: Storage,
+    joined: Joined,
+    startup_port: Option<StartupPort>,
+) -> Result<Running, AssemblyError> {
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let coordination = Arc::clone(&joined.coordination);
     let foundation = Foundation {
@@ -148,9 +160,9 @@ pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Resu
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
     };
-    let running =
-        start_with(config, foundation, |data_path| wire(config, data_path, storage, joined)).await?;
-    Ok(running)
+    let wire =
+        |data_path: &DataPath| Ok(Wiring { startup_port, ..wire(config, data_path, storage, joined)? });
+    Ok(start_with(config, foundation, wire).await?)
 }
 
 /// Starts a broker on `foundation`: `wire` builds its owner and its peers around the router and the registry.
@@ -179,7 +191,8 @@ pub async fn start_with(
         async move { threads.time_sweeps(&services).await }
     });
     let api = StreamApi::new(Arc::clone(&services), Arc::clone(&data_path.streams));
-    let admin = Admin::bind(config, admin_parts(config, &data_path, &wiring, &threads, &api)?).await?;
+    let parts = admin_parts(config, &data_path, &wiring, &threads, &api)?;
+    let admin = Admin::bind(config, parts, wiring.startup_port).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
     tasks.spawn(admin.serve());
     tasks.spawn(Arc::clone(&data_path.reloads).run());
@@ -204,8 +217,10 @@ pub async fn start_with(
     let dispatcher = dispatcher.map_err(StartError::Threads)?;
     let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
     for listener in listeners {
-        tasks.spawn(listener.accept(Arc::clone(&dispatcher)));
+        // A listener ends during a drain, and a task that ends is a failure.
+        tasks.spawn(listener.accept(Arc::clone(&dispatcher)).then(|()| std::future::pending()));
     }
+    tasks.extend(wiring.drainer.clone().map(Drainer::run));
     data_path.lifecycle.advance(Phase::Serving);
     tracing::info!(target: RELEASED_TARGET, ?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
@@ -217,6 +232,7 @@ pub async fn start_with(
         admin_tls_address,
         connections,
         tasks,
+        drainer: wiring.drainer,
         leave: wiring.leave,
         failed: wiring.failed,
     })
@@ -269,9 +285,7 @@ fn wire(
     counts::register(registry, &node)?;
 
     let stop = data_path.lifecycle.reached(Phase::Stopping);
-    if let Some(commands) = coordination.take_group_commands() {
-        tasks.spawn(Arc::clone(&owner).run(commands));
-    }
+    tasks.extend(coordination.take_group_commands().map(|commands| Arc::clone(&owner).run(commands)));
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
     let observed = Observed {
         logs,
@@ -303,6 +317,8 @@ fn wire(
         },
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
+        startup_port: None,
+        drainer: has_peers.then(|| Drainer::new(config, data_path, &coordination, &node)).transpose()?,
         leave: Box::pin(leave(Arc::clone(&coordination))),
         failed: failed(coordination, tasks, directory),
     })

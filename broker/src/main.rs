@@ -237,7 +237,7 @@ fn run(serve: Serve) -> anyhow::Result<()> {
     outcome
 }
 
-/// Runs the broker until a signal or a fault, then stops it. A second signal ends it at once.
+/// Runs the broker until a signal or a fault, then stops it. Only a signal drains it first. A second signal ends it at once.
 async fn serve_until_signal(config: &Config, environment: &Environment) -> anyhow::Result<()> {
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
@@ -261,8 +261,20 @@ async fn serve_until_signal(config: &Config, environment: &Environment) -> anyho
         }
     };
     tracing::info!("stopping");
+    let shutdown = async {
+        let drain = running.drain();
+        let outcome = match outcome {
+            Ok(()) => tokio::select! {
+                () = drain => Ok(()),
+                reason = running.failed() => Err(anyhow::anyhow!(reason)),
+            },
+            failure @ Err(_) => failure,
+        };
+        running.stop().await;
+        outcome
+    };
     tokio::select! {
-        () = running.stop() => outcome,
+        outcome = shutdown => outcome,
         () = signals.received() => Err(anyhow::anyhow!("stopped at once by a second signal")),
     }
 }

@@ -50,7 +50,7 @@ pub struct MemberInfo {
     pub epoch: MemberEpoch,
     /// `host:port` where its peers reach it.
     pub endpoint: String,
-    /// Whether it takes part in ownership: `Serving`.
+    /// Whether it may have clients: `Serving` or `Draining`. Readiness and route gates wait for such a member.
     pub serving: bool,
     /// Whether it is leaving: `Draining` or `Leaving`.
     pub leaving: bool,
@@ -208,6 +208,10 @@ pub trait Coordination: Send + Sync + 'static {
     /// Completes when the membership of this incarnation has ended and the broker has not asked for it: the process
     /// must exit.
     fn ended(&self) -> BoxFuture<'static, String>;
+
+    /// Hands the groups over to the members that are not leaving: `Serving` becomes `Draining`. This broker stays a
+    /// valid member until [`Self::leave`]. The default is for a broker without peers.
+    fn drain(&self) {}
 
     /// Leaves the cluster: stops and releases every group, then the member lease. Bounded by the lease's duration.
     fn leave(&self) -> BoxFuture<'static, ()>;

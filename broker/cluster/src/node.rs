@@ -4,7 +4,6 @@ use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
 use super::forward::{Ending, Forwards};
-use super::peer::LinkHandler;
 use super::peer::end::LinkEnd;
 use super::peer::handshake::LinkTerms;
 use super::peer::lane::Crowding;
@@ -15,10 +14,12 @@ use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
 use super::reachability::Reachability;
+use super::peer::{ClientLoad, LinkHandler};
 use super::requests::Requests;
 use super::wire::deliver::Forward;
 use super::wire::{Body, WireError};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,6 +56,7 @@ pub struct ClusterNode {
     requests: Arc<Requests>,
     clocks: Clocks,
     reaches_log: AtomicBool,
+    client_load: Mutex<ClientLoad>,
     local: OnceLock<LocalParts>,
 }
 
@@ -82,6 +84,7 @@ impl ClusterNode {
             requests,
             clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
+            client_load: Mutex::default(),
             local: OnceLock::new(),
         })
     }
@@ -131,6 +134,11 @@ impl ClusterNode {
     /// Sets what peers are told of the log's storage: whether it answers this broker.
     pub fn set_reaches_log(&self, reaches_log: bool) {
         self.reaches_log.store(reaches_log, Ordering::Relaxed);
+    }
+
+    /// Sets the load that pings report to the peers.
+    pub fn set_client_load(&self, load: ClientLoad) {
+        *self.client_load.lock() = load;
     }
 
     /// The peers that the log's storage answers, by their last pings.
@@ -301,6 +309,10 @@ impl LinkHandler for ClusterNode {
 
     fn reaches_log(&self) -> bool {
         self.reaches_log.load(Ordering::Relaxed)
+    }
+
+    fn client_load(&self) -> ClientLoad {
+        *self.client_load.lock()
     }
 
     fn tick(&self, link: &Arc<Link>) {

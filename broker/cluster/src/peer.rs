@@ -24,6 +24,14 @@ use end::LinkEnd;
 use link::Link;
 use std::sync::Arc;
 
+/// What a broker reports about its clients in each ping.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ClientLoad {
+    /// `None` until the broker has reported it. 0.1.0 never does.
+    pub connections: Option<u64>,
+    pub is_draining: bool,
+}
+
 /// What the rest of the broker does with links and their frames. Nothing here may wait.
 pub trait LinkHandler: Send + Sync + 'static {
     /// The link is up; no frame of it was handled yet.
@@ -55,6 +63,9 @@ pub trait LinkHandler: Send + Sync + 'static {
 
     /// Whether the log's storage answers this broker; peers are told with each ping.
     fn reaches_log(&self) -> bool;
+
+    /// The load that the next ping reports.
+    fn client_load(&self) -> ClientLoad;
 
     /// Called four times a second while the link is up, to check deadlines.
     fn tick(&self, link: &Arc<Link>);

@@ -3,6 +3,7 @@
 
 mod auth;
 mod check;
+mod drain;
 mod kafka;
 mod listeners;
 mod sections;
@@ -15,6 +16,7 @@ pub use auth::{
 };
 pub use check::ConfigError;
 pub(crate) use check::conflict;
+pub use drain::Drain;
 pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
     default_replication_factor,
@@ -60,6 +62,9 @@ pub struct Config {
     /// Links to the other brokers. Needed with `coordination: kubernetes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peers: Option<Peers>,
+    /// How a broker of a cluster moves its clients to other brokers.
+    #[serde(skip_serializing_if = "sections::is_default")]
+    pub drain: Drain,
     /// Persistent sessions.
     pub sessions: Sessions,
     /// Shared subscriptions.

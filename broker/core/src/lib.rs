@@ -6,6 +6,7 @@ pub mod attach;
 pub mod binary;
 pub mod claims;
 pub mod cursor;
+pub mod drain;
 pub mod fence;
 pub mod format;
 pub mod member;

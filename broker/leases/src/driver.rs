@@ -343,8 +343,18 @@ impl LeaseDriver {
 
     fn take_requests(&mut self) {
         let requests = std::mem::take(&mut *self.state.requests.lock());
-        let Requests { ready, leave, reachable, raised, lost, digest, log_reach, troubles, streams_revision } =
-            requests;
+        let Requests {
+            ready,
+            drain,
+            leave,
+            reachable,
+            raised,
+            lost,
+            digest,
+            log_reach,
+            troubles,
+            streams_revision,
+        } = requests;
         if let Some(digest) = digest {
             self.membership.handle_route_digest(digest);
         }
@@ -368,6 +378,9 @@ impl LeaseDriver {
         }
         // `ready` stays set, because it is reported again after every join.
         self.state.requests.lock().ready |= ready;
+        if drain {
+            self.membership.handle_drain(now());
+        }
         if leave {
             self.membership.handle_leave(now());
         }
@@ -395,7 +408,7 @@ impl LeaseDriver {
             let info = MemberInfo {
                 member: known.member,
                 epoch: known.epoch,
-                serving: state == MemberState::Serving,
+                serving: matches!(state, MemberState::Serving | MemberState::Draining),
                 leaving: matches!(state, MemberState::Draining | MemberState::Leaving),
                 is_cut_off: known.lease.log_access == Some(LogAccess::CutOff),
                 endpoint: known.lease.endpoint,

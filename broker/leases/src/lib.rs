@@ -120,6 +120,7 @@ pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
 #[derive(Debug, Default)]
 struct Requests {
     ready: bool,
+    drain: bool,
     leave: bool,
     reachable: Option<BTreeSet<MemberId>>,
     raised: BTreeMap<PartitionGroup, OwnerEpoch>,
@@ -316,6 +317,10 @@ impl Coordination for LeaseCoordination {
                 Err(_) => "the Lease management task exited".to_owned(),
             }
         })
+    }
+
+    fn drain(&self) {
+        self.state.request(|requests| requests.drain = true);
     }
 
     fn leave(&self) -> BoxFuture<'static, ()> {

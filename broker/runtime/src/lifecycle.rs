@@ -11,8 +11,12 @@ pub enum Phase {
     #[default]
     Starting,
     Serving,
-    /// The broker accepts no new clients. It disconnects its clients and releases its partition groups.
+    /// Readiness fails and the broker hands its partition groups over. It still accepts clients.
+    Unready,
+    /// The listeners are closed. The broker closes its connections at a limited rate.
     Draining,
+    /// The broker rejects CONNECT, closes all remaining connections and leaves the cluster.
+    Closing,
     /// The broker has left the cluster. It closes its peer links and its store.
     Stopping,
 }
@@ -25,7 +29,7 @@ pub struct Lifecycle(Arc<Shared>);
 struct Shared {
     phase: Mutex<Phase>,
     /// One token for each phase after `Starting`.
-    reached: [CancellationToken; 3],
+    reached: [CancellationToken; 5],
 }
 
 impl Lifecycle {

@@ -4,6 +4,7 @@
 mod arrival;
 mod authorization;
 mod closing;
+mod drain;
 mod exactly_once;
 mod feeds;
 mod handshake;
@@ -21,6 +22,7 @@ mod threads;
 mod unfinished;
 
 pub use arrival::{Arrival, ListenerInfo, Origin};
+pub use drain::ACKNOWLEDGE_WAIT;
 pub use limiter::{ConnectionLimiter, ConnectionPermit, PendingLogin};
 pub use services::{OwnerHandle, ServiceParts, Services};
 pub use threads::{ConnectionThreads, default_count};
@@ -90,6 +92,8 @@ struct Connection {
     origin_answer: Option<Box<authorization::OriginAnswer>>,
     /// Present while a large packet is incomplete.
     unfinished: Option<Box<unfinished::Entry>>,
+    /// Present during a graceful close.
+    draining: Option<Box<drain::Draining>>,
     /// Buffered bytes may hold a whole packet.
     has_more: bool,
     /// SUBSCRIBE and UNSUBSCRIBE under way.
@@ -146,6 +150,7 @@ impl Connection {
             relief: None,
             origin_answer: None,
             unfinished: None,
+            draining: None,
             work: SubscriptionWork::default(),
             retained: RetainedFeed::default(),
             feeds: Feeds::default(),
@@ -174,7 +179,11 @@ impl Connection {
         self.services.metrics.connection_opened();
         let swept = sweep::watch(&self.mailbox);
         tracing::debug!(client_id = %self.registered.request.client_id, "client connected");
-        let reason = poll_fn(|context| self.poll(context)).await;
+        let reason = poll_fn(|context| match self.poll(context) {
+            Poll::Pending => self.poll_drain(context),
+            ended @ Poll::Ready(_) => ended,
+        })
+        .await;
         drop(swept);
         reason
     }
@@ -277,6 +286,9 @@ impl Connection {
             let state = self.mailbox.poll_state(context);
             if let Some(reason) = state.closing {
                 return Poll::Ready(reason);
+            }
+            if let Some(reason) = state.draining {
+                self.draining.get_or_insert_with(|| drain::Draining::begin(reason));
             }
             if state.must_flush {
                 self.mailbox.flush();

@@ -10,6 +10,7 @@ mod authorization;
 mod buffer;
 mod close;
 mod deliver;
+mod drain;
 mod flush;
 mod overtaken;
 mod publish;
@@ -102,6 +103,8 @@ struct Inner {
     flush: Option<Flush>,
     waker: Option<Waker>,
     closing: Option<CloseReason>,
+    /// Set by [`Mailbox::drain`].
+    draining: Option<ReasonCode>,
     /// It is in the list of a [`WriteBatch`], which will flush it.
     is_dirty: bool,
     /// The connection's task has to flush it, because an acknowledgement was queued outside of a [`WriteBatch`].
@@ -123,6 +126,8 @@ struct Inner {
 pub struct MailboxState {
     /// Set if the connection must be closed.
     pub closing: Option<CloseReason>,
+    /// Set if the connection must be closed as soon as [`Mailbox::is_acknowledged`].
+    pub draining: Option<ReasonCode>,
     /// Call [`Mailbox::flush`], because nobody else will. Reported once.
     pub must_flush: bool,
     /// The socket is full: wait until it is writable, then call [`Mailbox::handle_writable`].
@@ -151,6 +156,7 @@ impl Mailbox {
             flush: Some(flush),
             waker: None,
             closing: None,
+            draining: None,
             is_dirty: false,
             is_left_to_task: false,
             is_writing: false,
@@ -302,6 +308,7 @@ impl Mailbox {
         MailboxState {
             must_flush: std::mem::take(&mut inner.is_left_to_task),
             closing: inner.closing,
+            draining: inner.draining,
             is_blocked: inner.is_blocked,
             is_crowded: inner.is_blocked && inner.buffer.is_crowded(self.context.limits.bytes),
             has_undecided: inner.undecided.is_some(),

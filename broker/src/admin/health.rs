@@ -1,11 +1,14 @@
 //! Whether the data path is alive: on every thread of connections a message is published and must arrive.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_server::router::RouterProbe;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 
-/// Bound on publishing and delivering on one thread.
+/// Bound on publishing and delivering on all threads.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The data path does not work.
@@ -19,26 +22,30 @@ pub(super) struct Stuck {
 pub(super) struct Health {
     probe: Arc<RouterProbe>,
     threads: Vec<Handle>,
-    /// One check at a time, so that an arrival belongs to its check.
-    turn: tokio::sync::Mutex<()>,
 }
 
 impl Health {
     pub(super) fn new(probe: RouterProbe, threads: Vec<Handle>) -> Self {
-        Self { probe: Arc::new(probe), threads, turn: tokio::sync::Mutex::new(()) }
+        Self { probe: Arc::new(probe), threads }
     }
 
+    /// Checks all threads at the same time, so the delays of busy threads do not add up.
     pub(super) async fn check(&self) -> Result<(), Stuck> {
-        let _turn = self.turn.lock().await;
+        let (mut checks, deadline) = (JoinSet::new(), Instant::now() + DEADLINE);
         for (thread, handle) in self.threads.iter().enumerate() {
-            let before = self.probe.arrived();
             let probe = Arc::clone(&self.probe);
-            let publish = handle.spawn(async move { probe.publish() });
-            if tokio::time::timeout(DEADLINE, self.probe.beyond(before)).await.is_err() {
-                publish.abort();
-                return Err(Stuck { thread });
-            }
+            let check = async move {
+                let before = probe.arrived();
+                probe.publish();
+                probe.beyond(before).await;
+                thread
+            };
+            checks.spawn_on(check, handle);
         }
-        Ok(())
+        let mut waiting: BTreeSet<usize> = (0..self.threads.len()).collect();
+        while let Ok(Some(Ok(thread))) = timeout_at(deadline, checks.join_next()).await {
+            waiting.remove(&thread);
+        }
+        waiting.first().map_or(Ok(()), |thread| Err(Stuck { thread: *thread }))
     }
 }

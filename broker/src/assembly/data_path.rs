@@ -1,7 +1,7 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
-use super::StartError;
-use crate::admin::ClusterSources;
+use super::{Drainer, StartError};
+use crate::admin::{ClusterSources, StartupPort};
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
@@ -73,6 +73,10 @@ pub struct Wiring {
     pub peer_figures: Option<Arc<dyn PeerFigures>>,
     /// Completes when this broker goes by the cluster's time. Has its own time limit.
     pub knows_time: BoxFuture<'static, ()>,
+    /// The admin port, if it is open already.
+    pub startup_port: Option<StartupPort>,
+    /// `None` for a broker that has no peers.
+    pub drainer: Option<Arc<Drainer>>,
     /// Gives back groups and membership when the broker stops. Has its own time limit.
     pub leave: BoxFuture<'static, ()>,
     /// Completes with the reason when the process must exit: the membership ended, an owner or a link panicked.

@@ -1,6 +1,6 @@
 //! A running broker, and its shutdown.
 
-use super::DataPath;
+use super::{DataPath, Drainer};
 use futures::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ pub struct Running {
     pub(super) admin_tls_address: Option<SocketAddr>,
     pub(super) connections: Arc<ConnectionLimiter>,
     pub(super) tasks: JoinSet<()>,
+    pub(super) drainer: Option<Arc<Drainer>>,
     pub(super) leave: BoxFuture<'static, ()>,
     pub(super) failed: BoxFuture<'static, String>,
 }
@@ -72,11 +73,28 @@ impl Running {
         }
     }
 
+    /// `None` for a broker that has no peers.
+    #[must_use]
+    pub fn drainer(&self) -> Option<&Drainer> {
+        self.drainer.as_deref()
+    }
+
+    /// Moves the partition groups and the clients to other brokers, if any of them serves. Call [`Self::stop`]
+    /// afterwards. Takes at most `drain.delaySecs` plus `drain.timeoutSecs`.
+    pub fn drain(&self) -> impl Future<Output = ()> + use<> {
+        let (drainer, sockets) = (self.drainer.clone(), Arc::clone(&self.connections));
+        async move {
+            if let Some(drainer) = drainer {
+                drainer.drain(&sockets).await;
+            }
+        }
+    }
+
     /// Stops the broker: it accepts no more clients, closes the connected ones (5.0 clients get 0x8B) once everything
     /// queued for them is written, gives back groups and membership, and lets the log commit what it accepted. Takes at
     /// most about 30 s.
     pub async fn stop(mut self) {
-        self.data_path.lifecycle.advance(Phase::Draining);
+        self.data_path.lifecycle.advance(Phase::Closing);
         self.data_path.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.threads.stop(CLIENTS_WAIT).await;
 

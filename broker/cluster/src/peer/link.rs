@@ -10,6 +10,7 @@ use super::pending::PendingRequests;
 use super::protocol::LinkProtocol;
 use super::table::LinkTable;
 use super::writer::Writer;
+use crate::peer::ClientLoad;
 use crate::wire::forward::{OVERHEAD_BYTES_MAX, PlainForward};
 use crate::wire::link::{Break, Ping};
 use crate::wire::part::PART_BYTES;
@@ -70,6 +71,7 @@ pub struct Link {
     data_received: AtomicU64,
     heartbeat: Heartbeat,
     peer_reaches_log: AtomicBool,
+    peer_load: Mutex<ClientLoad>,
     end: Mutex<Option<LinkEnd>>,
     ending: CancellationToken,
     down: CancellationToken,
@@ -99,6 +101,7 @@ impl Link {
             data_received: AtomicU64::new(0),
             heartbeat: Heartbeat::default(),
             peer_reaches_log: AtomicBool::new(false),
+            peer_load: Mutex::default(),
             end: Mutex::new(None),
             ending: CancellationToken::new(),
             down: CancellationToken::new(),
@@ -230,6 +233,12 @@ impl Link {
         self.peer_reaches_log.load(Ordering::Relaxed)
     }
 
+    /// The load in the last ping of the peer.
+    #[must_use]
+    pub fn peer_load(&self) -> ClientLoad {
+        *self.peer_load.lock()
+    }
+
     /// Ends the link; the first reason counts.
     pub fn break_off(&self, end: LinkEnd) {
         self.end.lock().get_or_insert(end);
@@ -298,7 +307,13 @@ impl Link {
             if !self.heartbeat.begin_ping() {
                 return self.break_off(LinkEnd::NoAnswer);
             }
-            let ping = Ping { sent_at_nanos: boot_time_nanos(), reaches_log: handler.reaches_log() };
+            let ClientLoad { connections, is_draining: draining } = handler.client_load();
+            let ping = Ping {
+                sent_at_nanos: boot_time_nanos(),
+                reaches_log: handler.reaches_log(),
+                connections,
+                draining,
+            };
             let _ = self.send(Body::Ping(ping), Crowding::Urgent);
         }
     }

@@ -51,7 +51,7 @@ fn hello() -> Hello {
 fn link_frames() -> Vec<(Body, &'static str)> {
     vec![
         (Body::Hello(hello()), HELLO),
-        (Body::Ping(Ping { sent_at_nanos: 1, reaches_log: false }), PING),
+        (Body::Ping(Ping { sent_at_nanos: 1, ..Ping::default() }), PING),
         (Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }), PONG),
         (Body::Credit(Credit { lane: 2, processed_bytes: 300 }), CREDIT),
         (Body::Break(Break { reason: "r".into(), gives_up_forwards: true }), BREAK),

@@ -95,6 +95,12 @@ pub struct Ping {
     /// Whether the log's storage answers the sender. Earlier releases do not say it.
     #[prost(bool, tag = "2")]
     pub reaches_log: bool,
+    /// The sender's MQTT connections. Earlier releases do not send it.
+    #[prost(uint64, optional, tag = "3")]
+    pub connections: Option<u64>,
+    /// Whether the sender is shutting down. Unlike its lease, this needs no Kubernetes API.
+    #[prost(bool, tag = "4")]
+    pub draining: bool,
 }
 
 /// Answer to [`Ping`].

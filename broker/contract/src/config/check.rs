@@ -114,6 +114,7 @@ impl Config {
             kafka.check()?;
         }
         self.check_membership()?;
+        self.drain.check()?;
         self.check_paths()?;
         self.check_addresses()?;
         self.check_access()

@@ -80,6 +80,9 @@ fn of_disconnect(reason: ReasonCode) -> Option<&'static str> {
         }
         ReasonCode::SERVER_BUSY => "the authorization service is not responding",
         ReasonCode::SERVER_SHUTTING_DOWN => "the broker is shutting down",
+        ReasonCode::USE_ANOTHER_SERVER => {
+            "the cluster is rebalancing connections; reconnect to the same address"
+        }
         ReasonCode::KEEP_ALIVE_TIMEOUT => "no packet was received within 1.5 times the keep alive interval",
         ReasonCode::SESSION_TAKEN_OVER => "a newer connection uses the same client ID",
         ReasonCode::TOPIC_NAME_INVALID => "the topic is in $SYS, refers to a stream, or has too many levels",

@@ -14,6 +14,7 @@ use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use terms::{acceptance, check, check_room_for, client_id, granted_lifetime, lifetime, window};
 use tidemill_access::client::Client;
 use tidemill_cluster_api::OwnerSideExt;
@@ -24,9 +25,13 @@ use tidemill_core::packet::{
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
+use tidemill_runtime::random::random_u64;
+use tokio::time::sleep;
 
 /// Largest CONNECT: a will and a user property of full size fit.
 const CONNECT_BYTES_MAX: u32 = 256 * 1024;
+/// CONNACK 0x88 is delayed by a random time below this, so that rejected clients do not all retry together.
+const UNAVAILABLE_JITTER_MS: u64 = 500;
 /// Topic aliases that a 5.0 client may use.
 pub(super) const TOPIC_ALIAS_MAXIMUM: u16 = 32;
 
@@ -147,6 +152,9 @@ impl Handshake<'_> {
         self.wait.handle_connect();
         let began_us = monotonic_us();
         let admitted = Box::pin(self.admit(&codec, &mut connect)).await;
+        if admitted.as_ref().is_err_and(|error| error.reason() == Some(ReasonCode::SERVER_UNAVAILABLE)) {
+            Box::pin(sleep(Duration::from_millis(random_u64() % UNAVAILABLE_JITTER_MS))).await;
+        }
         let (registered, grant, resumed) =
             admitted.inspect_err(|error| self.refuse(error, &codec, Some(&connect.client_id)))?;
         Ok(Connected { codec, connect, registered, grant, resumed, began_us })

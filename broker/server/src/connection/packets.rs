@@ -53,6 +53,9 @@ impl Connection {
         publish: PublishPacket,
         batch: &mut WriteBatch,
     ) -> ControlFlow<CloseReason> {
+        if self.skips_while_draining(&publish) {
+            return ControlFlow::Continue(());
+        }
         if self.must_wait(&publish) || self.must_hold_back(&publish, batch.now_us()) {
             self.held = Some(Box::new(publish));
             return ControlFlow::Continue(());

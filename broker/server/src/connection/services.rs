@@ -155,6 +155,6 @@ impl Services {
     /// Whether the broker is stopping: no more clients are accepted.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.lifecycle.phase() >= Phase::Draining
+        self.lifecycle.phase() >= Phase::Closing
     }
 }

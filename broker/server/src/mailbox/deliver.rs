@@ -48,7 +48,7 @@ impl Mailbox {
     /// can be told, is disconnected with 0x97.
     pub fn deliver(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) {
         let mut inner = self.lock_with_room(delivery.message.held_bytes());
-        if !inner.takes_messages() || inner.has_gap {
+        if !inner.takes_deliveries() || inner.has_gap {
             return;
         }
         if !inner.may_receive(delivery.message, delivery.qos) {
@@ -125,7 +125,7 @@ impl Mailbox {
     ) -> DeliveriesDone {
         let mut done = DeliveriesDone::default();
         let mut inner = self.inner.lock();
-        if !inner.takes_messages() {
+        if !inner.takes_deliveries() {
             return done;
         }
         for delivery in deliveries {

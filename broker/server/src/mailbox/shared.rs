@@ -34,7 +34,7 @@ impl Mailbox {
     #[must_use]
     pub fn has_room(&self) -> bool {
         let inner = self.inner.lock();
-        inner.takes_messages() && !self.context.limits.are_reached(&inner, 0)
+        inner.takes_deliveries() && !self.context.limits.are_reached(&inner, 0)
     }
 
     /// Delivers one message of the shared subscription `share`, unless the mailbox is full or the connection is closing.
@@ -45,7 +45,7 @@ impl Mailbox {
         batch: &mut WriteBatch,
     ) -> Offer {
         let mut inner = self.lock_with_room(delivery.message.held_bytes());
-        if !inner.takes_messages() || !inner.may_receive_shared(delivery.message, delivery.qos) {
+        if !inner.takes_deliveries() || !inner.may_receive_shared(delivery.message, delivery.qos) {
             return Offer::Closed;
         }
         if self.context.limits.are_reached(&inner, delivery.message.held_bytes()) {
@@ -92,7 +92,7 @@ impl Mailbox {
 }
 
 impl Inner {
-    /// Whether messages can still be delivered to this connection.
+    /// Whether packets can still be sent on this connection.
     pub(super) fn takes_messages(&self) -> bool {
         self.closing.is_none() && self.flush.is_some()
     }

@@ -56,7 +56,7 @@ impl Mailbox {
 
     /// Whether a message that can wait elsewhere fits the receive maximum and half of the mailbox.
     pub(super) fn can_send_now(&self, inner: &mut Inner, qos: QoS, bytes: usize) -> bool {
-        if !inner.takes_messages() {
+        if !inner.takes_deliveries() {
             return false;
         }
         let limits = self.context.limits;

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -25,13 +26,13 @@ use tidemill_server::listener::{Acceptor, Channel, HttpConnection, HttpHandler};
 use tidemill_server::metrics::shortened;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 /// A client has this long to take an answer and to send the next headers. Load balancers keep idle connections for 60 s.
 const NEXT_WAIT: Duration = Duration::from_secs(75);
-/// For the last answer, and again for the client to close.
+/// For a request that is under way when the broker stops, for the last answer, and again for the client to close.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// The most that is read at once, which bounds the headers.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -86,10 +87,16 @@ async fn serve(
         .writev(true)
         .serve_connection(TokioIo::new(&mut channel), service);
     let handler = RequestHandler { acceptor, api, origin, login: Login::new(certificate), wait: Some(wait) };
+    let handled = async {
+        tokio::select! {
+            () = handler.run(requests, &stop) => {}
+            () = stop.cancelled().then(|()| sleep(CLOSE_WAIT)) => {}
+        }
+    };
     tokio::select! {
         biased;
         _ = &mut connection => {}
-        _ = stop.run_until_cancelled(handler.run(requests)) => {
+        () = handled => {
             std::pin::Pin::new(&mut connection).graceful_shutdown();
             let _ = timeout(CLOSE_WAIT, &mut connection).await;
         }
@@ -110,12 +117,17 @@ fn move_here(channel: &mut Channel) -> io::Result<()> {
 }
 
 impl RequestHandler {
-    /// Returns when the connection is to be closed.
-    async fn run(mut self, mut requests: mpsc::Receiver<(Request, oneshot::Sender<Response>)>) {
+    /// Returns when the connection is to be closed. After `stop` it still answers the request that is under way.
+    async fn run(
+        mut self,
+        mut requests: mpsc::Receiver<(Request, oneshot::Sender<Response>)>,
+        stop: &CancellationToken,
+    ) {
         loop {
+            let next = stop.run_until_cancelled(requests.recv()).map(Option::flatten);
             let next = match &mut self.wait {
-                Some(wait) => wait.bound(requests.recv()).await,
-                None => timeout(NEXT_WAIT, requests.recv()).await.ok(),
+                Some(wait) => wait.bound(next).await,
+                None => timeout(NEXT_WAIT, next).await.ok(),
             };
             let Some((request, answers)) = next.flatten() else { return };
             let response = match self.admit_page(request.headers()) {

@@ -13,6 +13,7 @@ use tidemill_contract::span::Span;
 use tidemill_core::stream::receipt::Receipt;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicFilter;
+use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::stream_service::{Consumer, Delivered, RECEIVE_MAX, Receive, Received, WAIT_MAX};
 use tokio::sync::SemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -143,7 +144,7 @@ pub(super) async fn answer(
     Ok(api.bodies.write(bytes, |json| response.write(json).expect("memory takes every write")).await)
 }
 
-/// Reads what is there with a share of the memory, and waits without one.
+/// Reads what is there with a share of the memory, and waits without one. A drain ends the wait with an empty answer.
 async fn fetch<'a>(
     api: &'a StreamApi,
     stream: &str,
@@ -158,7 +159,8 @@ async fn fetch<'a>(
         return Ok((there, share));
     }
     drop(share);
-    Ok((streams.receive(stream, Receive { last: Some(there.last), ..receive }).await?, None))
+    let draining = api.services.lifecycle.reached(Phase::Draining);
+    Ok((streams.receive_until(stream, Receive { last: Some(there.last), ..receive }, &draining).await?, None))
 }
 
 impl ReceiveRequest {

@@ -1,6 +1,7 @@
 //! Reads a lane: checks its frames, answers those of the link itself, and gives the others to the handler.
 
 use super::Link;
+use crate::peer::ClientLoad;
 use crate::peer::LinkHandler;
 use crate::peer::end::LinkEnd;
 use crate::peer::lane::{CREDIT_STEP_BYTES, Crowding};
@@ -154,7 +155,8 @@ impl Link {
         } else if let Body::Break(farewell) = body {
             let Break { reason, gives_up_forwards } = farewell;
             return Err(LinkEnd::ByPeer { reason, gives_up_forwards });
-        } else if let Body::Ping(Ping { sent_at_nanos, reaches_log }) = body {
+        } else if let Body::Ping(Ping { sent_at_nanos, reaches_log, connections, draining }) = body {
+            *self.peer_load.lock() = ClientLoad { connections, is_draining: draining };
             self.peer_reaches_log.store(reaches_log, Ordering::Relaxed);
             let _ = self.send(Body::Pong(Pong { sent_at_nanos, unix_ms: system_ms() }), Crowding::Urgent);
         } else if let Body::Pong(pong) = &body {
