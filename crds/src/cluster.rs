@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod auth;
+pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
@@ -16,6 +17,7 @@ pub(crate) mod stream;
 use acl::Acl;
 use admin::Admin;
 use auth::Auth;
+use drain::Drain;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
@@ -158,6 +160,10 @@ pub struct MqttClusterSpec {
     /// Lease timeouts, which determine how soon failover starts. Set all three durations or none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
+    /// Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus
+    /// `timeoutSecs` plus 30 s. It has no effect with `embedded`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
     /// CPU and memory requests and limits of the broker container. `{}` sets neither. Default: requests of 100m CPU
     /// and 256Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -66,6 +66,7 @@ pub(crate) fn broker_config(
     if coordination == Coordination::Kubernetes {
         config.membership = membership(namespace, spec);
         config.peers = Some(peers());
+        config.drain = settings::drain(spec);
     }
     config.sessions = settings::sessions(spec);
     config.shared_subscriptions = settings::shared_subscriptions(spec);

@@ -1,8 +1,8 @@
 //! Sections of the config file that are copied from the spec. What the spec leaves out gets the broker's default.
 
 use tidemill_contract::config::{
-    Durability, Embedded, Limits, Mqtt, QueuePolicy, SessionQueue, Sessions, SharedGroup, SharedStrategy,
-    SharedSubscriptions,
+    Drain, Durability, Embedded, Limits, Mqtt, QueuePolicy, SessionQueue, Sessions, SharedGroup,
+    SharedStrategy, SharedSubscriptions,
 };
 use tidemill_crds::MqttClusterSpec;
 
@@ -21,6 +21,12 @@ fn durability(wanted: tidemill_crds::Durability) -> Durability {
         tidemill_crds::Durability::Interval => Durability::Interval,
         tidemill_crds::Durability::None => Durability::None,
     }
+}
+
+pub(super) fn drain(spec: &MqttClusterSpec) -> Drain {
+    let tidemill_crds::Drain { delay_secs, connections_per_second, timeout_secs, rebalance } =
+        spec.drain.unwrap_or_default();
+    Drain { delay_secs, connections_per_second, timeout_secs, rebalance }
 }
 
 pub(super) fn sessions(spec: &MqttClusterSpec) -> Sessions {

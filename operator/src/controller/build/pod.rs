@@ -52,6 +52,8 @@ pub(super) fn add_defaults(template: &mut PodTemplateSpec, cluster: &ValidatedCl
         });
     }
     if cluster.has_leases() {
+        // `spec.drain` changes the config hash, so a cluster that sets it always gets these defaults.
+        spec.termination_grace_period_seconds = cluster.config.drain.grace_period().as_secs().try_into().ok();
         spec.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_with(|| zone_spread(cluster));
     }
 }

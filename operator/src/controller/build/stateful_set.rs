@@ -30,7 +30,7 @@ use tidemill_contract::{names, ports};
 
 /// User and group id in the image.
 const USER: i64 = 65532;
-/// Time after SIGTERM in which a broker hands its partition groups over.
+/// The grace period of a broker that does not drain. `add_defaults` replaces it for the others.
 const TERMINATION_GRACE_SECS: i64 = 60;
 const VOLUME_SIZE_KAFKA: &str = "1Gi";
 const VOLUME_SIZE_EMBEDDED: &str = "8Gi";

@@ -78,6 +78,23 @@ fn an_existing_cluster_gets_the_defaults_exactly_when_it_restarts_anyway() {
 }
 
 #[test]
+fn the_grace_period_covers_the_drain_unless_that_alone_would_restart_the_brokers() {
+    let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
+    for (change, before, secs) in [
+        (json!({}), None, 95),
+        (json!({}), Some(&upgraded), 60),
+        (json!({"drain": {}}), Some(&upgraded), 60),
+        (json!({"image": "other"}), Some(&upgraded), 95),
+        (json!({"drain": {"timeoutSecs": 60}}), Some(&upgraded), 95),
+        (json!({"drain": {"delaySecs": 20, "timeoutSecs": 600}}), Some(&upgraded), 650),
+    ] {
+        let set = pass(&with(kafka_cluster(), change.clone()), before);
+
+        assert_eq!(json!(template(&set).spec)["terminationGracePeriodSeconds"], secs, "{change}");
+    }
+}
+
+#[test]
 fn the_defaults_stay_once_they_are_rolled_out() {
     let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
     let mut changed = pass(&with(kafka_cluster(), json!({"threads": 2})), Some(&upgraded));
