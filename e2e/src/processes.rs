@@ -112,6 +112,11 @@ impl Processes {
         surroundings: Surroundings,
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
+        // No load balancer has to notice that a broker stops.
+        let change = |number, config: &mut Config| {
+            config.drain.delay_secs = Some(0);
+            change(number, config);
+        };
         Self::start_program(&binary("tidemill-broker")?, cluster, surroundings, change).await
     }
 

@@ -37,6 +37,7 @@ mod processes_admin;
 mod processes_api_server;
 mod processes_clock;
 mod processes_crash;
+mod processes_drain;
 mod processes_interop;
 mod processes_races;
 mod processes_reach;
