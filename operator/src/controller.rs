@@ -24,6 +24,7 @@ pub mod users;
 pub mod validate;
 
 use crate::admin::Readiness;
+use crate::api_client::watch_config;
 use crate::metrics::Outcome;
 use futures::{Stream, StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -92,7 +93,7 @@ pub async fn run(
     let passes = Arc::new(Passes { context: context.clone(), failures: Mutex::default() });
     let client = context.client.clone();
     let (reader, writer) = reflector::store::<Guarded>();
-    let clusters = watcher(scope.api::<Guarded>(&client), watcher::Config::default())
+    let clusters = watcher(scope.api::<Guarded>(&client), watch_config())
         .backoff(WatchPause)
         .reflect(writer)
         .inspect_ok({
@@ -104,7 +105,7 @@ pub async fn run(
     let leases =
         trigger::lease_changes(watcher(scope.api::<Lease>(&client), of_clusters()).backoff(WatchPause));
     let (user_reader, user_writer) = reflector::store();
-    let users = watcher(scope.api::<DeserializeGuard<MqttUser>>(&client), watcher::Config::default())
+    let users = watcher(scope.api::<DeserializeGuard<MqttUser>>(&client), watch_config())
         .backoff(WatchPause)
         .modify(|user| user.0.iter_mut().for_each(dereference::access::shrink))
         .reflect(user_writer)
@@ -156,7 +157,7 @@ async fn report_first_list(reader: Store<Guarded>, readiness: Arc<Readiness>) {
 }
 
 fn of_clusters() -> watcher::Config {
-    watcher::Config::default().labels(LABEL_CLUSTER)
+    watch_config().labels(LABEL_CLUSTER)
 }
 
 /// Changes of owned objects. Only their metadata is fetched: a pass reads the objects itself.

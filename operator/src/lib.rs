@@ -5,6 +5,7 @@
 //! Users take the same steps before the other objects: `users` decides, `reconcile/access` writes.
 
 pub mod admin;
+pub mod api_client;
 pub mod clients;
 pub mod controller;
 pub mod leases;

@@ -2,13 +2,13 @@
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
-use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::Config;
 use tidemill_operator::admin::{Readiness, listen, router};
+use tidemill_operator::api_client;
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::{self, Scope, reconcile};
@@ -123,9 +123,7 @@ async fn run(
         true => vec![Scope::AllNamespaces],
         false => watch_namespaces.into_iter().map(Scope::Namespace).collect(),
     };
-    let client = Client::try_default()
-        .await
-        .context("cannot load a kubeconfig or the in-cluster Kubernetes configuration")?;
+    let client = api_client::create().await?;
     let platform = Platform::detect(&client).await.context("cannot query the Kubernetes API server")?;
     let metrics = Arc::new(Metrics::new()?);
     let readiness = Arc::new(Readiness::waiting_for(scopes.len()));
@@ -198,9 +196,7 @@ async fn make_leases(file: &Path, members: &[String], history: History) -> anyho
         serde_saphyr::from_str(&text).with_context(|| format!("invalid config file {}", file.display()))?;
     config.check().with_context(|| format!("invalid config file {}", file.display()))?;
     let leases = leases_of(&config, members, history)?;
-    let client = Client::try_default()
-        .await
-        .context("cannot load a kubeconfig or the in-cluster Kubernetes configuration")?;
+    let client = api_client::create().await?;
     let namespace =
         config.membership.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     create_leases(&client, &namespace, &leases).await?;

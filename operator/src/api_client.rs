@@ -1,0 +1,44 @@
+//! The client of the Kubernetes API, with deadlines that detect a dead connection.
+//!
+//! After a network outage the API server has dropped its connections without notice. kube sends no TCP keep-alive, so
+//! only a read timeout detects this. The timeout also closes idle connections in the pool. A dead connection is
+//! therefore used for at most one read timeout after the outage, and a request on it fails after one more.
+
+use kube::runtime::watcher;
+use kube::{Client, Config};
+use std::time::Duration;
+
+/// Includes the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the default timeout of an admission webhook, which is 10 s.
+const IO_TIMEOUT: Duration = Duration::from_secs(12);
+/// The API server ends a watch after this time, so a healthy watch never reaches [`IO_TIMEOUT`]. The next watch continues
+/// at the same resource version, without a list.
+const WATCH_TIMEOUT_SECS: u32 = 8;
+
+/// There is no usable kubeconfig or in-cluster configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot load a kubeconfig or the in-cluster Kubernetes configuration")]
+pub struct ConfigError(#[source] Box<kube::Error>);
+
+/// Creates a client with its own connection pool. It sends no request yet.
+///
+/// # Errors
+///
+/// [`ConfigError`].
+pub async fn create() -> Result<Client, ConfigError> {
+    let failed = |error| ConfigError(Box::new(error));
+    let mut config = Config::infer().await.map_err(|error| failed(kube::Error::InferConfig(error)))?;
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    config.read_timeout = Some(IO_TIMEOUT);
+    config.write_timeout = Some(IO_TIMEOUT);
+    config.reset_reader_on_write = true;
+    // kube would retry 429, 503 and 504 for minutes. Watches and passes have their own retries.
+    config.default_retry = false;
+    Client::try_from(config).map_err(failed)
+}
+
+/// The settings that every watch on such a client needs.
+pub(crate) fn watch_config() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_TIMEOUT_SECS)
+}
