@@ -5,6 +5,9 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 
+# Number of operator pods. One pod is the leader and reconciles. The others are standbys.
+replicas: 1
+
 # Broker image for new clusters that do not set spec.image. Changing this value does not upgrade existing clusters.
 # Default: tidemill/broker with the chart's appVersion.
 brokerImage: ""

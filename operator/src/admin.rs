@@ -9,21 +9,31 @@ use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::net::TcpListener;
 
-/// Whether every watch of clusters has received its first complete list.
+/// Whether every watch of clusters has received its first complete list, or the process is a standby.
 #[derive(Debug, Default)]
 pub struct Readiness {
     /// Watches without a complete list.
     waiting: AtomicUsize,
+    /// A standby is ready, because a Deployment with a pod that is not ready never becomes available.
+    is_standby: AtomicBool,
 }
 
 impl Readiness {
     /// Ready after `watch_count` calls of [`Self::handle_first_list`].
     #[must_use]
     pub fn waiting_for(watch_count: usize) -> Self {
-        Self { waiting: AtomicUsize::new(watch_count) }
+        Self { waiting: AtomicUsize::new(watch_count), is_standby: AtomicBool::new(false) }
+    }
+
+    pub fn handle_other_leader(&self) {
+        self.is_standby.store(true, Ordering::Release);
+    }
+
+    pub fn handle_leadership(&self) {
+        self.is_standby.store(false, Ordering::Release);
     }
 
     /// Must be called once for each watch.
@@ -33,7 +43,7 @@ impl Readiness {
 
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) == 0
+        self.is_standby.load(Ordering::Acquire) || self.waiting.load(Ordering::Acquire) == 0
     }
 }
 

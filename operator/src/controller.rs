@@ -65,6 +65,15 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// An empty list selects all namespaces.
+    #[must_use]
+    pub fn of_namespaces(namespaces: &[String]) -> Vec<Self> {
+        match namespaces {
+            [] => vec![Self::AllNamespaces],
+            _ => namespaces.iter().cloned().map(Self::Namespace).collect(),
+        }
+    }
+
     fn api<K>(&self, client: &Client) -> Api<K>
     where
         K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,

@@ -8,5 +8,6 @@ pub mod admin;
 pub mod api_client;
 pub mod clients;
 pub mod controller;
+pub mod election;
 pub mod leases;
 pub mod metrics;

@@ -1,25 +1,33 @@
 //! The operator's binary.
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
+use futures::FutureExt;
+use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_operator::admin::{Readiness, listen, router};
 use tidemill_operator::api_client;
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::{self, Scope, reconcile};
+use tidemill_operator::election::Election;
 use tidemill_operator::leases::{History, create_leases, leases_of};
 use tidemill_operator::metrics::Metrics;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tracing::info;
+use tracing::{info, warn};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Time for running reconciles after SIGTERM. The leader election Lease is valid for at least 5 s more.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const DETECT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The Tidemill operator for Kubernetes. It reconciles MqttCluster and MqttUser resources.
 #[derive(Debug, Parser)]
@@ -32,25 +40,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the operator until it receives SIGTERM or SIGINT.
-    Run {
-        /// Watch only this namespace. Can be repeated. Default: all namespaces.
-        #[arg(long = "watch-namespace", value_name = "NS")]
-        watch_namespaces: Vec<String>,
-        /// Broker image for new clusters that do not set spec.image.
-        #[arg(
-            long,
-            value_name = "IMAGE",
-            default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION"))
-        )]
-        broker_image: String,
-        /// Allow an additional volume type in spec.pod.volumes, such as csi. Can be repeated. The types configMap,
-        /// secret, emptyDir and downwardAPI are always allowed.
-        #[arg(long = "extra-volume-type", value_name = "TYPE")]
-        extra_volume_types: Vec<String>,
-        /// Listen address for /healthz, /readyz and /metrics.
-        #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
-        admin: SocketAddr,
-    },
+    Run(RunArguments),
     /// Print the CustomResourceDefinitions as YAML.
     Crds,
     /// Create the Kubernetes Leases for a cluster that runs without an MqttCluster resource.
@@ -65,6 +55,26 @@ enum Command {
         #[arg(long)]
         new_cluster: bool,
     },
+}
+
+#[derive(Debug, Args)]
+struct RunArguments {
+    /// Watch only this namespace. Can be repeated. Default: all namespaces.
+    #[arg(long = "watch-namespace", value_name = "NS")]
+    watch_namespaces: Vec<String>,
+    /// Broker image for new clusters that do not set spec.image.
+    #[arg(long, value_name = "IMAGE", default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION")))]
+    broker_image: String,
+    /// Allow an additional volume type in spec.pod.volumes, such as csi. Can be repeated. The types configMap,
+    /// secret, emptyDir and downwardAPI are always allowed.
+    #[arg(long = "extra-volume-type", value_name = "TYPE")]
+    extra_volume_types: Vec<String>,
+    /// Reconcile only while this process holds the Lease NAME in its own namespace. Default: no leader election.
+    #[arg(long, value_name = "NAME")]
+    leader_election_lease: Option<String>,
+    /// Listen address for /healthz, /readyz and /metrics.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
+    admin: SocketAddr,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -82,9 +92,12 @@ fn main() -> anyhow::Result<()> {
             print!("{}---\n{}", tidemill_crds::mqtt_cluster_yaml(), tidemill_crds::mqtt_user_yaml());
             Ok(())
         }
-        Command::Run { watch_namespaces, broker_image, extra_volume_types, admin } => {
+        Command::Run(arguments) => {
             start_logging()?;
-            runtime.block_on(run(watch_namespaces, broker_image, extra_volume_types, admin))
+            let outcome = runtime.block_on(run(arguments));
+            // A blocking call to Kafka must not delay the exit.
+            runtime.shutdown_background();
+            outcome
         }
         Command::Leases { config, members, new_cluster } => {
             let history = if new_cluster { History::New } else { History::Unknown };
@@ -113,65 +126,109 @@ fn start_logging() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn run(
-    watch_namespaces: Vec<String>,
-    broker_image: String,
-    extra_volume_types: Vec<String>,
-    admin: SocketAddr,
-) -> anyhow::Result<()> {
-    let scopes: Vec<_> = match watch_namespaces.is_empty() {
-        true => vec![Scope::AllNamespaces],
-        false => watch_namespaces.into_iter().map(Scope::Namespace).collect(),
-    };
+async fn run(arguments: RunArguments) -> anyhow::Result<()> {
+    let mut terminated = std::pin::pin!(termination()?);
+    let scopes = Scope::of_namespaces(&arguments.watch_namespaces);
     let client = api_client::create().await?;
-    let platform = Platform::detect(&client).await.context("cannot query the Kubernetes API server")?;
+    let election = match arguments.leader_election_lease.clone() {
+        // With its own connections, so that it does not have to try the dead ones of the reconciles.
+        Some(lease) => Some(Election::new(api_client::create().await?, lease, identity()?)),
+        None => None,
+    };
     let metrics = Arc::new(Metrics::new()?);
     let readiness = Arc::new(Readiness::waiting_for(scopes.len()));
-    let reporter =
-        Reporter { controller: "tidemill-operator".to_owned(), instance: std::env::var("POD_NAME").ok() };
-    let context = Arc::new(reconcile::Context {
-        recorder: Recorder::new(client.clone(), reporter),
-        client,
-        kafka: KafkaObserver::default(),
-        default_image: broker_image,
-        extra_volume_types,
-        platform,
-        hashing: tokio::sync::Semaphore::new(1),
-        metrics: metrics.clone(),
-    });
-    let listener = listen(admin).with_context(|| format!("cannot listen on {admin}"))?;
+    let listener =
+        listen(arguments.admin).with_context(|| format!("cannot listen on {}", arguments.admin))?;
     let admin = listener.local_addr()?;
     let (stop, stopping) = watch::channel(false);
-    info!(version = env!("CARGO_PKG_VERSION"), %admin, ?scopes, ?platform, "operator started");
     let mut tasks = JoinSet::new();
-    for scope in scopes {
-        tasks.spawn(controller::run(scope, context.clone(), readiness.clone(), stopped(stopping.clone())));
-    }
-    let server = axum::serve(listener, router(metrics, readiness)).with_graceful_shutdown(stopped(stopping));
+    let server = axum::serve(listener, router(metrics.clone(), readiness.clone()))
+        .with_graceful_shutdown(stopped(stopping.clone()));
     tasks.spawn(async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "admin port failed");
         }
     });
-    let ended = tokio::select! {
-        signal = termination() => { signal?; None }
-        ended = tasks.join_next() => ended,
+    let work = async {
+        let platform = detect_platform(&client).await;
+        info!(version = env!("CARGO_PKG_VERSION"), %admin, ?scopes, ?platform, "operator started");
+        let leadership = match &election {
+            Some(election) => election.keep(election.acquire(&readiness).await).left_future(),
+            None => std::future::pending().right_future(),
+        };
+        let context = build_context(&arguments, client, platform, metrics);
+        for scope in scopes {
+            tasks.spawn(controller::run(
+                scope,
+                context.clone(),
+                readiness.clone(),
+                stopped(stopping.clone()),
+            ));
+        }
+        tokio::select! {
+            lost = leadership => anyhow::Error::new(lost),
+            // A task that ends by itself or panics ends the process, because nobody would notice half an operator.
+            ended = tasks.join_next() => match ended {
+                Some(Err(panic)) => anyhow::Error::new(panic),
+                Some(Ok(())) | None => anyhow::anyhow!("an operator task exited unexpectedly"),
+            },
+        }
     };
+    tokio::select! {
+        () = &mut terminated => {}
+        failure = Box::pin(work) => return Err(failure),
+    }
     info!("operator stopping");
     stop.send_replace(true);
-    match ended {
-        // A task that ends by itself or panics ends the process, because nobody would notice half an operator.
-        Some(ended) => {
-            ended?;
-            anyhow::bail!("an operator task exited unexpectedly");
-        }
-        None => {
-            while let Some(ended) = tasks.join_next().await {
-                ended?;
-            }
-            Ok(())
-        }
+    let finished = async { while tasks.join_next().await.is_some() {} };
+    // Every write of a reconcile is idempotent, so the next leader repeats one that is cancelled here.
+    let _ = tokio::time::timeout(STOP_TIMEOUT, finished).await;
+    tasks.shutdown().await;
+    if let Some(election) = &election {
+        election.release().await;
     }
+    Ok(())
+}
+
+fn build_context(
+    arguments: &RunArguments,
+    client: Client,
+    platform: Platform,
+    metrics: Arc<Metrics>,
+) -> Arc<reconcile::Context> {
+    let reporter =
+        Reporter { controller: "tidemill-operator".to_owned(), instance: std::env::var("POD_NAME").ok() };
+    Arc::new(reconcile::Context {
+        recorder: Recorder::new(client.clone(), reporter),
+        client,
+        kafka: KafkaObserver::default(),
+        default_image: arguments.broker_image.clone(),
+        extra_volume_types: arguments.extra_volume_types.clone(),
+        platform,
+        hashing: tokio::sync::Semaphore::new(1),
+        metrics,
+    })
+}
+
+/// Waits for the API server. Exiting instead would add the kubelet's back-off of up to 5 minutes to an outage.
+async fn detect_platform(client: &Client) -> Platform {
+    loop {
+        match Platform::detect(client).await {
+            Ok(platform) => return platform,
+            Err(error) => warn!(%error, "cannot query the Kubernetes API server; retrying"),
+        }
+        tokio::time::sleep(DETECT_PAUSE).await;
+    }
+}
+
+/// The name of this process in the leader election. A restarted container keeps it, and need not wait for the Lease.
+fn identity() -> anyhow::Result<String> {
+    if let Some(pod) = std::env::var("POD_NAME").ok().filter(|pod| !pod.is_empty()) {
+        return Ok(pod);
+    }
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new())
+        .map_err(|_| anyhow::anyhow!("cannot get random numbers from the operating system"))?;
+    Ok(format!("process-{:016x}", u64::from_le_bytes(random.expose())))
 }
 
 async fn stopped(mut stopping: watch::Receiver<bool>) {
@@ -179,15 +236,16 @@ async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stop| *stop).await;
 }
 
-async fn termination() -> anyhow::Result<()> {
+fn termination() -> anyhow::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
 }
 
 async fn make_leases(file: &Path, members: &[String], history: History) -> anyhow::Result<()> {

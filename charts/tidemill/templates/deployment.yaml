@@ -6,9 +6,9 @@ metadata:
   labels:
     {{- include "tidemill.labels" . | nindent 4 }}
 spec:
-  # The operator has no leader election, so the old pod must stop before the new one starts.
+  replicas: {{ .Values.replicas }}
+  # The operator of 0.1.0 has no leader election, so its pod must stop before another one starts.
   # Brokers keep serving clients while the operator is unavailable.
-  replicas: 1
   strategy:
     type: Recreate
   selector:
@@ -40,6 +40,15 @@ spec:
         {{- end }}
         seccompProfile:
           type: RuntimeDefault
+      {{- if gt (int .Values.replicas) 1 }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "tidemill.selectorLabels" . | nindent 14 }}
+      {{- end }}
       containers:
         - name: operator
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -48,6 +57,8 @@ spec:
             - run
             - --admin
             - 0.0.0.0:8080
+            - --leader-election-lease
+            - {{ include "tidemill.fullname" . }}
             - --broker-image
             - {{ .Values.brokerImage | default (printf "tidemill/broker:%s" .Chart.AppVersion) | quote }}
             {{- range .Values.watchNamespaces }}

@@ -1,5 +1,7 @@
 //! Reconcile passes on a real API server. No controller and no kubelet runs, so the tests write what those would report.
 
+mod process;
+
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, PodSpec, ServiceAccount};
