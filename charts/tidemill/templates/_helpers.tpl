@@ -52,7 +52,7 @@ so they include those of the brokers: get, list, watch and update on leases, and
   verbs: [update]
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
-  verbs: [get, list, watch, create, update]
+  verbs: [get, list, watch, create, update, patch]
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch, delete]

@@ -28,6 +28,12 @@ pub struct ApplyError {
     source: Box<kube::Error>,
 }
 
+impl ApplyError {
+    pub(super) fn new(verb: &'static str, kind: &str, name: &str, source: kube::Error) -> Self {
+        Self { verb, kind: kind.to_owned(), name: name.to_owned(), source: Box::new(source) }
+    }
+}
+
 /// The text of `kube::Error` includes a debug dump of the API server's whole response.
 pub(super) fn describe(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error { status.message.clone() } else { error.to_string() }

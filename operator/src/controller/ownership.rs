@@ -1,8 +1,9 @@
 //! Whose objects have the names of a cluster's. What belongs to something else is neither changed nor deleted.
 
 use crate::controller::dereference::{Named, Observed};
+use crate::controller::names::user_secret;
 use crate::controller::validate::ValidatedCluster;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 use tidemill_crds::MqttCluster;
 
@@ -33,6 +34,44 @@ impl ValidatedCluster {
     pub(crate) fn owns(&self, metadata: &ObjectMeta) -> bool {
         metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.uid)
     }
+
+    /// Whether the object was made for a cluster with this name and has lost its owner reference.
+    fn may_adopt(&self, metadata: &ObjectMeta) -> bool {
+        let has_label = |(key, value): (&String, &String)| {
+            metadata.labels.as_ref().and_then(|labels| labels.get(key)) == Some(value)
+        };
+        metadata.owner_references.as_ref().is_none_or(Vec::is_empty) && self.labels().iter().all(has_label)
+    }
+}
+
+/// An object to adopt, and the owner reference that it gets.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Orphan {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    pub(crate) uid: Option<String>,
+    pub(crate) owner: OwnerReference,
+}
+
+/// The objects of the cluster, and the generated Secrets of its users, that have all its labels and no owner.
+pub(crate) fn orphans(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Orphan> {
+    let named = observed.named.iter().map(|named| (named.kind, &named.metadata));
+    let leases = observed.leases.iter().map(|lease| ("Lease", &lease.metadata));
+    let of_cluster = named.chain(leases).map(|(kind, metadata)| (kind, metadata, cluster.owner_reference()));
+    let generated = observed.access.users.iter().filter(|user| user.spec.password_from.is_none());
+    let of_users = generated.filter_map(|user| {
+        Some(("Secret", &observed.access.secrets.get(&user_secret(user)?)?.metadata, user.owner_ref(&())?))
+    });
+    of_cluster
+        .chain(of_users)
+        .filter(|(_, metadata, _)| cluster.may_adopt(metadata))
+        .map(|(kind, metadata, owner)| Orphan {
+            kind,
+            name: metadata.name.clone().unwrap_or_default(),
+            uid: metadata.uid.clone(),
+            owner,
+        })
+        .collect()
 }
 
 /// Checks that nothing else has the names of the cluster's objects.
@@ -52,6 +91,7 @@ pub fn check_names(cluster: &ValidatedCluster, observed: &Observed) -> Result<()
         return Err(NameConflict::Former(describe(&former)));
     }
     let foreign = observed.named.iter().filter(|named| !cluster.owns(&named.metadata));
+    let foreign = foreign.filter(|named| !cluster.may_adopt(&named.metadata));
     let foreign: Vec<_> = foreign.map(describe).collect();
     if foreign.is_empty() { Ok(()) } else { Err(NameConflict::Taken(foreign)) }
 }
@@ -92,6 +132,22 @@ mod tests {
             "name conflict: ServiceAccount demo, ConfigMap demo-config are not owned by this MqttCluster, so nothing was \
              changed; delete the conflicting objects or use another name for the MqttCluster"
         );
+    }
+
+    #[test]
+    fn only_an_object_with_all_labels_and_no_owner_is_adopted() {
+        let outcome = |change: fn(&mut ObjectMeta)| {
+            let mut service = named("Service", "demo-mqtt");
+            service.metadata.labels = Some(cluster().labels());
+            change(&mut service.metadata);
+            let observed = Observed { named: vec![service], ..Observed::default() };
+            (check_names(&cluster(), &observed).is_ok(), orphans(&cluster(), &observed).len())
+        };
+
+        assert_eq!(outcome(|_| ()), (true, 1));
+        assert_eq!(outcome(|it| it.labels = Some(cluster().selector())), (false, 0));
+        assert_eq!(outcome(|it| it.owner_references = Some(vec![OwnerReference::default()])), (false, 0));
+        assert_eq!(outcome(|it| it.owner_references = Some(vec![cluster().owner_reference()])), (true, 0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One reconcile pass: validate, read, plan, build, apply, and write the status.
 
 pub(crate) mod access;
+mod adoption;
 mod streams;
 
 use crate::clients::authority::{self, AuthorityError};
@@ -143,6 +144,9 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, status)).await;
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
+    if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
+        return Ok((Outcome::Done, Some(Duration::ZERO)));
+    }
     let catalogs = take_up(&mut validated, &observed, &context.default_image);
     let mut plan = plan(&validated, &observed, &context.default_image, now);
     let mut refused_users = 0;
