@@ -2,7 +2,7 @@
 
 use crate::{MqttCluster, MqttUser};
 use kube::CustomResourceExt;
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Number, Value, json};
 
 /// With this annotation Helm keeps the definition when its chart is uninstalled. Deleting it would delete every
 /// cluster.
@@ -10,6 +10,8 @@ const RESOURCE_POLICY: (&str, &str) = ("helm.sh/resource-policy", "keep");
 
 /// Number formats that the schema generator writes and the API server does not know (it would warn at every apply).
 const FOREIGN_FORMATS: [&str; 6] = ["int8", "int16", "uint8", "uint16", "uint32", "uint64"];
+
+const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema/properties";
 
 /// The definition of `MqttCluster`.
 #[must_use]
@@ -30,6 +32,9 @@ fn definition<K: CustomResourceExt>() -> Value {
         let annotations = metadata.entry("annotations").or_insert_with(|| Value::Object(Map::new()));
         annotations[RESOURCE_POLICY.0] = Value::from(RESOURCE_POLICY.1);
     }
+    // Flux treats a resource without `observedGeneration` as healthy.
+    let status = definition.pointer_mut(&format!("{SCHEMA}/status")).expect("every resource has a status");
+    status["default"] = json!({"observedGeneration": -1});
     normalise(&mut definition);
     definition
 }

@@ -95,6 +95,7 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
 
     let accepted = dry_run(&clusters, "fine", &kafka(&[])).await.map_err(anyhow::Error::msg)?;
     assert_eq!(accepted.spec.listeners[0].port, 1883, "the API server fills in the defaults");
+    assert_eq!(accepted.status.and_then(|status| status.observed_generation), Some(-1));
     assert_eq!(accepted.spec.kafka.as_ref().map(|kafka| kafka.partitions), Some(32));
     assert_eq!(
         accepted.spec.kafka.and_then(|kafka| kafka.partition_groups),

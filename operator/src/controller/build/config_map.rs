@@ -26,6 +26,8 @@ pub(crate) fn build_streams_record(
     data.extend((next != released).then(|| file(NEXT_FILE, next)));
     let mut metadata = metadata(cluster, cluster.streams_record());
     metadata.owner_references = None;
+    // Argo CD prunes an object without an owner if this label equals the name of an application.
+    metadata.labels.get_or_insert_default().remove("app.kubernetes.io/instance");
     ConfigMap { metadata, data: Some(data), ..ConfigMap::default() }
 }
 
