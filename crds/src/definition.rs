@@ -11,12 +11,24 @@ const RESOURCE_POLICY: (&str, &str) = ("helm.sh/resource-policy", "keep");
 /// Number formats that the schema generator writes and the API server does not know (it would warn at every apply).
 const FOREIGN_FORMATS: [&str; 6] = ["int8", "int16", "uint8", "uint16", "uint32", "uint64"];
 
+/// A Kubernetes quantity that is not negative. The schema of Kubernetes' own type accepts any text.
+const QUANTITY: &str = r"^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$";
+
 const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema/properties";
 
 /// The definition of `MqttCluster`.
 #[must_use]
 pub fn mqtt_cluster_definition() -> Value {
-    definition::<MqttCluster>()
+    let mut definition = definition::<MqttCluster>();
+    for amounts in ["limits", "requests"] {
+        let path = format!("{SCHEMA}/spec/properties/resources/properties/{amounts}/additionalProperties");
+        *definition.pointer_mut(&path).expect("resources has limits and requests") = json!({
+            "description": "A Kubernetes quantity, such as `500m` or `1Gi`.",
+            "pattern": QUANTITY,
+            "x-kubernetes-int-or-string": true,
+        });
+    }
+    definition
 }
 
 /// The definition of `MqttUser`.

@@ -30,10 +30,10 @@ pub struct Listener {
     #[serde(default)]
     pub protocol: ListenerProtocol,
     /// Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883
-    /// (peers) and 8080 (admin) are reserved. Required.
+    /// (peers), 8080 and 8081 (admin) are reserved. Required.
     #[schemars(range(min = 1024, max = 65535))]
-    #[x_kube(validation = Rule::new("!(self in [7883, 8080])")
-        .message("ports 7883 and 8080 are reserved by the broker; choose another port"))]
+    #[x_kube(validation = Rule::new("!(self in [7883, 8080, 8081])")
+        .message("ports 7883, 8080 and 8081 are reserved by the broker; choose another port"))]
     pub port: u16,
     /// Settings of the listener's Service. The Service routes only to ready brokers.
     #[serde(default)]

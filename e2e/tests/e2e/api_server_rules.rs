@@ -125,6 +125,8 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
         (kafka(&[("listeners", twice)]), "two listeners have the same port"),
         (kafka(&[("listeners", json!([{"name": "peers", "port": 1883}]))]), "reserved by the broker"),
         (kafka(&[("listeners", json!([{"name": "a", "port": 7883}]))]), "reserved by the broker"),
+        (kafka(&[("listeners", json!([{"name": "a", "port": 8081}]))]), "reserved by the broker"),
+        (kafka(&[("resources", json!({"limits": {"memory": "1Gigabyte"}}))]), "spec.resources.limits.memory"),
         (kafka(&[("admin", json!({"tls": {"port": 1883}}))]), "a listener uses the port of the admin API"),
         (kafka(&[("admin", json!({"tls": {"port": 8081}}))]), "reserved by the broker"),
         (kafka(&[("membership", timings)]), "stopAfterSecs must exceed twice renewIntervalSecs"),
@@ -156,6 +158,10 @@ async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::
     let accepted = [
         embedded(&[("embedded", interval), ("threads", json!(1024))]),
         kafka(&[("sessions", json!({"queue": queue, "maxDeliveries": 3, "replayTotal": 4_294_967_295_u32}))]),
+        kafka(&[(
+            "resources",
+            json!({"requests": {"cpu": "0.5", "memory": "1e9"}, "limits": {"memory": "1.5Gi"}}),
+        )]),
         dead_letters("$dead/{clientId}"),
         dead_letters("$queue"),
         groups(&["orders-eu", "orders-*"]),
@@ -321,7 +327,7 @@ async fn keys_of_listeners_and_users_fit_each_other_or_are_refused() -> anyhow::
     let clusters = clusters().await?;
     let with = |key, value| changed(kafka_spec(), &[(key, value)]);
     let listener =
-        |keys| with("listeners", json!([changed(keys, &[("name", json!("a")), ("port", json!(8081))])]));
+        |keys| with("listeners", json!([changed(keys, &[("name", json!("a")), ("port", json!(8082))])]));
     let every_key = serde_saphyr::from_str(include_str!("../../../operator/tests/specs/access.yaml"))?;
     let every_key = changed(every_key, &[("kafka", kafka_spec()["kafka"].take())]);
 
