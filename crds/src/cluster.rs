@@ -7,6 +7,7 @@ pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
+pub(crate) mod network_policy;
 pub(crate) mod pod;
 pub(crate) mod sessions;
 pub(crate) mod settings;
@@ -22,6 +23,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
 use listener::Listener;
+use network_policy::NetworkPolicySettings;
 use pod::PodSettings;
 use serde::{Deserialize, Serialize};
 use sessions::Sessions;
@@ -134,6 +136,10 @@ pub struct MqttClusterSpec {
     /// Access to the admin API. Default: only through `kubectl port-forward`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin: Option<Admin>,
+    /// Creates a NetworkPolicy for the broker pods. `{}` restricts only the peer port. A change restarts no broker.
+    /// Default: no NetworkPolicy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network_policy: Option<NetworkPolicySettings>,
     /// Expiry, queue limits and redelivery of persistent sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,

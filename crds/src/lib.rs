@@ -25,6 +25,7 @@ pub use cluster::listener::{
     CertificateName, ClientCertificates, IpFamilyPolicy, Listener, ListenerProtocol, ListenerService,
     ListenerTls, ServiceType, TrafficPolicy,
 };
+pub use cluster::network_policy::NetworkPolicySettings;
 pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};
 pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use cluster::settings::{CoordinationLoss, Limits, Membership, Mqtt, Storage, Text};

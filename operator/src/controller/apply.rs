@@ -152,7 +152,7 @@ where
 }
 
 /// With `uid`, a newer object of the same name is kept.
-async fn delete<K>(
+pub(super) async fn delete<K>(
     client: &Client,
     namespace: &str,
     name: &str,

@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -151,7 +152,9 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
         secrets,
         services,
     )?;
-    let all = [set, account, role, binding, config, budget];
+    let policy = cluster.network_policy.as_ref().and_then(|_| name());
+    let policy = get_named::<NetworkPolicy>(client, cluster, policy).await?;
+    let all = [set, account, role, binding, config, budget, policy];
     Ok(all.into_iter().chain(secrets).chain(services).flatten().collect())
 }
 

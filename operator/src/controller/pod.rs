@@ -64,8 +64,8 @@ const CONTROL_PLANE_TAINTS: [&str; 2] =
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("pod.{key}: {reason}")]
 pub struct PodError {
-    key: String,
-    reason: String,
+    pub(super) key: String,
+    pub(super) reason: String,
 }
 
 /// `spec.pod` in Kubernetes' types.
@@ -206,7 +206,7 @@ fn is_listed(name: &str, list: &[&str]) -> bool {
     list.iter().any(|entry| entry.strip_suffix('*').map_or(name == *entry, |prefix| name.starts_with(prefix)))
 }
 
-fn parse_list<T: DeserializeOwned + Serialize>(
+pub(super) fn parse_list<T: DeserializeOwned + Serialize>(
     key: &str,
     objects: &[KubernetesObject],
 ) -> Result<Vec<T>, PodError> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod adoption;
+mod network_policy;
 mod streams;
 
 use crate::clients::authority::{self, AuthorityError};
@@ -211,6 +212,7 @@ async fn write_objects(
     {
         context.metrics.set_certificate_expiry(&cluster.namespace, &cluster.name, first.as_second());
     }
+    Box::pin(network_policy::write(&context.client, cluster)).await?;
     let changed = change_topics(cluster, plan, observed, context).await;
     plan.decide_restarts(cluster, observed);
     let objects = build(cluster, plan, identity.as_ref());

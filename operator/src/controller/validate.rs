@@ -1,12 +1,15 @@
 //! Checks the spec of an MqttCluster. Pure. It repeats the validation rules of the definition, because objects in the
 //! API server may be older than a rule.
 
+mod network_policy;
+
 use crate::controller::broker_config::access::{Mounts, sections};
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
 use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
+pub use network_policy::ValidatedNetworkPolicy;
 use tidemill_access::call::{CallTemplate, LOGIN, RIGHTS};
 use tidemill_access::token::Terms;
 use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
@@ -86,6 +89,7 @@ pub struct ValidatedCluster {
     pub listeners: Vec<Listener>,
     /// Where other pods reach the admin API; `None` if they do not.
     pub admin_port: Option<u16>,
+    pub network_policy: Option<ValidatedNetworkPolicy>,
     pub store: Store,
     /// The config file of every broker.
     pub config: Config,
@@ -148,6 +152,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         image: spec.image.clone(),
         listeners: spec.listeners.clone(),
         admin_port: admin_port(spec),
+        network_policy: spec.network_policy.as_ref().map(network_policy::validate).transpose()?,
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,

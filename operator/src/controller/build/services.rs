@@ -6,7 +6,7 @@ use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tidemill_contract::ports;
-use tidemill_crds::Listener;
+use tidemill_crds::{Listener, ListenerProtocol};
 
 /// The headless Service, one Service per listener, and that of the admin API.
 pub(crate) fn build_services(cluster: &ValidatedCluster) -> Vec<Service> {
@@ -23,7 +23,10 @@ fn build_peer_service(cluster: &ValidatedCluster) -> Service {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
             selector: Some(cluster.selector()),
-            ports: Some(vec![port("peers", ports::PEERS, "peers"), port("admin", ports::ADMIN, "admin")]),
+            ports: Some(vec![
+                as_tcp(port("peers", ports::PEERS, "peers")),
+                port("admin", ports::ADMIN, "admin"),
+            ]),
             ..ServiceSpec::default()
         }),
         ..Service::default()
@@ -35,6 +38,9 @@ fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Se
     let mut metadata = metadata(cluster, cluster.listener_service(listener));
     metadata.annotations = (!wanted.annotations.is_empty()).then(|| alike(&wanted.annotations));
     let port = port(&listener.name, wanted.port.unwrap_or(listener.port), &listener.name);
+    let is_mqtt = matches!(listener.protocol, ListenerProtocol::Mqtt | ListenerProtocol::Mqtts);
+    // Other ports name no protocol, because some load balancers would switch their health checks to HTTP.
+    let port = if is_mqtt || listener.proxy_protocol == Some(true) { as_tcp(port) } else { port };
     let ranges = &wanted.load_balancer_source_ranges;
     Service {
         metadata,
@@ -63,6 +69,11 @@ fn build_admin_service(cluster: &ValidatedCluster, number: u16) -> Service {
         }),
         ..Service::default()
     }
+}
+
+/// Keeps a service mesh from detecting the protocol.
+fn as_tcp(port: ServicePort) -> ServicePort {
+    ServicePort { app_protocol: Some("tcp".to_owned()), ..port }
 }
 
 fn port(name: &str, number: u16, target: &str) -> ServicePort {

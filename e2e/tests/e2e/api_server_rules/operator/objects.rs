@@ -1,11 +1,12 @@
 //! Adoption, the NetworkPolicy and the volume claim.
 
-use super::{NAME, World};
+use super::{NAME, World, embedded};
 use anyhow::{Context, Result};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use kube::api::{DeleteParams, Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tidemill_crds::{MqttCluster, MqttUser};
 use tidemill_e2e::kubernetes::kubectl;
@@ -48,5 +49,28 @@ async fn a_restored_cluster_adopts_its_objects_and_keeps_its_pods_and_passwords(
     assert_eq!(world.api::<Secret>().get("pump-mqtt").await?.data, password);
     let status = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
     assert_eq!(status.observed_generation, restored.metadata.generation);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_network_policy_follows_the_spec_and_restarts_no_broker() -> Result<()> {
+    let world = World::new("policy").await?;
+    let policies = world.api::<NetworkPolicy>();
+    world.apply(&embedded(&[])).await?;
+    let before = world.stateful_set().await?.metadata.generation;
+
+    let settings = json!({"clients": [{"podSelector": {}}], "egress": [{"ports": [{"port": 9092}]}]});
+    world.apply(&embedded(&[("networkPolicy", settings)])).await?;
+    assert_eq!(json!(policies.get(NAME).await?)["spec"]["ingress"][1]["from"], json!([{"podSelector": {}}]));
+    assert_eq!(world.stateful_set().await?.metadata.generation, before);
+
+    world.apply(&embedded(&[])).await?;
+    assert!(policies.get_opt(NAME).await?.is_none());
+
+    let foreign = serde_json::from_value(json!({"metadata": {"name": NAME}, "spec": {"podSelector": {}}}))?;
+    let foreign = policies.create(&PostParams::default(), &foreign).await?;
+    world.apply(&embedded(&[])).await?;
+    assert!(world.apply(&embedded(&[("networkPolicy", json!({}))])).await.is_err());
+    assert_eq!(policies.get(NAME).await?, foreign, "the policy of another owner is unchanged");
     world.finish().await
 }

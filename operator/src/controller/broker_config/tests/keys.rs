@@ -55,7 +55,7 @@ const OF_THE_OPERATOR: [&str; 30] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 19] = [
+const OF_KUBERNETES: [&str; 22] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -69,6 +69,9 @@ const OF_KUBERNETES: [&str; 19] = [
     "listeners[].port",
     "listeners[].service",
     "listeners[].tls.secretName",
+    "networkPolicy.admin[]",
+    "networkPolicy.clients[]",
+    "networkPolicy.egress[]",
     "paused",
     "pod",
     "replicas",

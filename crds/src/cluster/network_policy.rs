@@ -1,0 +1,26 @@
+//! `spec.networkPolicy`: the traffic that broker pods need under a default-deny policy.
+
+use super::pod::KubernetesObject;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The NetworkPolicy of the broker pods.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
+#[serde(rename_all = "camelCase")]
+pub struct NetworkPolicySettings {
+    /// Sources that may connect to the listeners, as in `ingress[].from` of a NetworkPolicy. An empty list allows
+    /// none. Default: all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub clients: Option<Vec<KubernetesObject>>,
+    /// Sources that may connect to the metrics port 8080 and to `admin.tls.port`, as in `ingress[].from` of a
+    /// NetworkPolicy. An empty list allows none. Default: all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub admin: Option<Vec<KubernetesObject>>,
+    /// Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API and every other service that the
+    /// spec uses. DNS and the other brokers are always allowed. Default: all destinations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub egress: Option<Vec<KubernetesObject>>,
+}
