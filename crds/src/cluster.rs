@@ -92,8 +92,8 @@ use stream::Stream;
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
         .message("storageClassName requires embedded; with kafka the volume is an emptyDir")
         .field_path(".storage.storageClassName"),
-    validation = Rule::new("!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))")
-        .message("storage of an embedded cluster cannot change because the volume claim template is immutable")
+    validation = Rule::new("(has(self.storage) && has(self.storage.storageClassName) ? self.storage.storageClassName : '') == (has(oldSelf.storage) && has(oldSelf.storage.storageClassName) ? oldSelf.storage.storageClassName : '')")
+        .message("storageClassName cannot change because the volume exists; create a new MqttCluster")
         .field_path(".storage")
 )]
 #[serde(rename_all = "camelCase")]
@@ -174,7 +174,7 @@ pub struct MqttClusterSpec {
     /// and 256Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim and cannot change. With `kafka` it
+    /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. With `kafka` it
     /// is an emptyDir.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,

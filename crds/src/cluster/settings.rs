@@ -165,7 +165,8 @@ pub struct Storage {
         regex(pattern = "^[0-9]+(\\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$")
     )]
     pub size: Option<String>,
-    /// StorageClass of the PersistentVolumeClaim. Requires `embedded`. Default: the default StorageClass.
+    /// StorageClass of the PersistentVolumeClaim. Requires `embedded`. Cannot change. Default: the default
+    /// StorageClass.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

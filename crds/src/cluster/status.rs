@@ -25,6 +25,8 @@ pub mod condition {
     pub const ACCESS_READY: &str = "AccessReady";
     /// Every broker captures the streams of the spec.
     pub const STREAMS_READY: &str = "StreamsReady";
+    /// Present and false while the PersistentVolumeClaim does not have the size of the spec.
+    pub const VOLUME_RESIZED: &str = "VolumeResized";
     /// `spec.paused` is set, and the operator changes nothing.
     pub const PAUSED: &str = "Paused";
 }

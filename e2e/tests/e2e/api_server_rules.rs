@@ -283,10 +283,9 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
         ("solo", to_kafka, "cannot switch between kafka and embedded"),
         (
             "solo",
-            changed(embedded_spec(), &[("storage/size", json!("2Gi"))]),
-            "storage of an embedded cluster",
+            changed(embedded_spec(), &[("storage/storageClassName", json!("fast"))]),
+            "storageClassName cannot change",
         ),
-        ("solo", changed(embedded_spec(), &[("storage", Value::Null)]), "storage of an embedded cluster"),
     ];
     for (name, spec, words) in &refused {
         assert_refused(&clusters, name, spec, words).await;

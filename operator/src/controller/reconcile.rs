@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod adoption;
 mod network_policy;
 mod streams;
+mod volume;
 
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
@@ -148,6 +149,7 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
         return Ok((Outcome::Done, Some(Duration::ZERO)));
     }
+    let volume = volume::resize(&context.client, &mut validated, &observed).await;
     let catalogs = take_up(&mut validated, &observed, &context.default_image);
     let mut plan = plan(&validated, &observed, &context.default_image, now);
     let mut refused_users = 0;
@@ -177,6 +179,7 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         write_objects(&validated, &mut plan, &mut observed, context, now).await?;
     }
     let status = build_status(status, &validated, &plan, &observed, now);
+    let status = volume::report(status, cluster, volume, now);
     let ready = is_true(&status, condition::READY);
     context.metrics.set_ready(&validated.namespace, &validated.name, ready);
     let has_access = refused_users == 0 && plan.unusable_files.is_empty();

@@ -317,7 +317,7 @@ fn volume_claims(cluster: &ValidatedCluster) -> Option<Vec<PersistentVolumeClaim
     }])
 }
 
-fn volume_size(cluster: &ValidatedCluster) -> Quantity {
+pub(crate) fn volume_size(cluster: &ValidatedCluster) -> Quantity {
     let default = match cluster.store {
         Store::Kafka { .. } => VOLUME_SIZE_KAFKA,
         Store::Embedded(_) => VOLUME_SIZE_EMBEDDED,

@@ -1,15 +1,17 @@
 //! Adoption, the NetworkPolicy and the volume claim.
 
-use super::{NAME, World, embedded};
+use super::{NAME, PATIENCE, World, embedded};
 use anyhow::{Context, Result};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::ResourceExt;
+use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use tidemill_crds::{MqttCluster, MqttUser};
 use tidemill_e2e::kubernetes::kubectl;
+use tidemill_e2e::wait::until;
 
 const OWNED_KINDS: &str =
     "statefulsets,services,configmaps,secrets,leases,serviceaccounts,roles,rolebindings,poddisruptionbudgets";
@@ -72,5 +74,46 @@ async fn the_network_policy_follows_the_spec_and_restarts_no_broker() -> Result<
     world.apply(&embedded(&[])).await?;
     assert!(world.apply(&embedded(&[("networkPolicy", json!({}))])).await.is_err());
     assert_eq!(policies.get(NAME).await?, foreign, "the policy of another owner is unchanged");
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_larger_size_expands_the_claim_and_leaves_the_stateful_set_unchanged() -> Result<()> {
+    let world = World::new("volume").await?;
+    let (class, claims) = (&world.namespace, world.api::<PersistentVolumeClaim>());
+    let classes = Api::<StorageClass>::all(world.context.client.clone());
+    let object = json!({"metadata": {"name": class}, "provisioner": "example.com/none"});
+    classes.create(&PostParams::default(), &serde_json::from_value(object)?).await?;
+    // Returns the reason of the condition `VolumeResized`.
+    let resize = async |size: &str| {
+        world.apply(&embedded(&[("storage", json!({"size": size, "storageClassName": class}))])).await?;
+        let status = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
+        let found = status.conditions.into_iter().find(|condition| condition.type_ == "VolumeResized");
+        anyhow::Ok(found.map(|condition| condition.reason))
+    };
+    let bind = async |size: &str| {
+        let status = Patch::Merge(json!({"status": {"phase": "Bound", "capacity": {"storage": size}}}));
+        claims.patch_status("data-solo-0", &PatchParams::default(), &status).await
+    };
+    resize("1Gi").await?;
+    let before = world.stateful_set().await?.spec.context("a spec")?;
+    let mut claim = before.volume_claim_templates.clone().context("a claim template")?.remove(0);
+    claim.metadata.name = Some("data-solo-0".to_owned());
+    claims.create(&PostParams::default(), &claim).await?;
+    bind("1Gi").await?;
+
+    assert_eq!(resize("2Gi").await?.as_deref(), Some("ExpansionFailed"));
+    classes
+        .patch(class, &PatchParams::default(), &Patch::Merge(json!({"allowVolumeExpansion": true})))
+        .await?;
+    // The API server reads storage classes from a cache.
+    let is_expanding = || async { Ok(resize("2Gi").await?.filter(|reason| reason == "Expanding")) };
+    until("the claim is expanded", PATIENCE, is_expanding).await?;
+    assert_eq!(json!(bind("2Gi").await?)["spec"]["resources"]["requests"]["storage"], "2Gi");
+    assert_eq!(resize("2048Mi").await?, None);
+    assert_eq!(resize("1Gi").await?.as_deref(), Some("CannotShrink"));
+
+    assert_eq!(world.stateful_set().await?.spec, Some(before));
+    classes.delete(class, &DeleteParams::default()).await?;
     world.finish().await
 }
