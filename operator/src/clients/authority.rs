@@ -1,5 +1,6 @@
 //! Makes keys and signs certificates. Only this module of the operator uses randomness.
 
+use crate::controller::certificates::renewal::Step;
 use crate::controller::certificates::{
     AUTHORITY_VALIDITY, AdminCredentials, AdminPlan, CertificatePlan, ClusterIdentity, Credential,
     PEER_VALIDITY, SignedCredential,
@@ -43,7 +44,11 @@ pub fn issue(
         }),
         None => None,
     };
-    Ok(ClusterIdentity { authority, peers, admin })
+    let mut renewal = plan.renewal.clone();
+    if renewal.step == Step::Due {
+        renewal.step = Step::TrustNext { next: make_authority(cluster, now)?, since: now };
+    }
+    Ok(ClusterIdentity { authority, renewal, peers, admin })
 }
 
 fn make_authority(cluster: &str, now: Timestamp) -> Result<Credential, rcgen::Error> {
@@ -219,7 +224,7 @@ mod tests {
             authority: Some(first.authority.clone()),
             keep: first.peers.clone(),
             issue: vec!["demo-1".to_owned()],
-            admin: None,
+            ..plan_certificates(&[], None, None, now())
         };
 
         let second = issue(&plan, "demo", now()).unwrap();
@@ -236,7 +241,7 @@ mod tests {
             authority: Some(damaged),
             keep: std::collections::BTreeMap::new(),
             issue: vec!["demo-0".to_owned()],
-            admin: None,
+            ..plan_certificates(&[], None, None, now())
         };
 
         assert!(issue(&plan, "demo", now()).is_err());

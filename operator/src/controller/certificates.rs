@@ -1,9 +1,12 @@
 //! Which certificates of the links between brokers and of the admin API must be issued. Pure: `clients/authority` makes keys and signs.
 
+pub mod renewal;
+
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
+use renewal::Renewal;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -39,6 +42,7 @@ pub struct SignedCredential {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterIdentity {
     pub authority: Credential,
+    pub renewal: Renewal,
     /// By pod.
     pub peers: BTreeMap<String, SignedCredential>,
     pub admin: Option<AdminCredentials>,
@@ -52,9 +56,10 @@ pub struct AdminCredentials {
 }
 
 impl ClusterIdentity {
+    /// The value of [`ANNOTATION_AUTHORITY`] in the pod template. A renewal keeps it. Deleting the CA changes it.
     #[must_use]
     pub fn authority_hash(&self) -> String {
-        authority_hash(&self.authority.certificate)
+        self.renewal.first_hash.clone().unwrap_or_else(|| authority_hash(&self.authority.certificate))
     }
 }
 
@@ -62,6 +67,7 @@ impl ClusterIdentity {
 pub struct CertificatePlan {
     /// The present authority; `None` if one must be made.
     pub authority: Option<Credential>,
+    pub renewal: Renewal,
     /// Certificates that stay, by pod.
     pub keep: BTreeMap<String, SignedCredential>,
     /// Pods that need a new certificate.
@@ -88,11 +94,13 @@ pub fn plan_certificates(
     peer_secret: Option<&Secret>,
     now: Timestamp,
 ) -> CertificatePlan {
-    let authority = authority_secret.and_then(|secret| credential(secret, "ca"));
+    let mounted = peer_secret.filter(|_| !pods.is_empty());
+    let (authority, renewal) =
+        authority_secret.and_then(|secret| renewal::advance(secret, mounted, now)).unzip();
     let keep = |pod: &String| Some((pod.clone(), lasting(authority.as_ref()?, peer_secret?, pod, now)?));
     let keep: BTreeMap<_, _> = pods.iter().filter_map(keep).collect();
     let issue = pods.iter().filter(|pod| !keep.contains_key(*pod)).cloned().collect();
-    CertificatePlan { authority, keep, issue, admin: None }
+    CertificatePlan { authority, renewal: renewal.unwrap_or_default(), keep, issue, admin: None }
 }
 
 /// The certificate `name` of `secret`, if it is of `authority` and not due for renewal.
@@ -121,9 +129,14 @@ pub fn expiry(secret: &Secret) -> BTreeMap<String, Timestamp> {
 }
 
 fn credential(secret: &Secret, name: &str) -> Option<Credential> {
-    let data = secret.data.as_ref()?;
-    let text = |key: String| String::from_utf8(data.get(&key)?.0.clone()).ok();
-    Some(Credential { certificate: text(format!("{name}.crt"))?, key: text(format!("{name}.key"))? })
+    Some(Credential {
+        certificate: text(secret, &format!("{name}.crt"))?,
+        key: text(secret, &format!("{name}.key"))?,
+    })
+}
+
+fn text(secret: &Secret, key: &str) -> Option<String> {
+    String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok()
 }
 
 /// The value of [`ANNOTATION_AUTHORITY`].

@@ -220,6 +220,7 @@ pub(crate) fn identity(pods: &[&str]) -> ClusterIdentity {
     };
     ClusterIdentity {
         authority: credential("the authority"),
+        renewal: Default::default(),
         peers: pods.iter().map(peer).collect(),
         admin: None,
     }

@@ -3,7 +3,7 @@
 use super::metadata;
 use crate::controller::broker_config::access::Source;
 use crate::controller::broker_config::streams::copy_name;
-use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential};
+use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential, authority_hash};
 use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::names::{ANNOTATION_AUTHORITY, ANNOTATION_EXPIRY};
 use crate::controller::streams::Catalogs;
@@ -28,14 +28,16 @@ pub(crate) fn build_secrets(cluster: &ValidatedCluster, identity: &ClusterIdenti
     secrets
 }
 
-/// `ca.crt` and `ca.key`. Only the operator reads this Secret.
+/// `ca.crt`, `ca.key` and the state of their renewal. Only the operator reads this Secret.
 pub(crate) fn build_authority_secret(cluster: &ValidatedCluster, identity: &ClusterIdentity) -> Secret {
+    let ClusterIdentity { authority, renewal, .. } = identity;
+    let mut files = renewal.files();
+    files.extend([("ca.crt", authority.certificate.as_str()), ("ca.key", authority.key.as_str())]);
+    let mut metadata = metadata(cluster, cluster.authority_secret());
+    metadata.annotations = Some(renewal.annotations()).filter(|annotations| !annotations.is_empty());
     Secret {
-        metadata: metadata(cluster, cluster.authority_secret()),
-        data: Some(BTreeMap::from([
-            ("ca.crt".to_owned(), bytes(&identity.authority.certificate)),
-            ("ca.key".to_owned(), bytes(&identity.authority.key)),
-        ])),
+        metadata,
+        data: Some(files.into_iter().map(|(key, text)| (key.to_owned(), bytes(text))).collect()),
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     }
@@ -52,7 +54,8 @@ fn build_signed_secret(
     identity: &ClusterIdentity,
     certificates: &BTreeMap<String, SignedCredential>,
 ) -> Secret {
-    let mut files = BTreeMap::from([("ca.crt".to_owned(), bytes(&identity.authority.certificate))]);
+    let trusted = identity.renewal.trusted(&identity.authority);
+    let mut files = BTreeMap::from([("ca.crt".to_owned(), bytes(&trusted))]);
     for (stem, signed) in certificates {
         files.insert(format!("{stem}.crt"), bytes(&signed.credential.certificate));
         files.insert(format!("{stem}.key"), bytes(&signed.credential.key));
@@ -60,7 +63,7 @@ fn build_signed_secret(
     let expiry: BTreeMap<_, _> = certificates.iter().map(|(stem, signed)| (stem, signed.expires)).collect();
     let mut metadata = metadata(cluster, name);
     metadata.annotations = Some(BTreeMap::from([
-        (ANNOTATION_AUTHORITY.to_owned(), identity.authority_hash()),
+        (ANNOTATION_AUTHORITY.to_owned(), authority_hash(&identity.authority.certificate)),
         (ANNOTATION_EXPIRY.to_owned(), serde_json::to_string(&expiry).expect("a map of text is JSON")),
     ]));
     Secret { metadata, data: Some(files), type_: Some("Opaque".to_owned()), ..Secret::default() }

@@ -1,4 +1,4 @@
-//! Adoption, the NetworkPolicy and the volume claim.
+//! Adoption, the NetworkPolicy, the volume claim and the renewal of the CA.
 
 use super::{NAME, PATIENCE, World, embedded};
 use anyhow::{Context, Result};
@@ -115,5 +115,30 @@ async fn a_larger_size_expands_the_claim_and_leaves_the_stateful_set_unchanged()
 
     assert_eq!(world.stateful_set().await?.spec, Some(before));
     classes.delete(class, &DeleteParams::default()).await?;
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_replaces_the_ca_in_three_steps_and_restarts_no_broker() -> Result<()> {
+    let world = World::new("renew").await?;
+    let (spec, secrets) = (embedded(&[("admin", json!({"tls": {}}))]), world.api::<Secret>());
+    world.apply(&spec).await?;
+    let (set, first) = (world.stateful_set().await?, secrets.get("solo-ca").await?.data.context("data")?);
+    let elapsed = json!({"tidemill.dev/renewal-step-started": "2020-01-01T00:00:00Z"});
+
+    let mut keys = Vec::new();
+    for annotations in [json!({"tidemill.dev/renew": "1"}), elapsed.clone(), elapsed, json!({})] {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        secrets.patch("solo-ca", &PatchParams::default(), &patch).await?;
+        world.apply(&spec).await?;
+        let data = secrets.get("solo-ca").await?.data.context("data")?;
+        keys.push(data.into_keys().filter(|key| !key.starts_with("ca.")).collect::<Vec<_>>().join(" "));
+    }
+
+    assert_eq!(keys, ["next.crt next.key", "previous.crt", "", ""]);
+    let renewed = secrets.get("solo-ca").await?.data.context("data")?;
+    assert_ne!(renewed["ca.crt"], first["ca.crt"]);
+    assert_eq!(secrets.get("solo-admin-client").await?.data.context("data")?["ca.crt"], renewed["ca.crt"]);
+    assert_eq!(world.stateful_set().await?.metadata.generation, set.metadata.generation);
     world.finish().await
 }
