@@ -26,6 +26,10 @@ extraVolumeTypes: []
 # ClusterRole lets it read and write every Secret in the Kubernetes cluster.
 watchNamespaces: []
 
+# The operator reconciles only the MqttClusters whose label tidemill.dev/operator-class has this value.
+# Default: the MqttClusters without that label.
+operatorClass: ""
+
 # Log level or log filter of the operator, such as info or debug. It sets the environment variable TIDEMILL_LOG.
 logLevel: info
 

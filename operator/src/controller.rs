@@ -49,6 +49,9 @@ use tracing::{Instrument, debug, info_span, warn};
 
 type Guarded = DeserializeGuard<MqttCluster>;
 
+/// Label of an `MqttCluster`: the class of the operator that reconciles it.
+const LABEL_CLASS: &str = "tidemill.dev/operator-class";
+
 /// Clusters that are reconciled at the same time.
 const CONCURRENCY: u16 = 16;
 /// Changes of one cluster within this time are reconciled together.
@@ -88,6 +91,8 @@ impl Scope {
 /// The state behind the reconcile passes of one scope.
 struct Passes {
     context: Arc<Context>,
+    /// Only clusters with this value of [`LABEL_CLASS`] are reconciled. `None`: those without the label.
+    class: Option<String>,
     /// Consecutive failures by cluster. An entry is removed by a success and by the deletion of the cluster.
     failures: Mutex<HashMap<ObjectRef<Guarded>, u32>>,
 }
@@ -95,11 +100,12 @@ struct Passes {
 /// Runs until `shutdown` completes, then finishes the passes under way. A watch that fails is repeated with back-off.
 pub async fn run(
     scope: Scope,
+    class: Option<String>,
     context: Arc<Context>,
     readiness: Arc<Readiness>,
     shutdown: impl Future<Output = ()> + Send + Sync + 'static,
 ) {
-    let passes = Arc::new(Passes { context: context.clone(), failures: Mutex::default() });
+    let passes = Arc::new(Passes { context: context.clone(), class, failures: Mutex::default() });
     let client = context.client.clone();
     let (reader, writer) = reflector::store::<Guarded>();
     let clusters = watcher(scope.api::<Guarded>(&client), watch_config())
@@ -110,7 +116,10 @@ pub async fn run(
             move |event| forget_deleted(event, &passes)
         })
         .applied_objects()
-        .predicate_filter(predicates::generation.combine(predicates::annotations), Default::default());
+        .predicate_filter(
+            predicates::generation.combine(predicates::annotations).combine(predicates::labels),
+            Default::default(),
+        );
     let leases =
         trigger::lease_changes(watcher(scope.api::<Lease>(&client), of_clusters()).backoff(WatchPause));
     let (user_reader, user_writer) = reflector::store();
@@ -220,13 +229,22 @@ fn without_errors<K: Send + 'static>(
 
 fn forget_deleted(event: &watcher::Event<Guarded>, passes: &Passes) {
     if let watcher::Event::Delete(cluster) = event {
-        let namespace = cluster.meta().namespace.clone().unwrap_or_default();
-        passes.context.metrics.forget(&namespace, &cluster.name_any());
-        passes.failures.lock().remove(&ObjectRef::from_obj(cluster));
+        forget(cluster, passes);
     }
 }
 
+fn forget(cluster: &Guarded, passes: &Passes) {
+    let namespace = cluster.meta().namespace.clone().unwrap_or_default();
+    passes.context.metrics.forget(&namespace, &cluster.name_any());
+    passes.failures.lock().remove(&ObjectRef::from_obj(cluster));
+}
+
 async fn reconcile_guarded(guarded: Arc<Guarded>, passes: Arc<Passes>) -> Result<Action, PassError> {
+    // The watch has the clusters of all classes, because the status of a user depends on whether its cluster exists.
+    if guarded.labels().get(LABEL_CLASS).filter(|class| !class.is_empty()) != passes.class.as_ref() {
+        forget(&guarded, &passes);
+        return Ok(Action::await_change());
+    }
     let namespace = guarded.meta().namespace.clone().unwrap_or_default();
     let span = info_span!("reconcile", %namespace, cluster = guarded.name_any());
     let cluster = match &guarded.0 {

@@ -62,6 +62,10 @@ struct RunArguments {
     /// Watch only this namespace. Can be repeated. Default: all namespaces.
     #[arg(long = "watch-namespace", value_name = "NS")]
     watch_namespaces: Vec<String>,
+    /// Reconcile only the clusters whose label tidemill.dev/operator-class has this value. Default: the clusters
+    /// without that label.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    class: Option<String>,
     /// Broker image for new clusters that do not set spec.image.
     #[arg(long, value_name = "IMAGE", default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION")))]
     broker_image: String,
@@ -158,12 +162,8 @@ async fn run(arguments: RunArguments) -> anyhow::Result<()> {
         };
         let context = build_context(&arguments, client, platform, metrics);
         for scope in scopes {
-            tasks.spawn(controller::run(
-                scope,
-                context.clone(),
-                readiness.clone(),
-                stopped(stopping.clone()),
-            ));
+            let (class, shutdown) = (arguments.class.clone(), stopped(stopping.clone()));
+            tasks.spawn(controller::run(scope, class, context.clone(), readiness.clone(), shutdown));
         }
         tokio::select! {
             lost = leadership => anyhow::Error::new(lost),

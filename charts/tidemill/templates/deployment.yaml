@@ -61,6 +61,10 @@ spec:
             - {{ include "tidemill.fullname" . }}
             - --broker-image
             - {{ .Values.brokerImage | default (printf "tidemill/broker:%s" .Chart.AppVersion) | quote }}
+            {{- with .Values.operatorClass }}
+            - --class
+            - {{ . | quote }}
+            {{- end }}
             {{- range .Values.watchNamespaces }}
             - --watch-namespace
             - {{ . | quote }}

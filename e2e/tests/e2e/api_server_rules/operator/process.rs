@@ -2,13 +2,16 @@
 
 use super::{NAME, PATIENCE, World, embedded};
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{Patch, PatchParams};
 use kube::config::Kubeconfig;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::process::ExitStatus;
 use std::time::Duration;
 use tempfile::TempDir;
+use tidemill_crds::MqttCluster;
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::environment::{binary, kubeconfig};
 use tidemill_e2e::wait::until;
@@ -160,5 +163,31 @@ async fn the_operator_waits_for_the_api_server_and_releases_its_lease_on_sigterm
     assert!(operator.terminate().await?.success());
 
     assert_eq!(world.leader().await?, None);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_operator_of_the_clusters_class_reconciles_it() -> Result<()> {
+    let world = World::new("class").await?;
+    let label = async |name: &str, class: &str| {
+        let document = json!({
+            "apiVersion": "tidemill.dev/v1alpha1",
+            "kind": "MqttCluster",
+            "metadata": {"name": name, "labels": {"tidemill.dev/operator-class": class}},
+            "spec": embedded(&[]),
+        });
+        world.api::<MqttCluster>().patch(name, &PatchParams::apply("user"), &Patch::Apply(document)).await
+    };
+    let sets = world.api::<StatefulSet>();
+    label("other", "blue").await?;
+    let operator = Operator::start(&world, "a", &["--class", "green"], true).await?;
+    operator.wait_for_probe("/readyz").await?;
+
+    label(NAME, "green").await?;
+    until("its own cluster is reconciled", PATIENCE, || async { Ok(sets.get_opt(NAME).await?) }).await?;
+    assert!(sets.get_opt("other").await?.is_none());
+
+    label("other", "green").await?;
+    until("the relabeled one is reconciled", PATIENCE, || async { Ok(sets.get_opt("other").await?) }).await?;
     world.finish().await
 }
