@@ -73,7 +73,7 @@ manifest() {
     echo ---
     cat crds/mqttusers.yaml
     printf -- '---\napiVersion: v1\nkind: Namespace\nmetadata:\n  name: %s\n' "$namespace"
-    "$helm" template tidemill "$out/tidemill-$tag.tgz" --namespace "$namespace" --kube-version "$KUBERNETES_VERSION" |
+    "$helm" template tidemill "$out/tidemill-$tag.tgz" --skip-tests --namespace "$namespace" --kube-version "$KUBERNETES_VERSION" |
       sed -e '/helm\.sh\/chart: /d' -e '/managed-by: Helm/d'
   } > "$out/install.yaml"
 }

@@ -9,5 +9,6 @@ pub mod api_client;
 pub mod clients;
 pub mod controller;
 pub mod election;
+pub mod installation;
 pub mod leases;
 pub mod metrics;

@@ -16,6 +16,7 @@ use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::{self, Scope, reconcile};
 use tidemill_operator::election::Election;
+use tidemill_operator::installation;
 use tidemill_operator::leases::{History, create_leases, leases_of};
 use tidemill_operator::metrics::Metrics;
 use tokio::sync::watch;
@@ -41,6 +42,15 @@ struct Arguments {
 enum Command {
     /// Run the operator until it receives SIGTERM or SIGINT.
     Run(RunArguments),
+    /// Check that the CustomResourceDefinitions are installed and that an operator is the leader.
+    Check {
+        /// Check only this namespace. Can be repeated. Default: all namespaces.
+        #[arg(long = "watch-namespace", value_name = "NS")]
+        watch_namespaces: Vec<String>,
+        /// Name of the operator's Lease.
+        #[arg(long, value_name = "NAME")]
+        leader_election_lease: String,
+    },
     /// Print the CustomResourceDefinitions as YAML.
     Crds,
     /// Create the Kubernetes Leases for a cluster that runs without an MqttCluster resource.
@@ -103,6 +113,12 @@ fn main() -> anyhow::Result<()> {
             runtime.shutdown_background();
             outcome
         }
+        Command::Check { watch_namespaces, leader_election_lease } => runtime.block_on(async {
+            let scopes = Scope::of_namespaces(&watch_namespaces);
+            installation::check(&api_client::create().await?, &scopes, &leader_election_lease).await?;
+            println!("the CustomResourceDefinitions are installed, and an operator is the leader");
+            Ok(())
+        }),
         Command::Leases { config, members, new_cluster } => {
             let history = if new_cluster { History::New } else { History::Unknown };
             runtime.block_on(make_leases(&config, &members, history))

@@ -30,7 +30,7 @@ struct Operator {
     /// silent as well.
     is_connected: watch::Sender<bool>,
     _relay: JoinSet<()>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Operator {
@@ -64,7 +64,7 @@ impl Operator {
             .env("TIDEMILL_LOG", "error")
             .kill_on_drop(true)
             .spawn()?;
-        Ok(Self { child, admin_port, is_connected, _relay: relay, _folder: folder })
+        Ok(Self { child, admin_port, is_connected, _relay: relay, folder })
     }
 
     async fn wait_for_probe(&self, path: &str) -> Result<()> {
@@ -159,6 +159,10 @@ async fn the_operator_waits_for_the_api_server_and_releases_its_lease_on_sigterm
     operator.is_connected.send_replace(true);
     operator.wait_for_probe("/readyz").await?;
     assert_eq!(world.leader().await?.as_deref(), Some("a"));
+
+    let mut check = Command::new(binary("tidemill-operator")?);
+    check.arg("check").args(ELECTION).env("KUBECONFIG", operator.folder.path().join("kubeconfig.yaml"));
+    assert!(check.kill_on_drop(true).status().await?.success());
 
     assert!(operator.terminate().await?.success());
 
