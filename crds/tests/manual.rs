@@ -26,8 +26,8 @@ fn every_cluster_of_the_manual_and_the_samples_is_read() {
     }
     for sample in fs::read_dir(root().join("deploy/samples")).unwrap() {
         let text = fs::read_to_string(sample.unwrap().path()).unwrap();
-        // One of them is a Kafka.
-        shown.extend(Some(text).filter(|text| text.contains("kind: MqttCluster")));
+        // Some of them are other resources.
+        shown.extend(Some(text).filter(|text| text.contains("\nkind: MqttCluster")));
     }
 
     let clusters: Vec<MqttCluster> = shown.iter().map(|text| serde_saphyr::from_str(text).unwrap()).collect();

@@ -286,7 +286,7 @@ pub(crate) fn samples() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/samples");
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let files = paths.map(|path| (path.display().to_string(), std::fs::read_to_string(&path).unwrap()));
-    let clusters = files.filter(|(_, text)| text.contains("kind: MqttCluster"));
+    let clusters = files.filter(|(_, text)| text.contains("\nkind: MqttCluster"));
     clusters.map(|(path, text)| (path, serde_saphyr::from_str(&text).unwrap())).collect()
 }
 

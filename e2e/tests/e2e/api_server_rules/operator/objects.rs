@@ -1,4 +1,4 @@
-//! Adoption, the NetworkPolicy, the volume claim and the renewal of the CA.
+//! Adoption, the NetworkPolicy, the volume claim, the renewal of the CA and the sample autoscaler.
 
 use super::{NAME, PATIENCE, World, embedded};
 use anyhow::{Context, Result};
@@ -140,5 +140,19 @@ async fn a_renewal_replaces_the_ca_in_three_steps_and_restarts_no_broker() -> Re
     assert_ne!(renewed["ca.crt"], first["ca.crt"]);
     assert_eq!(secrets.get("solo-admin-client").await?.data.context("data")?["ca.crt"], renewed["ca.crt"]);
     assert_eq!(world.stateful_set().await?.metadata.generation, set.metadata.generation);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sample_autoscaler_is_valid_and_can_select_the_brokers() -> Result<()> {
+    let world = World::new("autoscaler").await?;
+    world.apply(&embedded(&[])).await?;
+    let sample = include_str!("../../../../../deploy/samples/autoscaler.yaml");
+
+    kubectl(&format!("create --validate=strict --namespace {} -f -", world.namespace), sample).await?;
+
+    let scale = world.api::<MqttCluster>().get_scale(NAME).await?;
+    let selector = scale.status.and_then(|status| status.selector).context("a selector")?;
+    assert!(selector.contains("tidemill.dev/cluster=solo"), "{selector}");
     world.finish().await
 }
