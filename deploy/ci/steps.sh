@@ -231,11 +231,11 @@ declare -A TESTS=(
 
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
 WAITING=(
-  api_server_rules processes_admin processes_api_server processes_clock processes_drain released_kafka
+  api_server_rules processes_admin processes_clock processes_drain released_kafka
   kafka_losses log_kafka operator_kafka
 )
 # The test files that keep every core busy or have the shortest leases. No other file runs beside them.
-EXCLUSIVE=(kafka_crash kafka_topics processes_crash leases)
+EXCLUSIVE=(kafka_crash kafka_topics processes_crash processes_outages leases)
 
 # test_files STEP: the names of its test files.
 test_files() {

@@ -142,6 +142,17 @@ impl Broker {
         news.join("\n")
     }
 
+    /// # Errors
+    ///
+    /// When the process has exited.
+    pub fn process_id(&self) -> Result<u32> {
+        self.child.id().context("the broker has ended")
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
     /// CPU µs used so far.
     ///
     /// # Errors

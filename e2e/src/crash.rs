@@ -6,7 +6,6 @@
 
 pub mod auditor;
 pub mod cluster;
-mod links;
 pub mod plan;
 mod publisher;
 mod receiver;

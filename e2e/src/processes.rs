@@ -131,6 +131,19 @@ impl Processes {
         surroundings: Surroundings,
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
+        let mut processes = Self::spawn(program, cluster, surroundings, &[], change).await?;
+        processes.wait_until_ready().await?;
+        Ok(processes)
+    }
+
+    /// Like [`Self::start_program`], but does not wait. A broker uses its element of `kubeconfigs`, if it has one.
+    pub(crate) async fn spawn(
+        program: &Path,
+        cluster: &str,
+        surroundings: Surroundings,
+        kubeconfigs: &[PathBuf],
+        change: impl Fn(usize, &mut Config),
+    ) -> Result<Self> {
         let Surroundings { kafkas, kubeconfig, membership } = surroundings;
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
@@ -143,10 +156,11 @@ impl Processes {
         let configs: Vec<_> = configs.collect::<Result<_>>()?;
         create_leases(folder.path(), configs.first().context("a cluster has a broker")?, &members).await?;
 
-        let kubeconfig = kubeconfig.to_str().context("a path in UTF-8")?;
         let mut brokers = Vec::new();
         for (member, mut config) in members.iter().zip(configs) {
             change(brokers.len(), &mut config);
+            let kubeconfig = kubeconfigs.get(brokers.len()).unwrap_or(&kubeconfig);
+            let kubeconfig = kubeconfig.to_str().context("a path in UTF-8")?;
             brokers.push(Broker::spawn_program(
                 program,
                 &folder.path().join(member),
@@ -154,10 +168,16 @@ impl Processes {
                 &[("KUBECONFIG", kubeconfig)],
             )?);
         }
-        for broker in &mut brokers {
-            broker.wait_until_ready().await?;
-        }
         Ok(Self { brokers, _folder: folder })
+    }
+
+    /// Waits until all brokers are ready.
+    ///
+    /// # Errors
+    ///
+    /// As [`Broker::wait_until_ready`].
+    pub async fn wait_until_ready(&mut self) -> Result<()> {
+        try_join_all(self.brokers.iter_mut().map(Broker::wait_until_ready)).await.map(drop)
     }
 
     /// Where clients connect to each broker.
@@ -184,15 +204,21 @@ impl Processes {
     ///
     /// When one does not within the time that a broker may take to become ready.
     pub async fn wait_for_balance(&self) -> Result<()> {
-        crate::wait::until("equal shares", crate::broker::READY_LIMIT, || async {
-            for broker in &self.brokers {
-                let groups = broker.status().await?.partition_groups;
-                let served = groups.iter().filter(|group| group.serving).count();
-                ensure!(served == usize::from(GROUPS) / self.brokers.len(), "{groups:?}");
-            }
-            Ok(Some(()))
-        })
-        .await
+        let is_balanced = || async { self.check_balance().await.map(Some) };
+        crate::wait::until("equal shares", crate::broker::READY_LIMIT, is_balanced).await
+    }
+
+    /// Checks that all partition groups are served, and that the shares of the brokers differ by at most one.
+    pub(crate) async fn check_balance(&self) -> Result<()> {
+        let mut served = Vec::new();
+        for broker in &self.brokers {
+            let groups = broker.status().await?.partition_groups;
+            served.push(groups.iter().filter(|group| group.serving).count());
+        }
+        let least = usize::from(GROUPS) / served.len();
+        let is_even = served.iter().all(|share| (least..=least + 1).contains(share));
+        ensure!(is_even && served.iter().sum::<usize>() == usize::from(GROUPS), "the shares are {served:?}");
+        Ok(())
     }
 
     /// Waits until the lease of broker `lost` has expired: the others do not count it as a member, and serve all groups.

@@ -129,6 +129,11 @@ impl Auditor {
         subscriber.due_from.entry(publisher).or_insert(first_due);
     }
 
+    /// Call this when a clean session has ended. No message is due to it until it subscribes again.
+    pub fn record_session_ended(&mut self, subscriber: u32) {
+        self.subscribers.remove(&subscriber);
+    }
+
     pub fn record_arrived(&mut self, arrived: Arrived) {
         let Arrived { subscriber: number, stream, sequence, qos } = arrived;
         let is_sent = self.is_sent(stream, sequence);

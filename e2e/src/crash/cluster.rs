@@ -1,6 +1,5 @@
 //! The crash harness on three broker processes.
 
-use super::links::{LinkProxy, LinkState};
 use super::plan::{BROKERS, Disaster, Event, Loss, Moment, ROUNDS_PER_LOSS};
 use super::stream::{self, Stream};
 use super::world::World;
@@ -10,6 +9,7 @@ use crate::environment::kafka;
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
 use crate::raw_client::RawClient;
+use crate::relay::{LinkState, Relay, free_address};
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
@@ -28,14 +28,20 @@ const SLOW: LinkState = LinkState::Open(Duration::from_millis(200));
 ///
 /// When a broker did anything that it must not do, ends by itself or does not start again.
 pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<()> {
-    let proxies = try_join_all((0..BROKERS).map(|_| LinkProxy::open())).await?;
+    let proxies = try_join_all((0..BROKERS).map(async |_| Relay::open(free_address()?).await)).await?;
     let behind_proxy = |number: usize, config: &mut Config| {
         if let Some(peers) = &mut config.peers {
             peers.address = proxies[number].target.to_string();
             peers.advertised = Some(proxies[number].address.to_string());
         }
     };
-    let surroundings = Surroundings::on(vec![kafka()?; BROKERS])?;
+    let mut surroundings = Surroundings::on(vec![kafka()?; BROKERS])?;
+    if ways.contains(&Loss::LinksCut) {
+        // With `hold`, repeated cuts count as a split and a broker exits. This run needs links that are restored.
+        let mut membership = serde_json::to_value(&surroundings.membership)?;
+        membership["onCoordinationLoss"] = "disconnect".into();
+        surroundings.membership = serde_json::from_value(membership)?;
+    }
     let mut cluster = Processes::start_with(&unique("crash"), surroundings, behind_proxy).await?;
     cluster.wait_for_balance().await?;
     let endpoints = cluster.endpoints();
@@ -46,7 +52,7 @@ pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<(
 
 async fn run(
     cluster: &mut Processes,
-    proxies: &[LinkProxy],
+    proxies: &[Relay],
     world: &World,
     losses: u32,
     ways: &[Loss],
@@ -79,7 +85,7 @@ async fn run(
 }
 
 /// Plays two rounds while the links that other brokers have dialled to `victim` are disturbed.
-async fn disturb_links(victim: &Broker, proxy: &LinkProxy, world: &World, loss: Loss) -> Result<()> {
+async fn disturb_links(victim: &Broker, proxy: &Relay, world: &World, loss: Loss) -> Result<()> {
     proxy.set(if loss == Loss::LinksCut { LinkState::Cut } else { SLOW });
     let round = world.begin_next_round();
     wait_for(world, world.plan.moment(round)).await;

@@ -21,7 +21,7 @@ async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_broker
     let audited = if is_soak() {
         expect_no_violation(
             50,
-            &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery, Frozen, LinksCut, LinksSlow],
+            &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery, Frozen, LinksSlow],
         )
     } else {
         expect_no_violation(5, &[Restarted, SecondDuringReconnects, Replaced, SecondDuringRecovery])

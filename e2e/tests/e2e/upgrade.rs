@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_contract::config::Config;
 use tidemill_contract::names::ENV_ALLOW_ROLLBACK;
 use tidemill_contract::streams::{Catalog, Stream};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get, request};
 use tidemill_e2e::environment::{binary, kafka};
+use tidemill_e2e::outage::{self, Cluster, Fault, Setup};
 use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
@@ -133,6 +134,47 @@ async fn a_cluster_rolls_forward_and_back_under_load_and_then_keeps_older_broker
     cluster.brokers[0].restart().await.unwrap();
     expect_format(&cluster.brokers[0], 2, &[]).await;
     expect_message(&cluster.brokers[0], b"after the switch").await;
+}
+
+/// In each direction, the first replaced broker is frozen while the two others still run the other release.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_freezes_during_an_upgrade_or_a_rollback_is_replaced() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Setup { program: Some(released()), ..Setup::default() }).await?;
+
+    for (direction, program) in [("an upgrade", current()), ("a rollback", released())] {
+        cluster.recover().await?;
+        let load = outage::Load::start(cluster.processes.endpoints()).await?;
+        roll(&mut cluster, 2, &program).await?;
+        cluster.processes.wait_for_balance().await?;
+
+        let frozen = Instant::now();
+        cluster.inject(Fault::Frozen(2)).await?;
+        // The deadline is shorter than the hold limit, which must not apply in a mixed cluster.
+        cluster.processes.wait_until_replaced(2).await?;
+        let reaction =
+            format!("Its partition groups have new owners after {:.1} s", frozen.elapsed().as_secs_f64());
+        cluster.inject(Fault::Killed(2)).await?;
+        cluster.restart(2)?;
+        cluster.processes.wait_until_ready().await?;
+        for number in [1, 0] {
+            load.wait_for_flow().await?;
+            roll(&mut cluster, number, &program).await?;
+        }
+
+        let fault = format!("Broker 2 is frozen during {direction}");
+        load.finish().await?.conclude(&fault, &reaction, |_, _| true)?;
+    }
+    Ok(())
+}
+
+/// Replaces one broker and keeps the rollback possible.
+async fn roll(cluster: &mut Cluster, number: usize, program: &Path) -> anyhow::Result<()> {
+    let broker = &mut cluster.processes.brokers[number];
+    broker.terminate().await?;
+    broker.set_program(program);
+    broker.set_variable(ENV_ALLOW_ROLLBACK, "true");
+    cluster.restart(number)?;
+    cluster.processes.wait_until_ready().await
 }
 
 /// The member with the lower name dials. The current broker is in the middle, so it dials one released broker and
