@@ -4,10 +4,10 @@
 export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo down fmt check unit e2e test bench soak images dist tools crds clean
+.PHONY: help run demo down fmt check unit e2e test bench soak reliability images dist tools crds clean
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-8s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
 	@printf '\nTargets marked (root) need root privileges.\nrun and demo use the Cargo profile "quick". bench, images and dist use the fully optimized profile "release",\nwhich takes longer to compile.\n'
 
 ## Run
@@ -54,6 +54,9 @@ endif
 
 soak: ## Run the long crash, fault, race and fuzz tests, the upgrade tests, and the unit tests under CPU load (root)
 	@TIDEMILL_SOAK=1 deploy/ci/steps.sh services
+
+reliability: ## Inject outages, splits and broker failures, and print what clients saw (root)
+	@TIDEMILL_SOAK=1 deploy/ci/steps.sh reliability
 
 crds: ## Regenerate the CustomResourceDefinitions
 	TIDEMILL_UPDATE_GOLDEN=1 cargo test --locked -p tidemill-crds --test golden

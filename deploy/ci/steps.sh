@@ -5,6 +5,7 @@
 #   steps.sh services              tests that need a broker process, Kafka, an API server, or Kubernetes (root)
 #   steps.sh check services        both; services only if check passed
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
+#   steps.sh reliability           the long fault schedules; prints the table of docs/reliability.md
 #
 # A failed step does not hide the next ones, unless those need its result.
 # TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.
@@ -135,6 +136,8 @@ step_kafka() { needs_kafka; e2e kafka; }
 step_processes() { needs_processes; e2e processes; }
 # Upgrades from the last release, and rollbacks to it. Only `make soak` runs this step, because it compiles that release.
 step_released() { needs_released; e2e released; }
+# Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
+step_chains() { needs_chains; e2e chains; }
 # Repeats the tests without services while every core is busy, to find tests that depend on timing. Only in `make soak`.
 step_load() {
   local runs=${TIDEMILL_LOAD_RUNS:-20} lanes=$(($(nproc) + 1)) lane run core logs pids=()
@@ -175,6 +178,11 @@ step_kubernetes() {
   needs_kafka_image
   e2e kubernetes || { deploy/local/explain.sh; return 1; }
 }
+# A split and lost nodes on pods. Only in `make soak`, and after `kubernetes`, because it adds two nodes.
+step_nodes() {
+  needs_nodes
+  e2e nodes || { deploy/local/explain.sh; return 1; }
+}
 
 # What the test files of a step need beside the binaries.
 needs_standalone() { deploy/local/packages.sh build mosquitto; }
@@ -204,6 +212,7 @@ needs_processes() {
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }
+needs_chains() { needs_processes; }
 needs_released() {
   TIDEMILL_E2E_RELEASED=$(deploy/local/released.sh "$LAST_RELEASE")
   export TIDEMILL_E2E_RELEASED
@@ -212,6 +221,11 @@ needs_released() {
 needs_kubernetes() {
   deploy/local/demo.sh cluster
   needs_kafka_image
+}
+needs_nodes() {
+  deploy/local/demo.sh cluster
+  $cluster up 3
+  $cluster load "$TIDEMILL_CACHE"/images/tidemill-{broker,operator}.tar
 }
 needs_kafka_image() {
   deploy/images/build.sh kafka
@@ -226,7 +240,9 @@ declare -A TESTS=(
   [kafka]='kafka* !(released)_kafka*'
   [processes]='*processes* api_server* leases* released_kafka'
   [released]='upgrade*'
-  [kubernetes]='pods*'
+  [chains]='fault_chains'
+  [kubernetes]='pods!(_outages)'
+  [nodes]='pods_outages'
 )
 
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
@@ -322,6 +338,16 @@ run_file() {
   done
   echo "steps.sh: there is no test file '$name'; there are: $(basename -as .rs e2e/tests/e2e/!(main).rs | xargs)" >&2
   return 2
+}
+
+# Each schedule prints the header of the table and its row. They run one at a time, so that they do not share the CPU.
+run_reliability() {
+  local output=$TIDEMILL_CACHE/run/reliability.log status=0
+  mkdir -p "${output%/*}"
+  "$repo/deploy/ci/steps.sh" file processes_outages --nocapture --test-threads 1 | tee "$output" || status=1
+  printf '\n'
+  awk '/^\|/ && !seen[$0]++' "$output"
+  return $status
 }
 
 # A test file that no step runs would never fail.
@@ -426,13 +452,14 @@ run_services() {
   run_step processes || failed=1
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    for name in released fuzz; do run_step "$name" || failed=1; done
+    for name in released chains fuzz; do run_step "$name" || failed=1; done
   fi
   $cluster down
   run_step recipe || failed=1
   $cluster down
   if run_step newcomer; then
     for name in release kubernetes; do run_step "$name" || failed=1; done
+    [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step nodes || failed=1
   else
     failed=1
   fi
@@ -465,6 +492,10 @@ case ${1:-} in
     ;;
   file)
     run_file "${@:2}"
+    exit
+    ;;
+  reliability)
+    run_reliability
     exit
     ;;
 esac

@@ -10,6 +10,7 @@ mod message;
 
 mod api_server_rules;
 mod archives;
+mod fault_chains;
 mod interop;
 mod interop_listeners;
 mod kafka_administrators;
@@ -31,6 +32,7 @@ mod pods;
 mod pods_access;
 mod pods_admin;
 mod pods_names;
+mod pods_outages;
 mod pods_samples;
 mod pods_secured;
 mod processes_admin;

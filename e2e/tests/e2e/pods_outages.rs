@@ -1,0 +1,222 @@
+//! A split and lost nodes on real pods, with one broker on each of three nodes. Only `make soak` runs this file.
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, ListParams};
+use std::collections::BTreeSet;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+use tidemill_contract::names::{LABEL_CLUSTER, LABEL_LEASE, LEASE_GROUP, member_lease};
+use tidemill_core::membership::annotations::DECLARED_DEAD;
+use tidemill_crds::MqttCluster;
+use tidemill_e2e::broker::READY_LIMIT;
+use tidemill_e2e::environment::kafka;
+use tidemill_e2e::kubernetes::{
+    BrokerPod, apply, broker_pods, client, kubectl, wait_for_brokers, wait_until_ready,
+};
+use tidemill_e2e::outage::{Kind, Load};
+use tidemill_e2e::processes::unique;
+use tidemill_e2e::wait::until;
+
+const NAMESPACE: &str = "default";
+const CLUSTER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/local/cluster.sh");
+/// CoreDNS runs on this node, so the test does not stop it.
+const FIRST_NODE: &str = "node1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_lose_no_message_in_a_split_or_with_lost_nodes() -> Result<()> {
+    let scene = Scene { kube: client().await?, name: unique("outages") };
+    let kafka = serde_json::json!({
+        "bootstrapServers": kafka()?, "replicationFactor": 1, "minInSyncReplicas": 1,
+        "partitions": 8, "partitionGroups": 6,
+    });
+    let resource = serde_json::json!({
+        "apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": {"name": scene.name},
+        "spec": {"replicas": 3, "auth": {"anonymous": true}, "kafka": kafka},
+    });
+    apply(&scene.kube, NAMESPACE, &resource.to_string()).await?;
+    wait_until_ready(&scene.kube, NAMESPACE, &scene.name, 2 * READY_LIMIT).await?;
+
+    scene.one_link_is_cut().await?;
+    scene.one_node_is_lost().await?;
+    scene.two_nodes_are_lost().await?;
+
+    kubectl(&format!("delete mqttcluster {} --wait=false", scene.name), "").await.map(drop)
+}
+
+struct Scene {
+    kube: kube::Client,
+    name: String,
+}
+
+impl Scene {
+    async fn one_link_is_cut(&self) -> Result<()> {
+        let (pods, load) = self.start_load().await?;
+        let (mut faults, started) = (Faults::default(), Instant::now());
+
+        faults.drop_packets(&["-s", &pods[0].mqtt.host, "-d", &pods[1].mqtt.host])?;
+        faults.drop_packets(&["-s", &pods[1].mqtt.host, "-d", &pods[0].mqtt.host])?;
+        self.wait_for_owners(&[&pods[0], &pods[2]]).await?;
+        load.wait_for_flow().await?;
+        let reaction = format!("All sessions receive after {:.1} s", started.elapsed().as_secs_f64());
+        let is_unready = || async {
+            let pods = broker_pods(&self.kube, NAMESPACE, &self.name).await?;
+            Ok(pods.get(1).filter(|pod| !pod.is_ready).map(drop))
+        };
+        until("the losing pod is not ready", READY_LIMIT, is_unready).await?;
+        drop(faults);
+        wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
+
+        let may_disconnect = |home, kind| home == 1 || (home, kind) == (0, Kind::CleanQos1);
+        load.finish().await?.conclude("The link between pods 0 and 1 is cut", &reaction, may_disconnect)
+    }
+
+    async fn one_node_is_lost(&self) -> Result<()> {
+        let (pods, load) = self.start_load().await?;
+        let (lost, node) = self.removable(&pods).await?.remove(0);
+        let mut faults = Faults::default();
+
+        faults.lose_node(&node, &pods[lost])?;
+        let started = Instant::now();
+        self.wait_for_owners(&[&pods[(lost + 1) % 3], &pods[(lost + 2) % 3]]).await?;
+        let reaction =
+            format!("Its partition groups are claimed after {:.1} s", started.elapsed().as_secs_f64());
+
+        load.finish()
+            .await?
+            .conclude(&format!("The node of pod {lost} is lost"), &reaction, |home, _| home == lost)
+    }
+
+    /// The remaining broker is no majority, so an administrator must declare the two others dead.
+    async fn two_nodes_are_lost(&self) -> Result<()> {
+        let (pods, load) = self.start_load().await?;
+        let lost = self.removable(&pods).await?;
+        let survivor =
+            (0..3).find(|number| lost.iter().all(|(lost, _)| lost != number)).context("a survivor")?;
+        let mut faults = Faults::default();
+
+        // With a pause between the losses, the two remaining brokers could expire the first one.
+        lost.iter().try_for_each(|(_, node)| faults.stop_kubelet(node))?;
+        lost.iter().try_for_each(|(number, _)| faults.isolate(&pods[*number]))?;
+        let clusters = Api::<MqttCluster>::namespaced(self.kube.clone(), NAMESPACE);
+        let has_command = || async {
+            let status = serde_json::to_string(&clusters.get(&self.name).await?.status)?;
+            ensure!(status.contains(DECLARED_DEAD), "{status}");
+            Ok(Some(()))
+        };
+        until("the command in the status", READY_LIMIT, has_command).await?;
+        for (number, _) in &lost {
+            let BrokerPod { name, uid, .. } = &pods[*number];
+            let lease = member_lease(&self.name, name);
+            kubectl(&format!("annotate --overwrite lease {lease} {DECLARED_DEAD}={uid}"), "").await?;
+        }
+        let declared = Instant::now();
+        self.wait_for_owners(&[&pods[survivor]]).await?;
+        let seconds = declared.elapsed().as_secs_f64();
+
+        let reaction =
+            format!("The third broker claims all partition groups {seconds:.1} s after the declaration");
+        let may_disconnect = |home, kind| home != survivor || kind == Kind::CleanQos1;
+        load.finish().await?.conclude("Two of three nodes are lost", &reaction, may_disconnect)
+    }
+
+    /// Waits until all three brokers own partition groups, and starts a load.
+    async fn start_load(&self) -> Result<(Vec<BrokerPod>, Load)> {
+        let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
+        self.wait_for_owners(&[&pods[0], &pods[1], &pods[2]]).await?;
+        // A restarted kubelet may have replaced a sandbox, and with it the pod's address.
+        let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
+        let load = Load::start(pods.iter().map(|pod| pod.mqtt.clone()).collect()).await?;
+        Ok((pods, load))
+    }
+
+    /// Waits until `owners` hold equal shares of all partition groups.
+    async fn wait_for_owners(&self, owners: &[&BrokerPod]) -> Result<()> {
+        let leases = Api::<Lease>::namespaced(self.kube.clone(), NAMESPACE);
+        let groups = ListParams::default()
+            .labels(&format!("{LABEL_CLUSTER}={},{LABEL_LEASE}={LEASE_GROUP}", self.name));
+        until("the owners of the partition groups", READY_LIMIT, || async {
+            let leases = leases.list(&groups).await?.items;
+            let holders: Vec<_> =
+                leases.iter().filter_map(|lease| lease.spec.as_ref()?.holder_identity.as_ref()).collect();
+            let share =
+                |pod: &BrokerPod| holders.iter().filter(|holder| holder.starts_with(&pod.name)).count();
+            ensure!(owners.iter().all(|pod| share(pod) * owners.len() == leases.len()), "{holders:?}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// The numbers and nodes of the two pods that do not run on [`FIRST_NODE`].
+    async fn removable(&self, pods: &[BrokerPod]) -> Result<Vec<(usize, String)>> {
+        let api = Api::<Pod>::namespaced(self.kube.clone(), NAMESPACE);
+        let mut nodes = Vec::new();
+        for pod in pods {
+            nodes.push(api.get(&pod.name).await?.spec.and_then(|spec| spec.node_name).context("a node")?);
+        }
+        let distinct: BTreeSet<_> = nodes.iter().map(String::as_str).collect();
+        ensure!(distinct.len() == 3 && distinct.contains(FIRST_NODE), "the brokers run on {nodes:?}");
+        Ok(nodes.into_iter().enumerate().filter(|(_, node)| node != FIRST_NODE).collect())
+    }
+}
+
+/// Faults in the local cluster. They end when this value is dropped.
+#[derive(Default)]
+struct Faults {
+    undo: Vec<Command>,
+}
+
+impl Faults {
+    /// Without its kubelet, nothing reports that the broker's container has exited.
+    fn lose_node(&mut self, node: &str, pod: &BrokerPod) -> Result<()> {
+        self.stop_kubelet(node)?;
+        self.isolate(pod)
+    }
+
+    fn stop_kubelet(&mut self, node: &str) -> Result<()> {
+        let kubelet = node.replace("node", "kubelet");
+        self.apply(["stop", "start"].map(|verb| command(CLUSTER_SCRIPT, &[verb, &kubelet])))
+    }
+
+    fn isolate(&mut self, pod: &BrokerPod) -> Result<()> {
+        self.drop_packets(&["-s", &pod.mqtt.host])?;
+        self.drop_packets(&["-d", &pod.mqtt.host])
+    }
+
+    fn drop_packets(&mut self, addresses: &[&str]) -> Result<()> {
+        let namespace = std::env::var("TIDEMILL_E2E_NETNS").context("the test needs the local cluster")?;
+        self.apply(["-A", "-D"].map(|verb| {
+            let iptables = ["netns", "exec", &namespace, "iptables", "--wait", verb, "TIDEMILL-FAULTS"];
+            command("ip", &[&iptables, addresses, &["-j", "DROP"]].concat())
+        }))
+    }
+
+    fn apply(&mut self, [mut inject, undo]: [Command; 2]) -> Result<()> {
+        run(&mut inject)?;
+        self.undo.push(undo);
+        Ok(())
+    }
+}
+
+impl Drop for Faults {
+    fn drop(&mut self) {
+        for undo in self.undo.iter_mut().rev() {
+            if let Err(error) = run(undo) {
+                println!("cannot end a fault: {error:#}");
+            }
+        }
+    }
+}
+
+fn command(program: &str, arguments: &[&str]) -> Command {
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null());
+    command
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("start {command:?}"))?;
+    ensure!(status.success(), "{command:?}: {status}");
+    Ok(())
+}
