@@ -140,6 +140,7 @@ fn told(membership: &Membership, is_meant: impl Fn(Affected) -> bool) -> Vec<Str
 fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
     let told = told(membership, |affected| match affected {
         Affected::Topics
+        | Affected::Membership
         | Affected::Appends
         | Affected::PartitionGroups
         | Affected::Partitions
