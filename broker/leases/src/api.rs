@@ -22,7 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The API server ends a watch after this time, and it is resumed. A watch that stays silent 5 s longer has lost its
 /// connection, which nothing else would reveal.
-const WATCH_SECS: u32 = 15;
+const WATCH_SECS: u32 = 7;
 const WATCH_SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECS as u64 + 5);
 /// The pause after a failed watch is random, from this to three times this.
 const WATCH_RETRY: Duration = Duration::from_millis(500);
