@@ -295,21 +295,18 @@ pub trait Forwarder: Send + Sync + 'static {
 /// What the cluster needs from this broker: it applies routes, delivers what peers forward and what owners hand over,
 /// and lists the connections. No call may wait.
 pub trait LocalBroker: Send + Sync + 'static {
-    /// Applies changes of a peer's live routes. This and all other changes of routes are made in order and under a lock
-    /// of the exchange, so the exchange must not be called here.
-    fn change_live_routes(&self, peer: &MemberId, changes: &LiveChanges);
+    /// Adds, then removes live routes of a peer. The exchange passes all routes in slices, and never changes the routes
+    /// of one peer or one partition concurrently.
+    fn change_live_routes(&self, peer: &MemberId, added: &[LiveRoute], removed: &[LiveRoute]);
 
-    /// Replaces all live routes of a peer; `routes` is empty when it is no longer a member.
-    fn set_live_routes(&self, peer: &MemberId, routes: &[LiveRoute]);
-
-    /// Applies changes of a partition's durable routes, including those that this broker's own owner announces.
+    /// Adds, then removes durable routes of a partition, including those that this broker's own owner announces.
     fn change_partition_routes(&self, partition: Partition, added: &[TopicFilter], removed: &[TopicFilter]);
 
-    /// Replaces all durable routes of a partition. Before the first call they are unknown, and every publish above QoS
-    /// 0 goes to the partition.
-    fn set_partition_routes(&self, partition: Partition, filters: &[TopicFilter]);
+    /// All durable routes of a partition have been added. Until then every publish above QoS 0 goes to the partition.
+    /// The exchange may hold its lock, so it must not be called here.
+    fn mark_partition_known(&self, partition: Partition);
 
-    /// The durable routes of a partition are unknown again, until they are replaced.
+    /// Reverts [`Self::mark_partition_known`]. The exchange holds its lock, so it must not be called here.
     fn forget_partition_routes(&self, partition: Partition);
 
     /// Puts messages that a peer forwarded into the mailboxes of the local receivers; they are never forwarded again.

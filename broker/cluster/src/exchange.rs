@@ -4,31 +4,49 @@
 //! A peer gets a snapshot when its link comes up and deltas after it. It acknowledges each, verifies the digest that
 //! each carries, and asks for a snapshot if something does not match. Durable routes belong to their partition: they
 //! stay when the peer goes, and an owner with a higher epoch replaces them.
+//!
+//! The work that grows with the number of routes runs in tasks of its own, in slices: [`sender`] for each link,
+//! [`receiver`] for each member, and one task for this broker's own durable routes. The lock of the state is held for at
+//! most one slice, or for the routes of one client.
 
+mod apply;
+mod frames;
+mod gates;
 mod mirror;
 mod own;
 mod peers;
+mod receiver;
+mod sender;
+mod slices;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
 use super::peer::link::Link;
 use super::wire::WireError;
 use super::wire::routes::{RouteAck, RouteDelta, RouteSnapshot};
+use apply::DurableRoutes;
 use futures::future::BoxFuture;
-use own::Delta;
+use gates::{GateKey, Gates};
+use own::{Change, Delta, OwnRoutes, Replacement};
 use parking_lot::Mutex;
-use peers::{Heard, Peers};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use peers::Peers;
+use receiver::{Inbox, Input, Receiver};
+use sender::Sender;
+use slices::Slices;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, DurableGate, GateClosed, GroupOwner, LocalBroker, RouteExchange};
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 /// The gate of a live route waits this long for reachable peers.
 pub const LIVE_GATE: Duration = Duration::from_millis(200);
@@ -44,11 +62,26 @@ pub struct GateCounts {
     pub divergences: AtomicU64,
 }
 
+#[derive(Default)]
 struct State {
-    own: own::OwnRoutes,
+    own: OwnRoutes,
+    /// Changes of this broker's durable routes that are not completely in its routing table. Each addition belongs to a
+    /// waiting request and each removal to an existing route, which limits their number.
+    unapplied: VecDeque<Arc<Change>>,
     peers: Peers,
-    heard: Heard,
-    broker: Option<Arc<dyn LocalBroker>>,
+    /// One for each running [`Receiver`].
+    inboxes: BTreeMap<MemberId, Arc<Inbox>>,
+    live_gates: Gates,
+    durable_gates: Gates,
+    /// Tasks that [`Exchange::run`] has yet to start: at most two for each link.
+    new_senders: Vec<Sender>,
+    new_receivers: Vec<Receiver>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum GateKind {
+    Live,
+    Durable,
 }
 
 /// The routes of all brokers, as announced by this one and received from the others. Cheap to clone.
@@ -60,8 +93,11 @@ pub struct Exchange {
 struct Inner {
     state: Mutex<State>,
     view: watch::Receiver<Arc<ClusterView>>,
-    /// Changes whenever a gate may have become passable.
-    progress: watch::Sender<u64>,
+    partitioning: Partitioning,
+    broker: OnceLock<Arc<dyn LocalBroker>>,
+    durable: DurableRoutes,
+    has_new_tasks: Notify,
+    has_unapplied: Notify,
     ready: watch::Sender<bool>,
     durable_gate: DurableGate,
     /// Whether an acknowledgement may wait for a data frame. Lets the message path skip the lock.
@@ -76,16 +112,14 @@ impl Exchange {
         view: watch::Receiver<Arc<ClusterView>>,
         durable_gate: DurableGate,
     ) -> Self {
-        let state = State {
-            own: own::OwnRoutes::default(),
-            peers: Peers::default(),
-            heard: Heard::new(partitioning),
-            broker: None,
-        };
         let inner = Inner {
-            state: Mutex::new(state),
+            state: Mutex::default(),
             view,
-            progress: watch::Sender::new(0),
+            partitioning,
+            broker: OnceLock::new(),
+            durable: DurableRoutes::new(partitioning),
+            has_new_tasks: Notify::new(),
+            has_unapplied: Notify::new(),
             ready: watch::Sender::new(false),
             durable_gate,
             acks_wait: AtomicBool::new(false),
@@ -96,7 +130,54 @@ impl Exchange {
 
     /// Sets the broker that applies the routes. Must come before every other call.
     pub fn start(&self, broker: Arc<dyn LocalBroker>) {
-        self.inner.state.lock().broker = Some(broker);
+        self.inner.broker.get_or_init(|| broker);
+    }
+
+    /// Sends and applies routes until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(&self.inner).apply_own());
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return tasks.shutdown().await,
+                () = self.inner.has_new_tasks.notified() => {
+                    let mut state = self.inner.state.lock();
+                    for sender in state.new_senders.drain(..) {
+                        tasks.spawn(sender.run(Arc::clone(&self.inner)));
+                    }
+                    for receiver in state.new_receivers.drain(..) {
+                        tasks.spawn(receiver.run(Arc::clone(&self.inner)));
+                    }
+                }
+                Some(ended) = tasks.join_next() => if let Err(error) = ended && error.is_panic() {
+                    std::panic::resume_unwind(error.into_panic());
+                },
+            }
+        }
+    }
+
+    /// Whether `link` is the current link of its peer, and the peer's snapshot on it has been applied completely.
+    #[must_use]
+    pub fn has_routes_on(&self, link: &Arc<Link>) -> bool {
+        self.inner.state.lock().peers.over(link).is_some_and(|peer| peer.has_routes_on_link())
+    }
+
+    /// Whether all routes of this incarnation have arrived once.
+    #[must_use]
+    pub fn has_routes_of(&self, member: &Member) -> bool {
+        self.inner.state.lock().peers.is_complete(member)
+    }
+
+    /// For each peer that `view` omits: the live routes of this broker that it has not acknowledged, if there are any.
+    #[must_use]
+    pub fn routes_unknown_to_former_members(&self, view: &ClusterView) -> BTreeMap<Member, Vec<LiveRoute>> {
+        let gone = self.inner.state.lock().peers.gone(view);
+        let unknown = |member: Member| {
+            let acknowledged = self.inner.state.lock().peers.acknowledged(&member);
+            let routes = self.inner.live_since(acknowledged);
+            (!routes.is_empty()).then_some((member, routes))
+        };
+        gone.into_iter().filter_map(unknown).collect()
     }
 
     /// Whether the routes of all members that serve or own a group have arrived. Until then the broker is not ready. It
@@ -116,107 +197,66 @@ impl Exchange {
         &self.inner.counts
     }
 
-    /// Whether all routes of this incarnation have arrived once.
-    #[must_use]
-    pub fn has_routes_of(&self, member: &Member) -> bool {
-        self.inner.state.lock().peers.is_complete(member)
-    }
-
-    /// For each peer that `view` omits: the live routes of this broker that it has not acknowledged, if there are any.
-    #[must_use]
-    pub fn routes_unknown_to_former_members(&self, view: &ClusterView) -> BTreeMap<Member, Vec<LiveRoute>> {
-        let state = self.inner.state.lock();
-        let unknown = |member: Member| {
-            let routes = state.own.live_since(state.peers.acknowledged(&member));
-            (!routes.is_empty()).then_some((member, routes))
-        };
-        state.peers.gone(view).into_iter().filter_map(unknown).collect()
-    }
-
     /// A link is up: the peer gets a snapshot.
     pub fn link_up(&self, link: &Arc<Link>) {
         let mut state = self.inner.state.lock();
-        let state = &mut *state;
-        // While the link was down, SUBACK did not wait for this peer.
-        let was_linked = state.peers.was_linked(link.peer());
-        let missed = was_linked.then(|| state.own.live_since(state.peers.acknowledged(link.peer())));
-        state.peers.start(link);
-        peers::send_snapshot(&state.own, link);
-        if let (Some(missed), Some(broker)) = (missed.filter(|missed| !missed.is_empty()), &state.broker) {
-            broker.handle_late_routes(&link.peer().id, &missed);
-        }
+        let sender = state.peers.start(link);
+        state.new_senders.push(sender);
+        self.inner.has_new_tasks.notify_one();
     }
 
     /// A link is down: live gates do not wait for its peer any more.
     pub fn link_down(&self, link: &Arc<Link>) {
-        self.inner.state.lock().peers.stop(link);
-        self.inner.advance();
+        let mut state = self.inner.state.lock();
+        state.peers.stop(link);
+        self.inner.open_gates(&mut state);
     }
 
-    /// Removes the live routes of members that are gone from the view. Returns those members.
+    /// Starts to remove the live routes of members that are gone from the view. Returns those members.
     pub fn follow(&self, view: &ClusterView) -> Vec<Member> {
         let mut state = self.inner.state.lock();
         let gone = state.peers.retain(view);
-        if let Some(broker) = &state.broker {
-            gone.iter().for_each(|member| broker.set_live_routes(&member.id, &[]));
-            state.forget_routes_of_strangers(view, &**broker);
+        for inbox in gone.iter().filter_map(|member| state.inboxes.get(&member.id)) {
+            // Only frames can exceed the limit of the inbox.
+            let _ = inbox.push(Input::Left);
         }
+        self.inner.forget_routes_of_strangers(&state, view);
         self.inner.judge_readiness(&state, view);
-        drop(state);
-        self.inner.advance();
+        self.inner.open_gates(&mut state);
         gone
     }
 
-    /// Handles a part of a peer's snapshot.
+    /// Queues a part of a peer's snapshot.
     ///
     /// # Errors
     ///
     /// [`WireError`]; the link must be broken.
     pub fn handle_snapshot(&self, link: &Arc<Link>, part: RouteSnapshot) -> Result<(), WireError> {
-        self.handle_routes(link, |mirror| mirror.handle_snapshot(part))
+        self.queue(link, Input::Snapshot(Arc::clone(link), part))
     }
 
-    /// Handles a part of a peer's delta.
+    /// Queues a part of a peer's delta.
     ///
     /// # Errors
     ///
     /// [`WireError`]; the link must be broken.
     pub fn handle_delta(&self, link: &Arc<Link>, part: RouteDelta) -> Result<(), WireError> {
-        self.handle_routes(link, |mirror| mirror.handle_delta(part))
+        self.queue(link, Input::Delta(Arc::clone(link), part))
     }
 
-    fn handle_routes(
-        &self,
-        link: &Arc<Link>,
-        handle: impl FnOnce(&mut mirror::Mirror) -> Result<mirror::Outcome, WireError>,
-    ) -> Result<(), WireError> {
+    fn queue(&self, link: &Arc<Link>, input: Input) -> Result<(), WireError> {
         let mut state = self.inner.state.lock();
-        let state = &mut *state;
-        let Some(peer) = state.peers.over(link) else { return Ok(()) };
-        let outcome = handle(&mut peer.mirror)?;
-        let sequence = match outcome {
-            mirror::Outcome::Nothing => return Ok(()),
-            mirror::Outcome::Diverged => {
-                self.inner.counts.divergences.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(
-                    member = %link.peer().id,
-                    "route digest mismatch for a peer; requesting a snapshot"
-                );
-                None
-            }
-            mirror::Outcome::Replaced(all) => {
-                state.heard.replace(&link.peer().id, &all, state.broker.as_deref());
-                peer.mirror.sequence()
-            }
-            mirror::Outcome::Changed(delta) => {
-                state.heard.change(&link.peer().id, &delta, state.broker.as_deref());
-                peer.mirror.sequence()
-            }
-        };
-        peers::send_ack(link, sequence);
-        let view = self.inner.view.borrow().clone();
-        self.inner.judge_readiness(state, &view);
-        Ok(())
+        if state.peers.over(link).is_none() {
+            return Ok(());
+        }
+        let State { inboxes, new_receivers, .. } = &mut *state;
+        let inbox = inboxes.entry(link.peer().id.clone()).or_insert_with_key(|member| {
+            let inbox = Arc::<Inbox>::default();
+            new_receivers.push(Receiver::new(member.clone(), Arc::clone(&inbox)));
+            self.inner.has_new_tasks.notify_one();
+            inbox
+        });
+        inbox.push(input)
     }
 
     /// Handles a peer's acknowledgement of this broker's routes, or its request for all of them.
@@ -225,13 +265,12 @@ impl Exchange {
         let state = &mut *state;
         let Some(peer) = state.peers.over(link) else { return };
         if ack.wants_snapshot {
-            peers::send_snapshot(&state.own, link);
-            return;
+            return peer.request_snapshot();
         }
         // Set before checking which frames were handled: whoever handles the next one then sees it.
         self.inner.acks_wait.store(true, Ordering::SeqCst);
         if peer.acknowledge(ack, link.data_received()) {
-            self.inner.advance();
+            self.inner.open_gates(state);
         }
         self.inner.acks_wait.store(state.peers.acks_wait(), Ordering::SeqCst);
     }
@@ -244,47 +283,116 @@ impl Exchange {
         let mut state = self.inner.state.lock();
         let advanced = state.peers.over(link).is_some_and(|peer| peer.count_acks(data_sequence));
         self.inner.acks_wait.store(state.peers.acks_wait(), Ordering::SeqCst);
-        drop(state);
         if advanced {
-            self.inner.advance();
+            self.inner.open_gates(&mut state);
         }
     }
 
-    /// Sends a change to all linked peers.
-    fn tell(state: &mut State, delta: &Delta) {
+    /// Queues the last change for all linked peers. Durable routes also go to this broker's own routing table; the
+    /// router itself keeps its live ones.
+    fn announce(&self, state: &mut State, delta: Delta) {
         if delta.is_empty() {
             return;
         }
-        state.heard.change_own(delta, state.broker.as_deref());
-        for link in state.peers.links() {
-            peers::send_delta(&state.own, delta, &link);
+        let change = Arc::new(state.own.stamp(delta));
+        state.peers.send(&change);
+        if !change.delta.partitions.is_empty() {
+            state.unapplied.push_back(change);
+            self.inner.has_unapplied.notify_one();
         }
     }
 }
 
 impl State {
+    fn gates(&mut self, kind: GateKind) -> &mut Gates {
+        match kind {
+            GateKind::Live => &mut self.live_gates,
+            GateKind::Durable => &mut self.durable_gates,
+        }
+    }
+
+    /// The peers that durable gates wait for, each with the sequence that it has acknowledged. A member that was never
+    /// linked and does not serve appends to every partition of this broker, so no gate waits for it.
+    fn awaited<'a>(&'a self, view: &'a ClusterView) -> impl Iterator<Item = (&'a MemberId, u64)> {
+        let peers = view.members.values().filter(|info| info.member.id != view.own.id);
+        let awaited = peers.filter(|info| info.serving || self.peers.was_linked(&info.member));
+        awaited.map(|info| (&info.member.id, self.peers.acknowledged(&info.member)))
+    }
+}
+
+impl snapshot::Source for Inner {
+    fn read<T>(&self, read: impl FnOnce(&OwnRoutes) -> T) -> T {
+        read(&self.state.lock().own)
+    }
+}
+
+impl Inner {
+    fn broker(&self) -> &dyn LocalBroker {
+        &**self.broker.get().expect("the exchange is started before every other call")
+    }
+
+    /// Applies this broker's durable routes to its routing table, in order.
+    async fn apply_own(self: Arc<Self>) {
+        let mut slices = Slices::default();
+        loop {
+            let next = self.state.lock().unapplied.front().cloned();
+            let Some(change) = next else {
+                self.has_unapplied.notified().await;
+                continue;
+            };
+            self.mark_known(&self.durable.apply(&change.delta.partitions, self.broker(), &mut slices).await);
+            let mut state = self.state.lock();
+            state.unapplied.pop_front();
+            self.open_gates(&mut state);
+        }
+    }
+
+    /// The live routes that were announced after `sequence`. Takes the lock once for each slice.
+    fn live_since(&self, sequence: u64) -> Vec<LiveRoute> {
+        let (mut routes, mut last) = (Vec::new(), None);
+        if self.state.lock().own.sequence() <= sequence {
+            return routes;
+        }
+        loop {
+            let slice = self.state.lock().own.live_after(last.as_ref());
+            let Some((route, _)) = slice.last() else { return routes };
+            last = Some(route.clone());
+            routes.extend(
+                slice.into_iter().filter(|(_, known_at)| *known_at > sequence).map(|(route, _)| route),
+            );
+        }
+    }
+
+    fn mark_known(&self, partitions: &[Partition]) {
+        partitions.iter().for_each(|partition| self.broker().mark_partition_known(*partition));
+    }
+
+    /// The last slice of a snapshot from `link` is applied.
+    fn handle_snapshot_applied(&self, link: &Arc<Link>, partitions: &[Partition]) {
+        // Both happen under the lock. Until the peer is complete, `forget_routes_of_strangers` would undo the mark.
+        let mut state = self.state.lock();
+        self.mark_known(partitions);
+        state.peers.complete(link);
+        let view = self.view.borrow().clone();
+        self.judge_readiness(&state, &view);
+    }
+
     /// An owner to which this broker was never linked may have granted subscriptions without telling it: until its routes
     /// arrive, its partitions get every publish above QoS 0.
-    fn forget_routes_of_strangers(&self, view: &ClusterView, broker: &dyn LocalBroker) {
+    fn forget_routes_of_strangers(&self, state: &State, view: &ClusterView) {
         for (group, owner) in (0..).map(PartitionGroup).zip(&view.owners) {
             let is_stranger = |owner: &GroupOwner| {
                 let info = view.members.get(&owner.member.id);
                 info.is_some_and(|info| info.member == owner.member)
                     && owner.member != view.own
-                    && !self.peers.is_complete(&owner.member)
+                    && !state.peers.is_complete(&owner.member)
             };
             if owner.as_ref().is_some_and(is_stranger) {
-                self.heard
+                self.partitioning
                     .partitions_of(group)
-                    .for_each(|partition| broker.forget_partition_routes(partition));
+                    .for_each(|partition| self.broker().forget_partition_routes(partition));
             }
         }
-    }
-}
-
-impl Inner {
-    fn advance(&self) {
-        self.progress.send_modify(|count| *count += 1);
     }
 
     fn judge_readiness(&self, state: &State, view: &ClusterView) {
@@ -299,36 +407,61 @@ impl Inner {
         self.ready.send_if_modified(|ready| is_ready && !std::mem::replace(ready, true));
     }
 
-    /// Waits until `missing` is empty.
-    async fn wait(&self, missing: impl Fn(&Self) -> Vec<MemberId>) {
-        let mut progress = self.progress.subscribe();
-        loop {
-            progress.borrow_and_update();
-            if missing(self).is_empty() || progress.changed().await.is_err() {
-                return;
+    /// The highest sequence whose gates are open.
+    fn confirmed(&self, state: &State, kind: GateKind) -> u64 {
+        match kind {
+            GateKind::Live => state.peers.acknowledged_by_linked(),
+            GateKind::Durable => {
+                let applied = state.unapplied.front().map_or(u64::MAX, |change| change.sequence - 1);
+                let view = self.view.borrow().clone();
+                state.awaited(&view).map(|(_, acknowledged)| acknowledged).fold(applied, u64::min)
             }
         }
     }
 
-    /// Those of `members` that are linked and have not acknowledged `sequence`.
-    fn reachable_without(&self, members: &[Member], sequence: u64) -> Vec<MemberId> {
-        let state = self.state.lock();
-        let waits =
-            |member: &&Member| state.peers.is_linked(member) && state.peers.acknowledged(member) < sequence;
-        members.iter().filter(waits).map(|member| member.id.clone()).collect()
+    fn open_gates(&self, state: &mut State) {
+        for kind in [GateKind::Live, GateKind::Durable] {
+            if !state.gates(kind).is_empty() {
+                let confirmed = self.confirmed(state, kind);
+                state.gates(kind).open_up_to(confirmed);
+            }
+        }
     }
 
-    /// Those of `members` that are still members and have not acknowledged `sequence`. Who has joined and was never linked
-    /// does not serve, and appends to every partition of this broker; so a broker that cannot be linked holds up nobody.
-    fn members_without(&self, members: &[Member], sequence: u64) -> Vec<MemberId> {
+    /// Waits until the routes up to `sequence` are confirmed. Cancel-safe.
+    async fn pass_gate(&self, kind: GateKind, sequence: u64) {
+        let (key, opened) = {
+            let mut state = self.state.lock();
+            if self.confirmed(&state, kind) >= sequence {
+                return;
+            }
+            state.gates(kind).add(sequence)
+        };
+        let _waiting = WaitingGate { inner: self, kind, key };
+        // The sender stays in the state until it has sent.
+        let _ = opened.await;
+    }
+
+    /// The brokers that a durable gate for `sequence` waits for. This broker is listed if no peer is missing.
+    fn missing(&self, sequence: u64) -> Vec<MemberId> {
         let view = self.view.borrow().clone();
         let state = self.state.lock();
-        let waits = |member: &&Member| {
-            let info = view.members.get(&member.id).filter(|info| info.member == **member);
-            info.is_some_and(|info| info.serving || state.peers.was_linked(member))
-                && state.peers.acknowledged(member) < sequence
-        };
-        members.iter().filter(waits).map(|member| member.id.clone()).collect()
+        let behind = state.awaited(&view).filter(|(_, acknowledged)| *acknowledged < sequence);
+        let missing: Vec<_> = behind.map(|(member, _)| member.clone()).collect();
+        if missing.is_empty() { vec![view.own.id.clone()] } else { missing }
+    }
+}
+
+/// Removes a gate when its request stops waiting.
+struct WaitingGate<'a> {
+    inner: &'a Inner,
+    kind: GateKind,
+    key: GateKey,
+}
+
+impl Drop for WaitingGate<'_> {
+    fn drop(&mut self) {
+        self.inner.state.lock().gates(self.kind).remove(self.key);
     }
 }
 
@@ -336,14 +469,11 @@ impl RouteExchange for Exchange {
     fn announce_live(&self, changes: LiveChanges) -> BoxFuture<'static, ()> {
         let mut state = self.inner.state.lock();
         let announcement = state.own.change_live(changes);
-        Self::tell(&mut state, &announcement.delta);
-        let linked: Vec<Member> = state.peers.links().iter().map(|link| link.peer().clone()).collect();
+        self.announce(&mut state, announcement.delta);
         drop(state);
-        let inner = Arc::clone(&self.inner);
-        let sequence = announcement.known_at;
+        let (inner, sequence) = (Arc::clone(&self.inner), announcement.known_at);
         Box::pin(async move {
-            let passed = inner.wait(|inner| inner.reachable_without(&linked, sequence));
-            if timeout(LIVE_GATE, passed).await.is_err() {
+            if timeout(LIVE_GATE, inner.pass_gate(GateKind::Live, sequence)).await.is_err() {
                 inner.counts.live_timeouts.fetch_add(1, Ordering::Relaxed);
             }
         })
@@ -362,31 +492,23 @@ impl RouteExchange for Exchange {
             let closed = GateClosed { missing: vec![view.own.id.clone()] };
             return Box::pin(async move { Err(closed) });
         };
-        Self::tell(&mut state, &announcement.delta);
+        self.announce(&mut state, announcement.delta);
         drop(state);
-        let members: Vec<Member> = view
-            .members
-            .values()
-            .filter(|info| info.member.id != view.own.id)
-            .map(|info| info.member.clone())
-            .collect();
-        let inner = Arc::clone(&self.inner);
-        let sequence = announcement.known_at;
+        let (inner, sequence) = (Arc::clone(&self.inner), announcement.known_at);
         let bound = (inner.durable_gate)(&view);
         Box::pin(async move {
-            let passed = inner.wait(|inner| inner.members_without(&members, sequence));
-            if timeout(bound, passed).await.is_ok() {
+            if timeout(bound, inner.pass_gate(GateKind::Durable, sequence)).await.is_ok() {
                 return Ok(());
             }
             inner.counts.durable_closed.fetch_add(1, Ordering::Relaxed);
-            Err(GateClosed { missing: inner.members_without(&members, sequence) })
+            Err(GateClosed { missing: inner.missing(sequence) })
         })
     }
 
     fn withdraw_durable(&self, partition: Partition, filters: Vec<TopicFilter>) {
         let mut state = self.inner.state.lock();
         let delta = state.own.remove_durable(partition, filters);
-        Self::tell(&mut state, &delta);
+        self.announce(&mut state, delta);
     }
 
     fn durable_gate(&self) -> Duration {
@@ -394,15 +516,19 @@ impl RouteExchange for Exchange {
     }
 
     fn set_partition_routes(&self, partition: Partition, epoch: OwnerEpoch, filters: Vec<TopicFilter>) {
+        let routes = Replacement::new(partition, epoch, filters);
         let mut state = self.inner.state.lock();
-        let delta = state.own.set_partition(partition, epoch, filters);
-        Self::tell(&mut state, &delta);
+        let (delta, former) = state.own.set_partition(routes);
+        self.announce(&mut state, delta);
+        drop(state);
+        drop(former);
     }
 
     fn release_partition(&self, partition: Partition) {
         let mut state = self.inner.state.lock();
-        if let Some(delta) = state.own.release_partition(partition) {
-            Self::tell(&mut state, &delta);
-        }
+        let (delta, former) = state.own.release_partition(partition);
+        self.announce(&mut state, delta);
+        drop(state);
+        drop(former);
     }
 }

@@ -160,6 +160,7 @@ impl ClusterNode {
     pub async fn run(self: Arc<Self>, peers: Option<PeerAccess>, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&self).follow_view(stop.clone()));
+        tasks.spawn(self.exchange.clone().run(stop.clone()));
         tasks.spawn(self.directory.clone().keep_attached(stop.clone()));
         if let Some(peers) = peers {
             let config = MeshConfig {

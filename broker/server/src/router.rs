@@ -30,7 +30,7 @@ use delivered::Delivered;
 use live::Announced;
 use parking_lot::Mutex;
 use retained::Retained;
-use routes::KnownRoutes;
+use routes::PeerEntries;
 use shared::Groups;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -51,7 +51,7 @@ pub struct Router {
     tables: Tables,
     /// Partitions whose durable routes are not known, as bits. They get every publish above QoS 0.
     unknown_partitions: AtomicU64,
-    known: Mutex<KnownRoutes>,
+    peer_entries: Mutex<PeerEntries>,
     shared: Groups,
     links: OnceLock<Links>,
     /// Not set if this broker has all clients itself.
@@ -94,7 +94,7 @@ impl Router {
             metrics,
             tables: Tables::new(),
             unknown_partitions: AtomicU64::new(unknown),
-            known: Mutex::new(KnownRoutes::default()),
+            peer_entries: Mutex::default(),
             shared: Groups::default(),
             links: OnceLock::new(),
             cluster: OnceLock::new(),

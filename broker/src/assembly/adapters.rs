@@ -19,7 +19,7 @@ use tidemill_core::message::Message;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_core::routes::{LiveChanges, LiveRoute};
+use tidemill_core::routes::LiveRoute;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_owner::parts::OwnerContext;
@@ -61,20 +61,16 @@ impl ClusterBridge {
 }
 
 impl LocalBroker for ClusterBridge {
-    fn change_live_routes(&self, peer: &MemberId, changes: &LiveChanges) {
-        self.router.change_live_routes(peer, changes);
-    }
-
-    fn set_live_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
-        self.router.set_live_routes(peer, routes.iter().cloned().collect());
+    fn change_live_routes(&self, peer: &MemberId, added: &[LiveRoute], removed: &[LiveRoute]) {
+        self.router.change_live_routes(peer, added, removed);
     }
 
     fn change_partition_routes(&self, partition: Partition, added: &[TopicFilter], removed: &[TopicFilter]) {
         self.router.apply_durable(partition, added, removed);
     }
 
-    fn set_partition_routes(&self, partition: Partition, filters: &[TopicFilter]) {
-        self.router.set_partition_routes(partition, filters.iter().cloned().collect());
+    fn mark_partition_known(&self, partition: Partition) {
+        self.router.mark_partition_known(partition);
     }
 
     fn forget_partition_routes(&self, partition: Partition) {

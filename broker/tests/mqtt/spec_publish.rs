@@ -75,8 +75,8 @@ async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
     let any = [live("t/#", LiveClass::AnyQos), live("t/x", LiveClass::AnyQos)];
-    router.set_live_routes(&MemberId::new("peer-1"), any.into());
-    router.set_live_routes(&MemberId::new("peer-2"), [live("t/+", LiveClass::QosZeroOnly)].into());
+    router.change_live_routes(&MemberId::new("peer-1"), &any, &[]);
+    router.change_live_routes(&MemberId::new("peer-2"), &[live("t/+", LiveClass::QosZeroOnly)], &[]);
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
 
     publisher.publish("t/x", b"both", None).await;
@@ -94,7 +94,7 @@ async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
     broker.peers.answer_all();
     assert_eq!(publisher.receive().await.body, [0, 1]);
 
-    router.set_live_routes(&MemberId::new("peer-1"), [].into());
+    router.change_live_routes(&MemberId::new("peer-1"), &[], &any);
     publisher.publish("t/x", b"nobody", Some(2)).await;
     assert_eq!(publisher.receive().await.body, [0, 2], "a peer that is gone is not waited for");
 }
@@ -103,7 +103,7 @@ async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
 async fn a_forwarded_message_is_delivered_here_and_never_forwarded_again() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
-    router.set_live_routes(&MemberId::new("peer-1"), [live("t", LiveClass::AnyQos)].into());
+    router.change_live_routes(&MemberId::new("peer-1"), &[live("t", LiveClass::AnyQos)], &[]);
     router.apply_durable(Partition(0), &[TopicFilter::parse("t").unwrap()], &[]);
     let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
     subscriber.subscribe(&[("t", QoS::AtLeastOnce)]).await;
@@ -130,7 +130,7 @@ async fn a_partition_whose_routes_are_unknown_counts_as_matching_everything() {
     publisher.receive().await;
     publisher.publish("t", b"not kept", None).await;
     publisher.ping().await;
-    broker.data_path.router.set_partition_routes(Partition(2), [].into());
+    broker.data_path.router.mark_partition_known(Partition(2));
     publisher.publish("t", b"nobody", Some(2)).await;
     publisher.receive().await;
 
@@ -151,11 +151,14 @@ async fn no_publish_falls_between_unknown_and_known_routes() {
         let own = Member { id: MemberId::new("own"), incarnation: Incarnation(1) };
         let router = Router::new(own, partitioning, log.clone(), metrics);
         for partition in [0, 2, 3] {
-            router.set_partition_routes(Partition(partition), [].into());
+            router.mark_partition_known(Partition(partition));
         }
 
         std::thread::scope(|threads| {
-            threads.spawn(|| router.set_partition_routes(Partition(1), [filter.clone()].into()));
+            threads.spawn(|| {
+                router.apply_durable(Partition(1), std::slice::from_ref(&filter), &[]);
+                router.mark_partition_known(Partition(1));
+            });
             let mut batch = WriteBatch::begin(router.metrics());
             let mut cache = RouteCache::new(Publisher::Other);
             for _ in 0..50 {

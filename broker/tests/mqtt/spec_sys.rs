@@ -117,7 +117,7 @@ async fn peers_and_the_log_hear_nothing_of_sys() {
     let router = &broker.data_path.router;
     let filter = tidemill_core::topic::TopicFilter::parse("$SYS/#").unwrap();
     let route = LiveRoute { filter: filter.clone(), class: LiveClass::AnyQos };
-    router.set_live_routes(&tidemill_core::member::MemberId::new("peer-1"), [route].into());
+    router.change_live_routes(&tidemill_core::member::MemberId::new("peer-1"), &[route], &[]);
     router.apply_durable(tidemill_core::partition::Partition(0), &[filter], &[]);
     let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("$SYS/broker/uptime", QoS::AtMostOnce)]).await;

@@ -34,7 +34,8 @@ pub fn run(count: u32, lookups: u32) -> Result<RepeatCost> {
     let router = Router::new(own, partitioning, log, Metrics::new()?);
     let filters = (0..count).map(|number| TopicFilter::parse(filter(number)));
     let partition = partitioning.partitions().next().context("a partition")?;
-    router.set_partition_routes(partition, filters.collect::<Result<_, _>>()?);
+    router.apply_durable(partition, &filters.collect::<Result<Vec<_>, _>>()?, &[]);
+    router.mark_partition_known(partition);
 
     let timed = |topics: u32| -> Result<f64> {
         let name = |number: u32| TopicName::parse(format!("{}/temperature", topic(number % count)));

@@ -1,4 +1,4 @@
-//! The routes that one peer has announced, kept to verify its digest and to find out what changes.
+//! Joins the parts of a peer's snapshots and changes, and verifies their sequence and digest.
 
 use super::own::Delta;
 use crate::wire::WireError;
@@ -6,13 +6,12 @@ use crate::wire::routes::{
     LiveRoute, PartitionChange, PartitionChangeKind, PartitionRoutes, RouteDelta, RouteSnapshot, digest_of,
     durable_digest, live_digest, speaker_digest,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
-use tidemill_core::topic::TopicFilter;
 
-/// Routes in the parts of one change; more are refused. Far above what a broker can have.
-const PENDING_ROUTES_MAX: usize = 16_000_000;
+/// Routes in the parts of one change, and in the frames that wait for a receiver. More routes close the link.
+pub(super) const PENDING_ROUTES_MAX: usize = 16_000_000;
 
 /// The result of a frame.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,37 +26,24 @@ pub(super) enum Outcome {
     Diverged,
 }
 
-/// The routes of one peer, as it announced them. The live ones are in the router, and here only in the digest.
+/// The digest of the routes that a peer has announced on one link. Each part updates it, so the last part takes no longer
+/// than the others.
 #[derive(Debug, Default)]
 pub(super) struct Mirror {
-    /// Sequence of the last change applied; `None` before the first snapshot.
+    /// Sequence of the last complete change; `None` until a snapshot is complete.
     sequence: Option<u64>,
-    digest: u128,
-    partitions: BTreeMap<Partition, (OwnerEpoch, BTreeSet<TopicFilter>)>,
+    is_in_snapshot: bool,
+    live_digest: u128,
+    /// The owner epoch of each partition, and its part of the digest.
+    partitions: BTreeMap<Partition, (OwnerEpoch, u128)>,
     /// Parts of one change that have arrived.
     pending: Delta,
     pending_routes: usize,
 }
 
 impl Mirror {
-    /// Sequence of the last change applied; `None` before the first snapshot.
     pub(super) fn sequence(&self) -> Option<u64> {
         self.sequence
-    }
-
-    #[cfg(test)]
-    /// The epoch under which the peer speaks for `partition`.
-    pub(super) fn speaks_for(&self, partition: Partition) -> Option<OwnerEpoch> {
-        self.partitions.get(&partition).map(|(epoch, _)| *epoch)
-    }
-
-    #[cfg(test)]
-    /// The routes that the peer speaks for in `partition`.
-    pub(super) fn filters(&self, partition: Partition) -> Vec<TopicFilter> {
-        self.partitions
-            .get(&partition)
-            .map(|(_, filters)| filters.iter().cloned().collect())
-            .unwrap_or_default()
     }
 
     /// Handles a part of a snapshot.
@@ -66,18 +52,19 @@ impl Mirror {
     ///
     /// [`WireError`]; the link must be broken.
     pub(super) fn handle_snapshot(&mut self, part: RouteSnapshot) -> Result<Outcome, WireError> {
+        if !self.is_in_snapshot {
+            *self = Self { is_in_snapshot: true, ..Self::default() };
+        }
         self.collect(part.live, Vec::new(), part.partitions)?;
         if !part.last {
             return Ok(Outcome::Nothing);
         }
         let all = self.take_pending();
-        let digest = digest_of(part.digest)?;
-        *self = Self { sequence: Some(part.sequence), ..Self::default() };
-        self.apply(&all);
-        if self.digest != digest {
-            *self = Self::default();
+        self.is_in_snapshot = false;
+        if self.digest() != digest_of(part.digest)? {
             return Ok(Outcome::Diverged);
         }
+        self.sequence = Some(part.sequence);
         Ok(Outcome::Replaced(all))
     }
 
@@ -94,8 +81,7 @@ impl Mirror {
         }
         let delta = self.take_pending();
         let digest = digest_of(part.digest)?;
-        self.apply(&delta);
-        if part.sequence != sequence + 1 || self.digest != digest {
+        if part.sequence != sequence + 1 || self.digest() != digest {
             self.sequence = None;
             return Ok(Outcome::Diverged);
         }
@@ -116,15 +102,20 @@ impl Mirror {
     ) -> Result<(), WireError> {
         self.pending_routes += added.len() + removed.len();
         for route in added {
-            self.pending.live.added.push(route.try_into()?);
+            let route = route.try_into()?;
+            self.live_digest = self.live_digest.wrapping_add(live_digest(&route));
+            self.pending.live.added.push(route);
         }
         for route in removed {
-            self.pending.live.removed.push(route.try_into()?);
+            let route = route.try_into()?;
+            self.live_digest = self.live_digest.wrapping_sub(live_digest(&route));
+            self.pending.live.removed.push(route);
         }
         for routes in partitions {
             let change = PartitionChange::try_from(routes)?;
             self.pending_routes += 1 + change.added.len() + change.removed.len();
-            // A partition that was split is joined again, so that all its routes change at the same time.
+            self.update_digest(&change);
+            // A partition that was split is joined again, so that no route is removed before all are added.
             match self.pending.partitions.last_mut() {
                 Some(before)
                     if before.partition == change.partition
@@ -143,44 +134,26 @@ impl Mirror {
         Ok(())
     }
 
-    fn apply(&mut self, delta: &Delta) {
-        for route in &delta.live.removed {
-            self.digest = self.digest.wrapping_sub(live_digest(route));
-        }
-        for route in &delta.live.added {
-            self.digest = self.digest.wrapping_add(live_digest(route));
-        }
-        delta.partitions.iter().for_each(|change| self.apply_partition(change));
+    fn digest(&self) -> u128 {
+        self.partitions.values().fold(self.live_digest, |sum, (_, digest)| sum.wrapping_add(*digest))
     }
 
-    fn apply_partition(&mut self, change: &PartitionChange) {
+    fn update_digest(&mut self, change: &PartitionChange) {
         let partition = change.partition;
-        if change.kind != PartitionChangeKind::Amends
-            && let Some((epoch, filters)) = self.partitions.remove(&partition)
-        {
-            let digest = self.digest.wrapping_sub(speaker_digest(partition, epoch));
-            self.digest = filters
-                .iter()
-                .fold(digest, |digest, filter| digest.wrapping_sub(durable_digest(partition, epoch, filter)));
-        }
-        if change.kind == PartitionChangeKind::Releases {
-            return;
-        }
-        if change.kind == PartitionChangeKind::Replaces {
-            self.digest = self.digest.wrapping_add(speaker_digest(partition, change.epoch));
-            self.partitions.insert(partition, (change.epoch, BTreeSet::new()));
+        match change.kind {
+            PartitionChangeKind::Replaces => {
+                self.partitions.insert(partition, (change.epoch, speaker_digest(partition, change.epoch)));
+            }
+            PartitionChangeKind::Releases => drop(self.partitions.remove(&partition)),
+            PartitionChangeKind::Amends => {}
         }
         // A change of a partition that the peer does not speak for shows as a wrong digest.
-        let Some((epoch, filters)) = self.partitions.get_mut(&partition) else { return };
-        for filter in &change.removed {
-            if filters.remove(filter) {
-                self.digest = self.digest.wrapping_sub(durable_digest(partition, *epoch, filter));
-            }
-        }
+        let Some((epoch, digest)) = self.partitions.get_mut(&partition) else { return };
         for filter in &change.added {
-            if filters.insert(filter.clone()) {
-                self.digest = self.digest.wrapping_add(durable_digest(partition, *epoch, filter));
-            }
+            *digest = digest.wrapping_add(durable_digest(partition, *epoch, filter));
+        }
+        for filter in &change.removed {
+            *digest = digest.wrapping_sub(durable_digest(partition, *epoch, filter));
         }
     }
 }

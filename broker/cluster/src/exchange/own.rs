@@ -1,34 +1,63 @@
-//! The routes that this broker announces, their sequence and digest, and the frames that carry them.
+//! The routes that this broker announces, with their sequence and digest.
 
+use super::frames::ROUTE_BYTES;
+use super::slices::SLICE_ROUTES;
 use crate::wire::routes::{
-    Digest, LiveRoute, PartitionChange, PartitionChangeKind, PartitionRoutes, RouteDelta, RouteSnapshot,
-    durable_digest, live_digest, speaker_digest,
+    PartitionChange, PartitionChangeKind, durable_digest, live_digest, speaker_digest,
 };
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
 use tidemill_core::routes as core;
 use tidemill_core::routes::LiveChanges;
 use tidemill_core::topic::TopicFilter;
 
-/// About the bytes of text of the routes in one frame; far below the smallest frame bound.
-const PART_BYTES: usize = 32 * 1024;
-/// The most that a route adds to a frame beyond its text.
-const ROUTE_BYTES: usize = 16;
+/// About the memory of a queued change without its routes.
+const CHANGE_BYTES: usize = 256;
+/// What the complete routes of a partition count in a queue. Their real size is limited by the sessions that they come
+/// from, and can exceed the limit of the queue.
+const REPLACEMENT_BYTES: usize = 64 * 1024;
 
 /// The durable routes of one partition that this broker speaks for.
 #[derive(Debug)]
-struct Spoken {
+pub(super) struct Spoken {
     epoch: OwnerEpoch,
-    /// Each with the sequence of its announcement.
+    /// The sequence that announced the partition.
+    since: u64,
+    /// The partition's part of the digest.
+    digest: u128,
+    /// Each with the sequence of its announcement, or 0 if it was announced with the partition.
     filters: BTreeMap<TopicFilter, u64>,
+}
+
+/// All routes of a partition. They are sorted and hashed before the lock of the exchange is taken.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    spoken: Spoken,
+    change: PartitionChange,
+}
+
+impl Replacement {
+    pub(super) fn new(partition: Partition, epoch: OwnerEpoch, filters: Vec<TopicFilter>) -> Self {
+        let filters: BTreeMap<_, _> = filters.into_iter().map(|filter| (filter, 0)).collect();
+        let added: Vec<_> = filters.keys().cloned().collect();
+        let digest = added.iter().fold(speaker_digest(partition, epoch), |digest, filter| {
+            digest.wrapping_add(durable_digest(partition, epoch, filter))
+        });
+        let kind = PartitionChangeKind::Replaces;
+        Self {
+            spoken: Spoken { epoch, since: 0, digest, filters },
+            change: PartitionChange { partition, epoch, added, removed: Vec::new(), kind },
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct OwnRoutes {
     sequence: u64,
-    digest: u128,
+    live_digest: u128,
     /// Each with the sequence of its announcement.
     live: BTreeMap<core::LiveRoute, u64>,
     partitions: BTreeMap<Partition, Spoken>,
@@ -43,7 +72,17 @@ pub(super) struct Announcement {
     pub(super) known_at: u64,
 }
 
-/// One numbered change.
+/// A change with its sequence, and the digest of all routes after it.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) sequence: u64,
+    pub(super) digest: u128,
+    pub(super) delta: Delta,
+    /// What it counts towards the limit of a queue.
+    pub(super) queued_bytes: usize,
+}
+
+/// Routes that change together.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Delta {
     pub(super) live: LiveChanges,
@@ -53,6 +92,23 @@ pub(super) struct Delta {
 impl Delta {
     pub(super) fn is_empty(&self) -> bool {
         self.live.is_empty() && self.partitions.is_empty()
+    }
+
+    pub(super) fn route_count(&self) -> usize {
+        let durable = self.partitions.iter().map(|change| change.added.len() + change.removed.len());
+        self.live.added.len() + self.live.removed.len() + durable.sum::<usize>()
+    }
+
+    fn queued_bytes(&self) -> usize {
+        let bytes = |filter: &TopicFilter| ROUTE_BYTES + filter.as_str().len();
+        let live = self.live.added.iter().chain(&self.live.removed).map(|route| bytes(&route.filter));
+        let durable = self.partitions.iter().map(|change| match change.kind {
+            PartitionChangeKind::Replaces => REPLACEMENT_BYTES,
+            PartitionChangeKind::Amends | PartitionChangeKind::Releases => {
+                change.added.iter().chain(&change.removed).map(bytes).sum()
+            }
+        });
+        CHANGE_BYTES + live.chain(durable).sum::<usize>()
     }
 
     /// Amends the routes of one partition.
@@ -73,7 +129,16 @@ impl Delta {
 
 impl OwnRoutes {
     pub(super) fn digest(&self) -> u128 {
-        self.digest
+        self.partitions.values().fold(self.live_digest, |digest, spoken| digest.wrapping_add(spoken.digest))
+    }
+
+    pub(super) fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    /// Adds sequence and digest to `delta`, which was the last change.
+    pub(super) fn stamp(&self, delta: Delta) -> Change {
+        Change { sequence: self.sequence, digest: self.digest(), queued_bytes: delta.queued_bytes(), delta }
     }
 
     /// Announces only what changes something. A route that is removed and added at once is announced as added only, so
@@ -84,7 +149,7 @@ impl OwnRoutes {
         let mut removed = Vec::new();
         for route in changes.removed {
             if !stays.contains(&route) && self.live.remove(&route).is_some() {
-                self.digest = self.digest.wrapping_sub(live_digest(&route));
+                self.live_digest = self.live_digest.wrapping_sub(live_digest(&route));
                 removed.push(route);
             }
         }
@@ -93,7 +158,7 @@ impl OwnRoutes {
             known_at = known_at.max(match self.live.entry(route.clone()) {
                 Entry::Occupied(known_at) => *known_at.get(),
                 Entry::Vacant(place) => {
-                    self.digest = self.digest.wrapping_add(live_digest(&route));
+                    self.live_digest = self.live_digest.wrapping_add(live_digest(&route));
                     added.push(route);
                     *place.insert(self.sequence + 1)
                 }
@@ -103,10 +168,19 @@ impl OwnRoutes {
         Announcement { delta: self.number(Delta { live, ..Delta::default() }), known_at }
     }
 
-    /// Live routes that a peer does not know which has acknowledged `sequence`.
-    pub(super) fn live_since(&self, sequence: u64) -> Vec<core::LiveRoute> {
-        let unknown = self.live.iter().filter(|(_, known_at)| **known_at > sequence);
-        unknown.map(|(route, _)| route.clone()).collect()
+    /// The next slice of live routes, each with the sequence of its announcement.
+    pub(super) fn live_after(&self, last: Option<&core::LiveRoute>) -> Vec<(core::LiveRoute, u64)> {
+        slice_after(&self.live, last).map(|(route, known_at)| (route.clone(), *known_at)).collect()
+    }
+
+    /// The next slice of the routes of a partition.
+    pub(super) fn durable_after(&self, partition: Partition, last: Option<&TopicFilter>) -> Vec<TopicFilter> {
+        let Some(spoken) = self.partitions.get(&partition) else { return Vec::new() };
+        slice_after(&spoken.filters, last).map(|(filter, _)| filter.clone()).collect()
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (Partition, OwnerEpoch)> {
+        self.partitions.iter().map(|(partition, spoken)| (*partition, spoken.epoch))
     }
 
     /// `None` for a partition that this broker does not speak for.
@@ -119,9 +193,10 @@ impl OwnRoutes {
         let (mut known_at, mut added) = (0, Vec::new());
         for filter in filters {
             known_at = known_at.max(match spoken.filters.entry(filter.clone()) {
-                Entry::Occupied(known_at) => *known_at.get(),
+                Entry::Occupied(known_at) => spoken.since.max(*known_at.get()),
                 Entry::Vacant(place) => {
-                    self.digest = self.digest.wrapping_add(durable_digest(partition, spoken.epoch, &filter));
+                    spoken.digest =
+                        spoken.digest.wrapping_add(durable_digest(partition, spoken.epoch, &filter));
                     added.push(filter);
                     *place.insert(self.sequence + 1)
                 }
@@ -136,7 +211,7 @@ impl OwnRoutes {
         let mut removed = Vec::new();
         for filter in filters {
             if spoken.filters.remove(&filter).is_some() {
-                self.digest = self.digest.wrapping_sub(durable_digest(partition, spoken.epoch, &filter));
+                spoken.digest = spoken.digest.wrapping_sub(durable_digest(partition, spoken.epoch, &filter));
                 removed.push(filter);
             }
         }
@@ -150,141 +225,30 @@ impl OwnRoutes {
         delta
     }
 
-    /// This broker speaks for `partition` from now on, with exactly these routes.
-    pub(super) fn set_partition(
-        &mut self,
-        partition: Partition,
-        epoch: OwnerEpoch,
-        filters: Vec<TopicFilter>,
-    ) -> Delta {
-        self.forget(partition);
+    /// This broker speaks for the partition from now on, with exactly these routes. Also returns the previous routes,
+    /// which the caller frees after it has released the lock.
+    pub(super) fn set_partition(&mut self, routes: Replacement) -> (Delta, Option<Spoken>) {
+        let Replacement { spoken, change } = routes;
         self.sequence += 1;
-        let filters: BTreeMap<_, _> = filters.into_iter().map(|filter| (filter, self.sequence)).collect();
-        let added: Vec<_> = filters.keys().cloned().collect();
-        self.digest = added
-            .iter()
-            .fold(self.digest.wrapping_add(speaker_digest(partition, epoch)), |digest, filter| {
-                digest.wrapping_add(durable_digest(partition, epoch, filter))
-            });
-        self.partitions.insert(partition, Spoken { epoch, filters });
-        let kind = PartitionChangeKind::Replaces;
-        Delta {
-            partitions: vec![PartitionChange { partition, epoch, added, removed: Vec::new(), kind }],
-            ..Delta::default()
-        }
+        let former = self.partitions.insert(change.partition, Spoken { since: self.sequence, ..spoken });
+        (Delta { partitions: vec![change], ..Delta::default() }, former)
     }
 
-    /// This broker no longer speaks for `partition`. `None` if it did not before.
-    pub(super) fn release_partition(&mut self, partition: Partition) -> Option<Delta> {
-        let epoch = self.forget(partition)?;
+    /// This broker no longer speaks for `partition`. Returns the same as [`Self::set_partition`].
+    pub(super) fn release_partition(&mut self, partition: Partition) -> (Delta, Option<Spoken>) {
+        let Some(former) = self.partitions.remove(&partition) else { return (Delta::default(), None) };
         self.sequence += 1;
-        let kind = PartitionChangeKind::Releases;
+        let (epoch, kind) = (former.epoch, PartitionChangeKind::Releases);
         let change = PartitionChange { partition, epoch, added: Vec::new(), removed: Vec::new(), kind };
-        Some(Delta { partitions: vec![change], ..Delta::default() })
-    }
-
-    fn forget(&mut self, partition: Partition) -> Option<OwnerEpoch> {
-        let spoken = self.partitions.remove(&partition)?;
-        let digest = self.digest.wrapping_sub(speaker_digest(partition, spoken.epoch));
-        self.digest = spoken.filters.keys().fold(digest, |digest, filter| {
-            digest.wrapping_sub(durable_digest(partition, spoken.epoch, filter))
-        });
-        Some(spoken.epoch)
-    }
-
-    /// The frames that carry all routes; the last one is marked.
-    pub(super) fn snapshot(&self, data_sequence: u64) -> Vec<RouteSnapshot> {
-        let all = Delta {
-            live: LiveChanges { added: self.live.keys().cloned().collect(), removed: Vec::new() },
-            partitions: self
-                .partitions
-                .iter()
-                .map(|(partition, spoken)| PartitionChange {
-                    partition: *partition,
-                    epoch: spoken.epoch,
-                    added: spoken.filters.keys().cloned().collect(),
-                    removed: Vec::new(),
-                    kind: PartitionChangeKind::Replaces,
-                })
-                .collect(),
-        };
-        let parts = split(&all);
-        let count = parts.len();
-        let into_frame = |(index, part): (usize, Part)| RouteSnapshot {
-            sequence: self.sequence,
-            live: part.live_added,
-            partitions: part.partitions,
-            digest: (index + 1 == count).then(|| Digest::from(self.digest)),
-            last: index + 1 == count,
-            data_sequence,
-        };
-        parts.into_iter().enumerate().map(into_frame).collect()
-    }
-
-    /// The frames that carry `delta`, which was the last change; the last one is marked.
-    pub(super) fn delta_frames(&self, delta: &Delta, data_sequence: u64) -> Vec<RouteDelta> {
-        let parts = split(delta);
-        let count = parts.len();
-        let into_frame = |(index, part): (usize, Part)| RouteDelta {
-            sequence: self.sequence,
-            live_added: part.live_added,
-            live_removed: part.live_removed,
-            partitions: part.partitions,
-            digest: (index + 1 == count).then(|| Digest::from(self.digest)),
-            last: index + 1 == count,
-            data_sequence,
-        };
-        parts.into_iter().enumerate().map(into_frame).collect()
+        (Delta { partitions: vec![change], ..Delta::default() }, Some(former))
     }
 }
 
-#[derive(Debug, Default)]
-struct Part {
-    live_added: Vec<LiveRoute>,
-    live_removed: Vec<LiveRoute>,
-    partitions: Vec<PartitionRoutes>,
-    bytes: usize,
-}
-
-/// Splits a change into parts that fit a frame; at least one. A partition that is split continues as an amendment,
-/// which the receiver joins again.
-fn split(delta: &Delta) -> Vec<Part> {
-    let mut parts = vec![Part::default()];
-    for route in &delta.live.added {
-        part_for(&mut parts, route.filter.as_str().len()).live_added.push(route.into());
-    }
-    for route in &delta.live.removed {
-        part_for(&mut parts, route.filter.as_str().len()).live_removed.push(route.into());
-    }
-    for change in &delta.partitions {
-        let head = PartitionChange { added: Vec::new(), removed: Vec::new(), ..change.clone() };
-        part_for(&mut parts, 0).partitions.push((&head).into());
-        let more = PartitionChange { kind: PartitionChangeKind::Amends, ..head };
-        for filter in &change.added {
-            let text = filter.as_str().to_owned();
-            routes_of(part_for(&mut parts, text.len()), &more).added.push(text);
-        }
-        for filter in &change.removed {
-            let text = filter.as_str().to_owned();
-            routes_of(part_for(&mut parts, text.len()), &more).removed.push(text);
-        }
-    }
-    parts
-}
-
-fn part_for(parts: &mut Vec<Part>, bytes: usize) -> &mut Part {
-    if parts.last().is_none_or(|part| part.bytes > PART_BYTES) {
-        parts.push(Part::default());
-    }
-    let part = parts.last_mut().expect("a part was pushed when there was none");
-    part.bytes += bytes + ROUTE_BYTES;
-    part
-}
-
-fn routes_of<'a>(part: &'a mut Part, more: &PartitionChange) -> &'a mut PartitionRoutes {
-    let number = u32::from(more.partition.0);
-    if part.partitions.last().is_none_or(|routes| routes.partition != number) {
-        part.partitions.push(more.into());
-    }
-    part.partitions.last_mut().expect("one was pushed when there was none")
+fn slice_after<'a, K: Ord>(
+    routes: &'a BTreeMap<K, u64>,
+    last: Option<&K>,
+) -> impl Iterator<Item = (&'a K, &'a u64)> + use<'a, K> {
+    routes
+        .range::<K, _>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+        .take(SLICE_ROUTES)
 }

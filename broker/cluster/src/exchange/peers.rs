@@ -1,24 +1,28 @@
-//! What each peer has acknowledged, and whose routes count for each partition.
+//! The link of each peer, what the peer has acknowledged, and whether its routes have arrived.
 
-use super::mirror::Mirror;
-use super::own::{Delta, OwnRoutes};
-use crate::peer::lane::Crowding;
+use super::own::Change;
+use super::sender::{Outbox, Sender};
 use crate::peer::link::Link;
-use crate::wire::Body;
-use crate::wire::routes::{PartitionChange, PartitionChangeKind, RouteAck};
+use crate::wire::routes::RouteAck;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tidemill_cluster_api::{ClusterView, LocalBroker};
-use tidemill_core::member::{Member, MemberId, OwnerEpoch};
-use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
+use tidemill_cluster_api::ClusterView;
+use tidemill_core::member::{Member, MemberId};
+
+/// The current link of a peer.
+struct Linked {
+    link: Arc<Link>,
+    outbox: Arc<Outbox>,
+    /// A snapshot from this link has been applied.
+    has_routes: bool,
+}
 
 /// One incarnation of a peer.
 pub(super) struct Peer {
     member: Member,
-    link: Option<Arc<Link>>,
-    pub(super) mirror: Mirror,
-    /// An earlier link has brought all its routes.
-    was_complete: bool,
+    linked: Option<Linked>,
+    /// A snapshot from this link or an earlier one has been applied.
+    is_complete: bool,
     /// It has this broker's routes up to this sequence.
     acknowledged: u64,
     /// Acknowledgements that name a data frame which has not been handled yet, in order.
@@ -26,12 +30,21 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    fn is_complete(&self) -> bool {
-        self.was_complete || self.mirror.sequence().is_some()
+    pub(super) fn request_snapshot(&self) {
+        if let Some(linked) = &self.linked {
+            linked.outbox.request_snapshot();
+        }
+    }
+
+    pub(super) fn has_routes_on_link(&self) -> bool {
+        self.linked.as_ref().is_some_and(|linked| linked.has_routes)
     }
 
     /// Handles an acknowledgement; returns whether it counts already.
     pub(super) fn acknowledge(&mut self, ack: RouteAck, data_received: u64) -> bool {
+        if let Some(linked) = &self.linked {
+            linked.outbox.acknowledge(ack.sequence);
+        }
         self.waiting.push_back(ack);
         self.count_acks(data_received)
     }
@@ -58,23 +71,36 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn start(&mut self, link: &Arc<Link>) {
+    /// Returns the sender of the new link, which the caller runs.
+    pub(super) fn start(&mut self, link: &Arc<Link>) -> Sender {
         let member = link.peer().clone();
         let former = self.get(&member);
+        let acknowledged_before = former.map(|peer| peer.acknowledged);
+        let outbox = Arc::<Outbox>::default();
         let peer = Peer {
             member: member.clone(),
-            link: Some(Arc::clone(link)),
-            mirror: Mirror::default(),
-            was_complete: former.is_some_and(Peer::is_complete),
-            acknowledged: former.map_or(0, |peer| peer.acknowledged),
+            linked: Some(Linked { link: Arc::clone(link), outbox: Arc::clone(&outbox), has_routes: false }),
+            is_complete: former.is_some_and(|peer| peer.is_complete),
+            acknowledged: acknowledged_before.unwrap_or(0),
             waiting: VecDeque::new(),
         };
         self.peers.insert(member.id, peer);
+        Sender { link: Arc::clone(link), outbox, acknowledged_before }
+    }
+
+    /// A snapshot from `link` has been applied. The link may have closed in the meantime.
+    pub(super) fn complete(&mut self, link: &Arc<Link>) {
+        if let Some(peer) = self.peers.get_mut(&link.peer().id).filter(|peer| peer.member == *link.peer()) {
+            peer.is_complete = true;
+        }
+        if let Some(linked) = self.over(link).and_then(|peer| peer.linked.as_mut()) {
+            linked.has_routes = true;
+        }
     }
 
     pub(super) fn stop(&mut self, link: &Arc<Link>) {
         if let Some(peer) = self.over(link) {
-            peer.link = None;
+            peer.linked = None;
             peer.waiting.clear();
         }
     }
@@ -87,19 +113,24 @@ impl Peers {
     /// The peer whose current link this is.
     pub(super) fn over(&mut self, link: &Arc<Link>) -> Option<&mut Peer> {
         let peer = self.peers.get_mut(&link.peer().id)?;
-        peer.link.as_ref().is_some_and(|current| Arc::ptr_eq(current, link)).then_some(peer)
+        peer.linked.as_ref().is_some_and(|current| Arc::ptr_eq(&current.link, link)).then_some(peer)
     }
 
-    pub(super) fn links(&self) -> Vec<Arc<Link>> {
-        self.peers.values().filter_map(|peer| peer.link.clone()).collect()
+    /// Queues a change for all linked peers.
+    pub(super) fn send(&self, change: &Arc<Change>) {
+        for linked in self.peers.values().filter_map(|peer| peer.linked.as_ref()) {
+            linked.outbox.push(change, &linked.link);
+        }
+    }
+
+    /// The highest sequence that all linked peers have acknowledged.
+    pub(super) fn acknowledged_by_linked(&self) -> u64 {
+        let linked = self.peers.values().filter(|peer| peer.linked.is_some());
+        linked.map(|peer| peer.acknowledged).min().unwrap_or(u64::MAX)
     }
 
     fn get(&self, member: &Member) -> Option<&Peer> {
         self.peers.get(&member.id).filter(|peer| peer.member == *member)
-    }
-
-    pub(super) fn is_linked(&self, member: &Member) -> bool {
-        self.get(member).is_some_and(|peer| peer.link.is_some())
     }
 
     pub(super) fn acknowledged(&self, member: &Member) -> u64 {
@@ -113,7 +144,7 @@ impl Peers {
 
     /// Whether all routes of this incarnation have arrived once.
     pub(super) fn is_complete(&self, member: &Member) -> bool {
-        self.get(member).is_some_and(Peer::is_complete)
+        self.get(member).is_some_and(|peer| peer.is_complete)
     }
 
     /// The peers that are no longer members.
@@ -129,97 +160,4 @@ impl Peers {
         self.peers.retain(|_, peer| !gone.contains(&peer.member));
         gone
     }
-}
-
-/// The owner epoch that was heard last for each partition. Announcements with a lower one are ignored.
-pub(super) struct Heard {
-    epochs: BTreeMap<Partition, OwnerEpoch>,
-    partitioning: Partitioning,
-}
-
-impl Heard {
-    pub(super) fn new(partitioning: Partitioning) -> Self {
-        Self { epochs: BTreeMap::new(), partitioning }
-    }
-
-    pub(super) fn partitions_of(&self, group: PartitionGroup) -> impl Iterator<Item = Partition> + '_ {
-        self.partitioning.partitions_of(group)
-    }
-
-    /// Replaces all routes of a peer.
-    pub(super) fn replace(&mut self, member: &MemberId, all: &Delta, broker: Option<&dyn LocalBroker>) {
-        if let Some(broker) = broker {
-            broker.set_live_routes(member, &all.live.added);
-        }
-        self.apply_partitions(&all.partitions, broker);
-    }
-
-    /// Applies changes of a peer's routes.
-    pub(super) fn change(&mut self, member: &MemberId, delta: &Delta, broker: Option<&dyn LocalBroker>) {
-        if let Some(broker) = broker.filter(|_| !delta.live.is_empty()) {
-            broker.change_live_routes(member, &delta.live);
-        }
-        self.apply_partitions(&delta.partitions, broker);
-    }
-
-    /// Applies changes of this broker's own durable routes. The router itself takes care of its live ones.
-    pub(super) fn change_own(&mut self, delta: &Delta, broker: Option<&dyn LocalBroker>) {
-        self.apply_partitions(&delta.partitions, broker);
-    }
-
-    fn apply_partitions(&mut self, changes: &[PartitionChange], broker: Option<&dyn LocalBroker>) {
-        for change in changes {
-            self.apply_partition(change, broker);
-        }
-    }
-
-    fn apply_partition(&mut self, change: &PartitionChange, broker: Option<&dyn LocalBroker>) {
-        let heard = self.epochs.get(&change.partition).copied();
-        if change.partition.0 >= self.partitioning.partition_count()
-            || heard.is_some_and(|heard| change.epoch < heard)
-        {
-            return;
-        }
-        match change.kind {
-            // The routes stay valid until the next owner announces its own.
-            PartitionChangeKind::Releases => {}
-            PartitionChangeKind::Replaces => {
-                self.epochs.insert(change.partition, change.epoch);
-                if let Some(broker) = broker {
-                    broker.set_partition_routes(change.partition, &change.added);
-                }
-            }
-            PartitionChangeKind::Amends => {
-                if let Some(broker) = broker.filter(|_| heard == Some(change.epoch)) {
-                    broker.change_partition_routes(change.partition, &change.added, &change.removed);
-                }
-            }
-        }
-    }
-}
-
-/// Sends all routes. They may exceed the bound of the queue, because the table that they come from bounds them.
-pub(super) fn send_snapshot(own: &OwnRoutes, link: &Link) {
-    for part in own.snapshot(link.data_sent()) {
-        let _ = link.send(Body::RouteSnapshot(part), Crowding::Unbounded);
-    }
-}
-
-/// Sends a change. If the lane is full, the link is broken; the next one begins with a snapshot.
-pub(super) fn send_delta(own: &OwnRoutes, delta: &Delta, link: &Link) {
-    for part in own.delta_frames(delta, link.data_sent()) {
-        if link.send(Body::RouteDelta(part), Crowding::Waits).is_err() {
-            return;
-        }
-    }
-}
-
-/// Acknowledges the peer's routes up to `sequence`; `None` requests all of them.
-pub(super) fn send_ack(link: &Link, sequence: Option<u64>) {
-    let ack = RouteAck {
-        sequence: sequence.unwrap_or(0),
-        data_sequence: link.data_sent(),
-        wants_snapshot: sequence.is_none(),
-    };
-    let _ = link.send(Body::RouteAck(ack), Crowding::Waits);
 }

@@ -175,6 +175,12 @@ impl Link {
         self.data.waiting_bytes()
     }
 
+    /// What is queued on the control lane.
+    #[must_use]
+    pub fn control_waiting_bytes(&self) -> usize {
+        self.control.waiting_bytes()
+    }
+
     /// Writes the data lane, on this thread if it can.
     pub fn flush(&self) {
         if let Some(writer) = self.data_writer.get().and_then(Weak::upgrade) {
@@ -243,6 +249,12 @@ impl Link {
     pub fn break_off(&self, end: LinkEnd) {
         self.end.lock().get_or_insert(end);
         self.ending.cancel();
+    }
+
+    /// Whether the link is closing or closed.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.ending.is_cancelled()
     }
 
     /// Completes when the link has ended and its handler was told.

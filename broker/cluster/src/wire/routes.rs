@@ -1,8 +1,8 @@
 //! Routes on the wire, and their digest.
 //!
 //! A member's routes are its live routes and the durable routes of the partitions it speaks for. Every change of them
-//! has the next sequence; a snapshot has the sequence of the last change in it. Parts of one snapshot or delta follow
-//! each other and take effect together, with the last one.
+//! has the next sequence; a snapshot has the sequence of the last change in it. Parts of one snapshot or delta are not
+//! mixed with other route frames. The receiver starts to apply them when the last one has arrived.
 
 use super::{WireError, narrow, required};
 use bytestring::ByteString;

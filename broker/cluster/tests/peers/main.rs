@@ -3,6 +3,7 @@
 
 mod directory;
 mod forwards;
+mod many_routes;
 mod network;
 mod node;
 mod requests;

@@ -132,7 +132,9 @@ async fn an_owner_with_an_older_epoch_is_not_listened_to() {
     nodes[0].node.exchange().set_partition_routes(Partition(1), OwnerEpoch(3), vec![filter("stale")]);
     nodes[0].node.exchange().announce_live(added("after")).await;
 
-    let seen = nodes[2].until("what came after", |seen| !seen.live[&MemberId::new("a")].is_empty()).await;
+    let after = BTreeSet::from([live("after")]);
+    let seen =
+        nodes[2].until("what came after", |seen| seen.live.get(&MemberId::new("a")) == Some(&after)).await;
     assert_eq!(seen.durable[&Partition(1)], BTreeSet::from([filter("new")]));
 }
 

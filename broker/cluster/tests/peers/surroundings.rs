@@ -21,7 +21,7 @@ use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_core::routes::{LiveChanges, LiveRoute};
+use tidemill_core::routes::LiveRoute;
 use tidemill_core::topic::TopicFilter;
 use tokio::sync::{mpsc, watch};
 
@@ -90,7 +90,10 @@ impl Coordination for FakeCoordination {
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Seen {
     pub(crate) live: BTreeMap<MemberId, BTreeSet<LiveRoute>>,
+    /// The routes of the partitions that are marked as known.
     pub(crate) durable: BTreeMap<Partition, BTreeSet<TopicFilter>>,
+    /// The routes of the other partitions.
+    pub(crate) unknown: BTreeMap<Partition, BTreeSet<TopicFilter>>,
     pub(crate) forwarded: Vec<String>,
     pub(crate) gaps: Vec<MemberId>,
     pub(crate) late: Vec<(MemberId, Vec<LiveRoute>)>,
@@ -123,6 +126,8 @@ pub(crate) struct Surroundings {
     pub(crate) stored: Mutex<Vec<StoredSubscription>>,
     /// While it is true, connections that are taken over stay open.
     pub(crate) closes_slowly: watch::Sender<bool>,
+    /// The time that the routing table takes for each route.
+    pub(crate) route_cost: Mutex<Duration>,
     counter: Mutex<u32>,
 }
 
@@ -138,12 +143,26 @@ impl Default for Surroundings {
             answers_attaches: watch::Sender::new(true),
             stored: Mutex::default(),
             closes_slowly: watch::Sender::new(false),
+            route_cost: Mutex::default(),
             counter: Mutex::default(),
         }
     }
 }
 
+fn change<T: Ord + Clone>(routes: &mut BTreeSet<T>, added: &[T], removed: &[T]) {
+    routes.extend(added.iter().cloned());
+    for route in removed {
+        routes.remove(route);
+    }
+}
+
 impl Surroundings {
+    /// Blocks the thread, as the work on a real routing table does.
+    fn spend(&self, routes: usize) {
+        let cost = *self.route_cost.lock();
+        std::thread::sleep(cost * u32::try_from(routes).unwrap());
+    }
+
     fn note(&self, change: impl FnOnce(&mut Seen)) {
         self.seen.send_modify(change);
     }
@@ -175,28 +194,28 @@ impl Surroundings {
 }
 
 impl LocalBroker for Surroundings {
-    fn change_live_routes(&self, peer: &MemberId, changes: &LiveChanges) {
-        self.note(|seen| {
-            let live = seen.live.entry(peer.clone()).or_default();
-            live.retain(|route| !changes.removed.contains(route));
-            live.extend(changes.added.iter().cloned());
-        });
-    }
-    fn set_live_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {
-        self.note(|seen| drop(seen.live.insert(peer.clone(), routes.iter().cloned().collect())));
+    fn change_live_routes(&self, peer: &MemberId, added: &[LiveRoute], removed: &[LiveRoute]) {
+        self.spend(added.len() + removed.len());
+        self.note(|seen| change(seen.live.entry(peer.clone()).or_default(), added, removed));
     }
     fn change_partition_routes(&self, partition: Partition, added: &[TopicFilter], removed: &[TopicFilter]) {
+        self.spend(added.len() + removed.len());
         self.note(|seen| {
-            let durable = seen.durable.entry(partition).or_default();
-            durable.retain(|filter| !removed.contains(filter));
-            durable.extend(added.iter().cloned());
+            let routes = match seen.durable.get_mut(&partition) {
+                Some(known) => known,
+                None => seen.unknown.entry(partition).or_default(),
+            };
+            change(routes, added, removed);
         });
     }
-    fn set_partition_routes(&self, partition: Partition, filters: &[TopicFilter]) {
-        self.note(|seen| drop(seen.durable.insert(partition, filters.iter().cloned().collect())));
+    fn mark_partition_known(&self, partition: Partition) {
+        self.note(|seen| {
+            let routes = seen.unknown.remove(&partition).unwrap_or_default();
+            seen.durable.entry(partition).or_insert(routes);
+        });
     }
     fn forget_partition_routes(&self, partition: Partition) {
-        self.note(|seen| drop(seen.durable.remove(&partition)));
+        self.note(|seen| seen.unknown.extend(seen.durable.remove_entry(&partition)));
     }
     fn deliver_forwarded(&self, _: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>) {
         let text =

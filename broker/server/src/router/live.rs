@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
@@ -28,8 +29,8 @@ pub struct LiveSubscription {
 /// What the peers were told.
 #[derive(Debug, Default)]
 pub(super) struct Announced {
-    /// Number of local receivers of each route.
-    receivers: HashMap<LiveRoute, usize>,
+    /// Number of local receivers of each route. A hash map would hold the lock while it resizes millions of entries.
+    receivers: BTreeMap<LiveRoute, usize>,
     groups: HashMap<SharedFilter, LiveRoute>,
 }
 
@@ -160,11 +161,24 @@ impl Router {
         self.tables.insert(filter, Entry::Local(receiver));
     }
 
-    /// All live routes that this broker has announced, in no particular order.
+    /// All live routes that this broker has announced, in order. They are read in slices, so subscriptions can
+    /// change in the meantime.
     #[must_use]
     pub fn announced_live(&self) -> Vec<LiveRoute> {
         let Some(links) = self.links.get() else { return Vec::new() };
-        links.announced.lock().receivers.keys().cloned().collect()
+        const SLICE: usize = 1_024;
+        let mut routes: Vec<LiveRoute> = Vec::new();
+        loop {
+            let after = routes.last().cloned().map_or(Bound::Unbounded, Bound::Excluded);
+            routes.reserve(SLICE);
+            let (announced, before) = (links.announced.lock(), routes.len());
+            let slice = announced.receivers.range((after, Bound::Unbounded)).take(SLICE);
+            routes.extend(slice.map(|(route, _)| route.clone()));
+            if routes.len() < before + SLICE {
+                return routes;
+            }
+            MutexGuard::unlock_fair(announced);
+        }
     }
 
     /// Starts an announcement; `None` without peers.
