@@ -1,6 +1,7 @@
 //! Which filters match a topic, for up to a million filters.
 
 mod keys;
+mod names;
 mod node;
 
 use crate::topic::{TopicFilter, TopicName};

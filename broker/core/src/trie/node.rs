@@ -1,9 +1,8 @@
 //! The trie of filters with wildcards: one node for each prefix of levels.
 
 use super::keys::{Insertion, Keys, Removal};
-use super::shrink;
+use super::names::Names;
 use crate::topic::{TopicFilter, TopicName};
-use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::mem;
 
@@ -29,12 +28,11 @@ pub(super) struct Node<K, S> {
 }
 
 #[derive(Debug)]
-#[allow(clippy::box_collection, reason = "an unboxed map would double the size of every node")]
 enum Children<K, S> {
     /// Up to [`FEW_MAX`], sorted by name.
     Few(Vec<(Box<str>, Node<K, S>)>),
     /// Iterated only to become a list again, which is sorted then.
-    Many(Box<HashMap<Box<str>, Node<K, S>, S>>),
+    Many(Box<Names<Node<K, S>, S>>),
 }
 
 impl<K, S> Default for Node<K, S> {
@@ -166,7 +164,7 @@ impl<K: Ord, S: BuildHasher + Clone> Children<K, S> {
     fn is_empty(&self) -> bool {
         match self {
             Self::Few(few) => few.is_empty(),
-            Self::Many(many) => many.is_empty(),
+            Self::Many(many) => many.len() == 0,
         }
     }
 
@@ -189,9 +187,7 @@ impl<K: Ord, S: BuildHasher + Clone> Children<K, S> {
             && few.len() == FEW_MAX
             && search(few, name).is_err()
         {
-            let mut many = HashMap::with_capacity_and_hasher(FEW_MAX + 1, hasher.clone());
-            many.extend(mem::take(few));
-            *self = Self::Many(Box::new(many));
+            *self = Self::Many(Box::new(Names::new(mem::take(few), hasher)));
         }
         match self {
             Self::Few(few) => {
@@ -203,7 +199,7 @@ impl<K: Ord, S: BuildHasher + Clone> Children<K, S> {
                 });
                 &mut few[place].1
             }
-            Self::Many(many) => many.entry(name.into()).or_default(),
+            Self::Many(many) => many.get_or_insert(name, hasher),
         }
     }
 
@@ -218,9 +214,9 @@ impl<K: Ord, S: BuildHasher + Clone> Children<K, S> {
             Self::Many(many) => {
                 many.remove(name);
                 if many.len() > FEW_AGAIN {
-                    return shrink(many);
+                    return;
                 }
-                let mut few: Vec<_> = many.drain().collect();
+                let mut few = many.take_all();
                 few.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
                 *self = Self::Few(few);
             }
