@@ -26,6 +26,7 @@ mod clients;
 mod discards;
 mod exchanges;
 mod groups;
+mod host_counts;
 mod host_links;
 mod join;
 #[cfg(test)]
@@ -336,7 +337,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// The hosts of attached clients, and of members of groups.
     #[must_use]
     pub fn hosts(&self) -> BTreeSet<&Member> {
-        self.clients.hosts().into_iter().chain(self.groups.hosts()).collect()
+        self.clients.hosts().chain(self.groups.hosts()).collect()
     }
 
     /// All partitions in order, also refused ones; none while the state is not there.

@@ -2,10 +2,11 @@
 
 use super::attach::{PendingAttach, WaitingAttach};
 use super::effect::Ticket;
+use super::host_counts::HostCounts;
 use crate::attach::{ConnectionEpoch, ReceiverId, SessionNumber};
 use crate::member::Member;
 use bytestring::ByteString;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 
 /// Attaches of one client id that wait for the one under way. Beyond that the oldest is refused: the newer ones would
@@ -59,11 +60,17 @@ pub(super) struct Clients<S> {
     by_id: HashMap<ByteString, Box<Client>, S>,
     attached_count: usize,
     attached_session_count: usize,
+    attached_by_host: HostCounts,
 }
 
 impl<S: BuildHasher> Clients<S> {
     pub(super) fn new(hasher: S) -> Self {
-        Self { by_id: HashMap::with_hasher(hasher), attached_count: 0, attached_session_count: 0 }
+        Self {
+            by_id: HashMap::with_hasher(hasher),
+            attached_count: 0,
+            attached_session_count: 0,
+            attached_by_host: HostCounts::default(),
+        }
     }
 
     pub(super) fn attached_count(&self) -> usize {
@@ -88,6 +95,7 @@ impl<S: BuildHasher> Clients<S> {
     pub(super) fn attach(&mut self, client_id: &ByteString, attached: Attached) -> Option<Attached> {
         self.attached_count += 1;
         self.attached_session_count += usize::from(attached.is_persistent);
+        self.attached_by_host.add(&attached.host);
         let client = self.by_id.entry(client_id.clone()).or_default();
         let before = client.attached.replace(attached);
         self.uncount(before.as_ref());
@@ -105,6 +113,9 @@ impl<S: BuildHasher> Clients<S> {
     fn uncount(&mut self, before: Option<&Attached>) {
         self.attached_count -= usize::from(before.is_some());
         self.attached_session_count -= usize::from(before.is_some_and(|before| before.is_persistent));
+        if let Some(before) = before {
+            self.attached_by_host.remove(&before.host);
+        }
     }
 
     pub(super) fn pending(&mut self, client_id: &str) -> Option<&mut PendingAttach> {
@@ -120,14 +131,12 @@ impl<S: BuildHasher> Clients<S> {
     /// host has reported its end.
     pub(super) fn begin(&mut self, attach: WaitingAttach) -> Option<&Attached> {
         let WaitingAttach { ticket, request, .. } = attach;
+        let replaced = self.by_id.get_mut(&request.client_id).and_then(|client| client.attached.take());
+        self.uncount(replaced.as_ref());
         let client = self.by_id.entry(request.client_id.clone()).or_default();
-        let replaced = client.attached.take();
         let pending =
             client.pending.insert(Box::new(PendingAttach { ticket, request, replaced, granted: None }));
-        let replaced = pending.replaced.as_ref();
-        self.attached_count -= usize::from(replaced.is_some());
-        self.attached_session_count -= usize::from(replaced.is_some_and(|before| before.is_persistent));
-        replaced
+        pending.replaced.as_ref()
     }
 
     /// Queues an attach behind the one that is under way. Returns the one to refuse, if too many wait.
@@ -172,11 +181,12 @@ impl<S: BuildHasher> Clients<S> {
         picked
     }
 
-    pub(super) fn hosts(&self) -> BTreeSet<&Member> {
-        self.iter_attached().map(|(_, attached)| &attached.host).collect()
+    /// The hosts of the attached clients.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &Member> {
+        self.attached_by_host.hosts()
     }
 
-    #[allow(clippy::disallowed_methods, reason = "both callers sort what they pick")]
+    #[allow(clippy::disallowed_methods, reason = "the caller sorts what it picks")]
     fn iter_attached(&self) -> impl Iterator<Item = (&ByteString, &Attached)> {
         self.by_id.iter().filter_map(|(client_id, client)| Some((client_id, client.attached.as_ref()?)))
     }

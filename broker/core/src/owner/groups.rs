@@ -2,6 +2,7 @@
 //! without log and state, and also of groups that have no queue, so that all of them receive once it has one.
 
 use super::effect::{Outbox, Ticket};
+use super::host_counts::HostCounts;
 use crate::attach::group::{GroupMember, KEEPS_SECS_MIN, queue_of};
 use crate::attach::{QueueId, ReceiverId};
 use crate::member::Member;
@@ -41,6 +42,8 @@ pub(super) struct Groups {
     /// By the name of the queue.
     pub(super) by_name: BTreeMap<ByteString, Group>,
     pub(super) joins: BTreeMap<Ticket, Join>,
+    /// Counts the members of all groups.
+    pub(super) members_by_host: HostCounts,
     /// The queues without members, by the time of their end.
     ending: BTreeSet<(u64, ByteString)>,
 }
@@ -64,7 +67,7 @@ impl Groups {
     }
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = &Member> {
-        self.members().map(|(_, member)| &member.host)
+        self.members_by_host.hosts()
     }
 
     pub(super) fn host_of(&self, name: &str, receiver: &ReceiverId) -> Option<&Member> {

@@ -135,13 +135,19 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// counts again.
     fn note_member(&mut self, member: GroupMember, is_after_gap: bool) -> ByteString {
         let group = self.groups.get_or_add(&member.target, partition_of(&member.target, self.partitioning));
+        let name = group.queue.name.clone();
         let age = |member: &GroupMember| (member.receiver.connection, member.version);
         let known = group.members.get(&member.receiver.client_id).map(age);
         if known < Some(age(&member)) || is_after_gap && known == Some(age(&member)) {
             group.unstarted.insert(member.receiver.client_id.clone());
-            group.members.insert(member.receiver.client_id.clone(), member);
+            let host = member.host.clone();
+            let former = group.members.insert(member.receiver.client_id.clone(), member);
+            self.groups.members_by_host.add(&host);
+            if let Some(former) = former {
+                self.groups.members_by_host.remove(&former.host);
+            }
         }
-        group.queue.name.clone()
+        name
     }
 
     /// Gives a group the queue that a member needs, and the queue its receivers.
@@ -207,7 +213,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if !group.members.get(client_id).is_some_and(is_meant) {
             return;
         }
-        group.members.remove(client_id);
+        if let Some(member) = group.members.remove(client_id) {
+            self.groups.members_by_host.remove(&member.host);
+        }
         group.unstarted.remove(client_id);
         if let Some(lifetime) = &mut group.lifetime {
             lifetime.extend(leave.keeps_secs.max(KEEPS_SECS_MIN), now.unix_ms);
@@ -231,7 +239,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Gives what the members at these hosts have to others. They join again with the next re-attach.
     pub fn handle_unreachable_hosts(&mut self, hosts: &BTreeSet<Member>, now: Now) {
-        self.remove_members(|member| hosts.contains(&member.host), now);
+        if self.groups.hosts().any(|host| hosts.contains(host)) {
+            self.remove_members(|member| hosts.contains(&member.host), now);
+        }
     }
 
     fn remove_members(&mut self, is_gone: impl Fn(&GroupMember) -> bool, now: Now) {
