@@ -210,7 +210,10 @@ pub async fn start_with(
     }
     let connections = ConnectionLimiter::new(
         Arc::clone(&services),
-        descriptors::make_room_for_clients(config.limits.connections),
+        descriptors::make_room_for_clients(
+            config.limits.connections,
+            descriptors::reserved(config, data_path.partitioning.group_count()),
+        ),
     );
     let dispatcher =
         Dispatcher::new(&listeners, services, api, Arc::clone(&threads), Arc::clone(&connections));

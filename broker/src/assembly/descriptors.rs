@@ -1,14 +1,25 @@
 //! File descriptors: every connection takes one, and so do the log, the links and the admin port.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tidemill_contract::config::Limits;
+use tidemill_contract::config::{Config, Limits};
 
-/// Descriptors kept for everything that is not a client.
+/// Descriptors reserved in every broker, for the log, the listeners and the admin port.
 const RESERVED: u64 = 256;
+/// The links to 64 peers. A link has two connections, and twice as many while it is being replaced.
+const RESERVED_FOR_PEERS: u64 = 64 * 4;
+/// The Kafka producer and consumer of a partition group. Each has a socket and a pipe for every Kafka broker that it uses.
+const RESERVED_PER_GROUP: u64 = 32;
+
+/// The descriptors that clients must not use. Members join and partition groups move while clients are connected, so
+/// this covers all peers and all partition groups.
+pub(super) fn reserved(config: &Config, groups: u16) -> u64 {
+    let peers = config.peers.as_ref().map_or(0, |_| RESERVED_FOR_PEERS);
+    RESERVED + peers + config.kafka.as_ref().map_or(0, |_| u64::from(groups) * RESERVED_PER_GROUP)
+}
 
 /// Raises this process's limit of open files as far as the system lets it, and answers how many clients fit: at most
 /// `wanted`, and at least one.
-pub(super) fn make_room_for_clients(wanted: u32) -> u32 {
+pub(super) fn make_room_for_clients(wanted: u32, reserved: u64) -> u32 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let current = match setrlimit(Resource::Nofile, raised) {
@@ -18,7 +29,7 @@ pub(super) fn make_room_for_clients(wanted: u32) -> u32 {
             limit.current
         }
     };
-    let fitting = clients_that_fit(current, wanted);
+    let fitting = clients_that_fit(current, wanted, reserved);
     const WHY: &str = "the open file limit of the process allows fewer connections than limits.connections";
     // No warning about the default: nobody asked for it.
     if fitting < wanted && wanted != Limits::default().connections {
@@ -30,10 +41,10 @@ pub(super) fn make_room_for_clients(wanted: u32) -> u32 {
 }
 
 /// An `open_files` of `None` means no limit.
-fn clients_that_fit(open_files: Option<u64>, wanted: u32) -> u32 {
+fn clients_that_fit(open_files: Option<u64>, wanted: u32, reserved: u64) -> u32 {
     let Some(open_files) = open_files else { return wanted };
     // A process with very few descriptors keeps half of them for itself.
-    let reserved = RESERVED.min(open_files / 2);
+    let reserved = reserved.min(open_files / 2);
     u32::try_from(open_files - reserved).unwrap_or(u32::MAX).min(wanted).max(1)
 }
 
@@ -43,10 +54,20 @@ mod tests {
 
     #[test]
     fn clients_never_take_the_descriptors_of_the_broker() {
-        assert_eq!(clients_that_fit(None, 1_000_000), 1_000_000);
-        assert_eq!(clients_that_fit(Some(1_024), 1_000_000), 768);
-        assert_eq!(clients_that_fit(Some(1_024), 100), 100);
-        assert_eq!(clients_that_fit(Some(64), 1_000), 32);
-        assert_eq!(clients_that_fit(Some(0), 1_000), 1);
+        assert_eq!(clients_that_fit(None, 1_000_000, RESERVED), 1_000_000);
+        assert_eq!(clients_that_fit(Some(1_024), 1_000_000, RESERVED), 768);
+        assert_eq!(clients_that_fit(Some(1_024), 100, RESERVED), 100);
+        assert_eq!(clients_that_fit(Some(64), 1_000, RESERVED), 32);
+        assert_eq!(clients_that_fit(Some(0), 1_000, RESERVED), 1);
+    }
+
+    #[test]
+    fn the_reserve_grows_with_the_partition_groups_on_kafka() {
+        let kafka = Some(tidemill_contract::config::Kafka::at("kafka:9092".to_owned()));
+        let on_kafka = Config { kafka, ..Config::default() };
+
+        assert_eq!(reserved(&Config::default(), 16), 256);
+        assert_eq!(reserved(&on_kafka, 16), 768);
+        assert_eq!(clients_that_fit(Some(20_000), 1_000_000, reserved(&on_kafka, 64)), 17_696);
     }
 }
