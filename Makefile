@@ -45,7 +45,7 @@ bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	cargo build --release --locked -p tidemill-broker
 # The rows of a cluster need leases. The API server stays until `make down`.
-ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS)),all),)
+ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS))$(findstring scale,$(ARGS)),all),)
 	cargo build --release --locked -p tidemill-operator
 	@deploy/local/tools.sh etcd kubernetes
 	@deploy/local/cluster.sh api

@@ -18,6 +18,7 @@ pub mod pairs;
 pub mod pipeline;
 pub mod process;
 pub mod route;
+pub mod scale;
 pub mod streams;
 pub mod subject;
 pub mod table;

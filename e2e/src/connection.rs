@@ -1,7 +1,7 @@
 //! A client's connection on a raw socket. It answers nothing by itself.
 
 use crate::mosquitto::Endpoint;
-use crate::wire::{Input, PINGREQ, RawPacket, kind, put_connect, put_subscribe};
+use crate::wire::{Input, PINGREQ, RawPacket, kind, put_connect, put_login, put_subscribe};
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, BytesMut};
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Connection {
     pub(crate) async fn open_as(endpoint: &Endpoint, hello: Hello<'_>) -> Result<(Self, bool)> {
         let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.set_nodelay(true)?;
-        let mut connection = Self { stream, input: Input::default(), output: BytesMut::new() };
+        let mut connection = Self::over(stream);
         put_connect(&mut connection.output, hello.level, hello.client_id, hello.clean, hello.properties);
         let answer = connection.exchange().await?;
         ensure!(
@@ -48,6 +48,21 @@ impl Connection {
             hello.client_id
         );
         Ok((connection, answer.body.first() == Some(&1)))
+    }
+
+    /// Connects with MQTT 3.1.1, a clean session and no keep alive, and reads the CONNACK.
+    pub(crate) async fn open_idle(endpoint: &Endpoint, client_id: &str) -> Result<Self> {
+        let mut connection = Self::over(TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?);
+        connection.stream.set_nodelay(true)?;
+        put_login(&mut connection.output, 4, client_id, None);
+        let answer = connection.exchange().await?;
+        let is_accepted = answer.kind() == kind::CONNACK && answer.body.get(1) == Some(&0);
+        ensure!(is_accepted, "CONNECT of {client_id} was rejected: {answer:?}");
+        Ok(connection)
+    }
+
+    pub(crate) fn over(stream: TcpStream) -> Self {
+        Self { stream, input: Input::default(), output: BytesMut::new() }
     }
 
     /// Subscribes to all of `filters` at `qos` and reads the SUBACK. Only for MQTT 3.1.1.

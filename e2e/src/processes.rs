@@ -153,12 +153,17 @@ impl Processes {
             let membership = Membership { namespace: Some("default".into()), ..membership.clone() };
             Ok(Config { membership, ..config })
         });
-        let configs: Vec<_> = configs.collect::<Result<_>>()?;
-        create_leases(folder.path(), configs.first().context("a cluster has a broker")?, &members).await?;
+        let mut configs: Vec<_> = configs.collect::<Result<_>>()?;
+        let mut for_leases = configs.first().context("a cluster has a broker")?.clone();
+        configs.iter_mut().enumerate().for_each(|(number, config)| change(number, config));
+        // Each partition group has a lease, and `change` may set their number.
+        if let (Some(kafka), Some(changed)) = (&mut for_leases.kafka, &configs[0].kafka) {
+            (kafka.partitions, kafka.partition_groups) = (changed.partitions, changed.partition_groups);
+        }
+        create_leases(folder.path(), &for_leases, &members).await?;
 
         let mut brokers = Vec::new();
-        for (member, mut config) in members.iter().zip(configs) {
-            change(brokers.len(), &mut config);
+        for (member, config) in members.iter().zip(configs) {
             let kubeconfig = kubeconfigs.get(brokers.len()).unwrap_or(&kubeconfig);
             let kubeconfig = kubeconfig.to_str().context("a path in UTF-8")?;
             brokers.push(Broker::spawn_program(

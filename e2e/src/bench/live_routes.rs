@@ -5,6 +5,7 @@ use super::pair::spread;
 use super::pairs::Latencies;
 use super::table::Figure;
 use crate::connection::Connection;
+use crate::mosquitto::Endpoint;
 use crate::processes::Processes;
 use crate::raw_client::RawClient;
 use crate::wire::Arrival;
@@ -17,32 +18,56 @@ use std::time::{Duration, Instant};
 const CHANGERS: u32 = 500;
 const UNCONFIRMED: &str = "tidemill_live_gate_timeouts_total";
 
+/// Clean sessions of one broker that have many different filters.
+pub struct Subscribers(Vec<Connection>);
+
+impl Subscribers {
+    /// Subscribes to `count` filters.
+    ///
+    /// # Errors
+    ///
+    /// When the broker rejects a client or a filter.
+    pub async fn subscribe(endpoint: &Endpoint, count: u32) -> Result<Self> {
+        let mut clients = Vec::new();
+        for first in (0..count).step_by(FILTERS_PER_CLIENT as usize) {
+            let mut client = Connection::open_idle(endpoint, &format!("bench-r{first}")).await?;
+            let filters: Vec<_> = (first..count.min(first + FILTERS_PER_CLIENT)).map(filter).collect();
+            let filters: Vec<_> = filters.iter().map(String::as_str).collect();
+            for part in filters.chunks(FILTERS_PER_SUBSCRIBE) {
+                client.subscribe(part, 0).await?;
+            }
+            clients.push(client);
+        }
+        Ok(Self(clients))
+    }
+
+    /// Publishes one message for each client at `endpoint`.
+    ///
+    /// # Errors
+    ///
+    /// When a client was disconnected or does not receive its message.
+    pub async fn receive_from(&mut self, endpoint: &Endpoint) -> Result<()> {
+        let (mut publisher, _) = RawClient::connect(endpoint, 4, "bench-rp", true).await?;
+        for (client, number) in self.0.iter_mut().zip(0..) {
+            // The second filter of each client has no wildcard.
+            let topic = filter(number * FILTERS_PER_CLIENT + 1);
+            publisher.publish(&topic, b"x", 0, false).await?;
+            let arrival = client.next_packet().await.context("a message by a route of the snapshot")?;
+            ensure!(Arrival::parse(arrival, false)?.topic == topic, "a message to another topic");
+        }
+        Ok(())
+    }
+}
+
 /// Clients of broker 0 subscribe to `count` filters. Broker 1 learns them as they come, broker 2 when it starts again.
 pub(super) async fn snapshot(cluster: &mut Processes, count: u32) -> Result<Vec<Figure>> {
     let without_routes = rejoin_millis(cluster).await?;
     let before = cluster.brokers[1].resident_bytes()?;
-    let filters: Vec<_> = (0..count).map(filter).collect();
-    let filters: Vec<_> = filters.iter().map(String::as_str).collect();
-    let mut clients = Vec::new();
-    for (number, own) in filters.chunks(FILTERS_PER_CLIENT as usize).enumerate() {
-        let mut client =
-            Connection::open(cluster.brokers[0].mqtt(), &format!("bench-r{number}"), true).await?;
-        for part in own.chunks(FILTERS_PER_SUBSCRIBE) {
-            client.subscribe(part, 0).await?;
-        }
-        clients.push(client);
-    }
+    let mut subscribers = Subscribers::subscribe(cluster.brokers[0].mqtt(), count).await?;
     let bytes = (cluster.brokers[1].resident_bytes()? - before) / f64::from(count);
     let with_routes = rejoin_millis(cluster).await?;
 
-    let (mut publisher, _) = RawClient::connect(cluster.brokers[2].mqtt(), 4, "bench-rp", true).await?;
-    for (client, number) in clients.iter_mut().zip(0..) {
-        // The second filter of each client has no wildcard.
-        let topic = filter(number * FILTERS_PER_CLIENT + 1);
-        publisher.publish(&topic, b"x", 0, false).await?;
-        let arrival = client.next_packet().await.context("a message by a route of the snapshot")?;
-        ensure!(Arrival::parse(arrival, false)?.topic == topic, "a message to another topic");
-    }
+    subscribers.receive_from(cluster.brokers[2].mqtt()).await?;
     Ok(vec![
         Figure::new("ms from a new broker's first link until it serves", with_routes),
         Figure::new("the same without routes", without_routes),

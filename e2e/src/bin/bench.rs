@@ -11,7 +11,7 @@ use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, head, lines, order};
 use tidemill_e2e::bench::{
     boot, cluster, doors, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, process, route,
-    streams, trie,
+    scale, streams, trie,
 };
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
@@ -23,7 +23,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 struct Arguments {
     /// Only rows whose name contains this; with `$` at its end, whose name ends with it. Rows of a cluster need a
-    /// Kubernetes API, and are chosen only by a text that begins with "cluster".
+    /// Kubernetes API, and are chosen only by a text that begins with "cluster". The row "scale" also needs one, and runs
+    /// only with `--only scale`.
     #[arg(long, default_value = "")]
     only: String,
     /// Runs of each row; each is on a new process, with the brokers in turn, but those of a cluster share theirs
@@ -47,6 +48,17 @@ struct Arguments {
     kafka: Option<String>,
     #[command(flatten)]
     streams: streams::Sizes,
+    #[command(flatten)]
+    scale: scale::Sizes,
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+#[derive(clap::Subcommand)]
+enum Child {
+    /// The clients of one broker in the benchmark "scale", which starts these processes itself.
+    #[command(hide = true)]
+    ScaleLoad(scale::load::Plan),
 }
 
 impl Arguments {
@@ -178,6 +190,14 @@ async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure!((0.5..=600.0).contains(&arguments.seconds), "--seconds is between 0.5 and 600");
     process::raise_descriptor_limit()?;
+    if let Some(Child::ScaleLoad(plan)) = arguments.child {
+        return scale::load::serve(plan).await;
+    }
+    if arguments.only == scale::ROW {
+        let figures = scale::run(arguments.scale, &arguments.kafka().await?.servers).await?;
+        println!("{}\n{}", head(None), lines(scale::ROW, &[figures], &[]));
+        return Ok(());
+    }
     let mut last_head = String::new();
     let mut begin_table = |head: String| {
         if head != last_head {

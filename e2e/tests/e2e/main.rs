@@ -43,6 +43,7 @@ mod processes_interop;
 mod processes_outages;
 mod processes_races;
 mod processes_reach;
+mod processes_routes;
 mod processes_streams;
 mod released_kafka;
 mod rumqttd_differential;
