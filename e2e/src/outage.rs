@@ -11,6 +11,7 @@ mod report;
 pub use cluster::{Cluster, Fault, Setup};
 pub use journal::Kind;
 pub use load::Load;
+pub use network::ApiRelay;
 pub use report::Report;
 
 use std::time::Duration;

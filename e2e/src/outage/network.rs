@@ -36,10 +36,8 @@ impl Network {
             };
             peers.push(Relay::open_for(free_address()?, brokers, dialer).await?);
 
-            let (relay, config) = open_api_relay().await?;
             let file = directory.path().join(format!("kubeconfig-{number}.yaml"));
-            std::fs::write(&file, serde_json::to_string(&config)?)?;
-            api.push(relay);
+            api.push(ApiRelay::open(&file).await?.0);
             kubeconfigs.push(file);
         }
         Ok(Self { peers, api, kubeconfigs, process_ids, _directory: directory })
@@ -66,6 +64,27 @@ impl Network {
 
     pub(super) fn heal(&self) {
         self.peers.iter().chain(&self.api).for_each(|relay| relay.set(LinkState::HEALTHY));
+    }
+}
+
+/// A relay to the API server of the tests.
+pub struct ApiRelay(Relay);
+
+impl ApiRelay {
+    /// Writes a kubeconfig that uses the relay to `file`.
+    ///
+    /// # Errors
+    ///
+    /// When there is no API server.
+    pub async fn open(file: &Path) -> Result<Self> {
+        let (relay, config) = open_api_relay().await?;
+        std::fs::write(file, serde_json::to_string(&config)?)?;
+        Ok(Self(relay))
+    }
+
+    /// Closes existing and new connections.
+    pub fn close(&self) {
+        self.0.set(LinkState::Closed);
     }
 }
 

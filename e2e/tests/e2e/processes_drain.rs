@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::config::{Drain, Membership};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
-use tidemill_e2e::door::Door;
 use tidemill_e2e::environment::{is_soak, kafka};
 use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::outage::ApiRelay;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
@@ -172,19 +172,16 @@ fn measure(journeys: &[Journey]) -> (f64, Duration) {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_is_alive() {
     let folder = tempfile::tempdir().unwrap();
-    let mut door = Door::open(folder.path()).await.unwrap();
-    let surroundings = Surroundings {
-        kubeconfig: door.kubeconfig.clone(),
-        membership: Membership::default(),
-        ..surroundings()
-    };
+    let kubeconfig = folder.path().join("kubeconfig");
+    let relay = ApiRelay::open(&kubeconfig).await.unwrap();
+    let surroundings = Surroundings { kubeconfig, membership: Membership::default(), ..surroundings() };
     let drain = Drain { delay_secs: Some(0), timeout_secs: Some(4), ..Drain::default() };
     let mut cluster = start("drain-api", surroundings, drain).await;
     cluster.wait_for_owners().await.unwrap();
     let broker = &mut cluster.brokers[0];
     let (mut client, _) = connect(broker.mqtt(), 0).await;
 
-    door.close().await;
+    relay.close();
     broker.signal(Signal::TERM).unwrap();
 
     assert!(client.next_delivery().await.is_err());
