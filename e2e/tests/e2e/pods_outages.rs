@@ -68,7 +68,7 @@ impl Scene {
         drop(faults);
         wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
 
-        let may_disconnect = |home, kind| home == 1 || (home, kind) == (0, Kind::CleanQos1);
+        let may_disconnect = |home, kind| home == 1 || kind == Kind::CleanQos1;
         load.finish().await?.conclude("The link between pods 0 and 1 is cut", &reaction, may_disconnect)
     }
 

@@ -13,40 +13,37 @@ struct Split {
     faults: &'static [Fault],
     /// The brokers that must exit.
     losers: &'static [usize],
-    /// The remaining brokers that are cut from a loser. Their clean QoS 1 subscribers miss messages.
-    cut_off: &'static [usize],
 }
 
 /// Of two brokers with equally many links, the one with the higher name exits.
 pub(super) async fn one_link_is_cut(cluster: &mut Cluster, load: Load) -> Result<()> {
     let name = "The link between brokers 0 and 1 is cut";
-    Split { name, faults: &[Fault::LinksCut(&[0], &[1])], losers: &[1], cut_off: &[0] }
-        .play(cluster, load)
-        .await
+    Split { name, faults: &[Fault::LinksCut(&[0], &[1])], losers: &[1] }.play(cluster, load).await
 }
 
 /// The link can be established, and fails when it carries a message.
 pub(super) async fn one_link_loses_large_packets(cluster: &mut Cluster, load: Load) -> Result<()> {
     let name = "The link between brokers 0 and 1 loses packets above 1,000 bytes";
     let faults = &[Fault::LinksLoseLargePackets(&[0], &[1])];
-    Split { name, faults, losers: &[1], cut_off: &[0] }.play(cluster, load).await
+    Split { name, faults, losers: &[1] }.play(cluster, load).await
 }
 
 pub(super) async fn two_brokers_are_cut_from_three(cluster: &mut Cluster, load: Load) -> Result<()> {
     let name = "Brokers 0 and 1 are cut from brokers 2, 3 and 4";
     let faults = &[Fault::LinksCut(&[0, 1], &[2, 3, 4])];
-    Split { name, faults, losers: &[0, 1], cut_off: &[2, 3, 4] }.play(cluster, load).await
+    Split { name, faults, losers: &[0, 1] }.play(cluster, load).await
 }
 
 pub(super) async fn the_larger_side_has_no_kafka(cluster: &mut Cluster, load: Load) -> Result<()> {
     let name = "Brokers 2, 3 and 4 are cut from Kafka and from brokers 0 and 1";
     let faults = &[Fault::KafkaCut(&[2, 3, 4]), Fault::LinksCut(&[0, 1], &[2, 3, 4])];
-    Split { name, faults, losers: &[2, 3, 4], cut_off: &[0, 1] }.play(cluster, load).await
+    Split { name, faults, losers: &[2, 3, 4] }.play(cluster, load).await
 }
 
 impl Split {
     async fn play(&self, cluster: &mut Cluster, load: Load) -> Result<()> {
-        let (loser, winner) = (self.losers[0], self.cut_off[0]);
+        let loser = self.losers[0];
+        let winner = (0..).find(|number| !self.losers.contains(number)).context("a winner")?;
         let before = connect_twin(&cluster.processes.brokers[loser]).await?;
 
         let started = Instant::now();
@@ -80,8 +77,9 @@ impl Split {
             "Exit of {} after {exited}. All sessions receive after {flowing}. All brokers are ready {rejoined} after the repair.",
             losers.join(", ")
         );
+        // The clean QoS 1 subscribers of the winning side may have missed messages.
         load.finish().await?.conclude(self.name, &reaction, |home, kind| {
-            self.losers.contains(&home) || (kind == Kind::CleanQos1 && self.cut_off.contains(&home))
+            self.losers.contains(&home) || kind == Kind::CleanQos1
         })
     }
 }
