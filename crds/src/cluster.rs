@@ -87,8 +87,8 @@ use stream::Stream;
         .message("a stream must not have more partitions than the cluster"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))")
         .message("a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent"),
-    validation = Rule::new("!has(self.embedded) || self.replicas == 1")
-        .message("replicas must be 1 with embedded; use kafka to run more brokers"),
+    validation = Rule::new("!has(self.embedded) || self.replicas <= 1")
+        .message("replicas must be 1 with embedded, or 0 to stop the broker; use kafka to run more brokers"),
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
         .message("storageClassName requires embedded; with kafka the volume is an emptyDir")
         .field_path(".storage.storageClassName"),
@@ -104,9 +104,9 @@ pub struct MqttClusterSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Number of brokers, 1 to 64. Must be 1 with `embedded`. Default: 3.
+    /// Number of brokers, 0 to 64. 0 stops the cluster and keeps its data. At most 1 with `embedded`. Default: 3.
     #[serde(default = "default_replicas")]
-    #[schemars(range(min = 1, max = 64))]
+    #[schemars(range(min = 0, max = 64))]
     pub replicas: i32,
     /// Client listeners, 1 to 16. Each has its own port and Service. Default: one MQTT listener on port 1883.
     #[serde(default = "default_listeners")]

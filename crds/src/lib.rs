@@ -31,8 +31,8 @@ pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use cluster::settings::{CoordinationLoss, Limits, Membership, Mqtt, Storage, Text};
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
-    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, StorageFormatStatus, StreamStatus,
-    TopicStatus, condition,
+    Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, ReportedEvents, StorageFormatStatus,
+    StreamStatus, TopicStatus, condition,
 };
 pub use cluster::stream::{Stream, StreamArchive, StreamRetention};
 pub use cluster::{MqttCluster, MqttClusterSpec};

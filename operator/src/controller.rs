@@ -29,7 +29,7 @@ use crate::metrics::Outcome;
 use futures::{Stream, StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
 use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::events::{Event, EventType};
@@ -135,6 +135,9 @@ pub async fn run(
             .owns_stream(without_errors("Service", &context, owned::<Service>(&scope, &client)))
             .owns_stream(without_errors("ConfigMap", &context, owned::<ConfigMap>(&scope, &client)))
             .owns_stream(without_errors("Lease", &context, leases))
+            .watches_stream(without_errors("Pod", &context, owned::<Pod>(&scope, &client)), |pod| {
+                Some(ObjectRef::new(pod.labels().get(LABEL_CLUSTER)?).within(&pod.namespace()?))
+            })
             .watches_stream(without_errors("MqttUser", &context, users), |user| {
                 user.0.as_ref().ok().map(unserved::cluster_of)
             })

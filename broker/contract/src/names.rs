@@ -16,6 +16,19 @@ pub const LEASE_VIEW: &str = "view";
 
 /// Annotation of a member lease: the broker's state, `Joining`, `Serving`, `Draining` or `Leaving`.
 pub const ANNOTATION_STATE: &str = "tidemill.dev/state";
+/// Annotation of a member lease: the lowest and the highest peer protocol of the broker, such as `3-4`.
+pub const ANNOTATION_PROTOCOL: &str = "tidemill.dev/protocol";
+/// Annotation of a member lease: the members to which the broker is linked, separated by commas.
+pub const ANNOTATION_REACHABLE: &str = "tidemill.dev/reachable";
+/// Annotation of a member lease: `hold` or `disconnect`.
+pub const ANNOTATION_MODE: &str = "tidemill.dev/mode";
+/// Annotation of a member lease: the UID of a pod that an administrator has declared dead.
+pub const ANNOTATION_DECLARED_DEAD: &str = "tidemill.dev/declared-dead";
+/// Annotation of a member lease: the times of the last two renewals that were more than a lease duration apart, in Unix
+/// seconds with a hyphen between them. Only the operator reads it.
+pub const ANNOTATION_RENEWAL_GAP: &str = "tidemill.dev/renewal-gap";
+/// Annotation of the view lease: the verdict on a network split, as `view=author=member:incarnation,...`.
+pub const ANNOTATION_VERDICT: &str = "tidemill.dev/verdict";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and what keeps its users from being served, as JSON
 /// (a list of [`Trouble`](crate::admin::trouble::Trouble)). Empty when all is well.
 pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";

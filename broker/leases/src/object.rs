@@ -69,15 +69,31 @@ pub fn replacement(former: &Lease, content: &LeaseContent) -> Lease {
     lease.metadata.annotations.get_or_insert_default().extend(fields.annotations);
     lease.metadata.managed_fields = None;
     let spec = lease.spec.get_or_insert_with(LeaseSpec::default);
+    if spec.holder_identity == fields.holder_identity
+        && let Some(gap) = renewal_gap(spec, Timestamp::now())
+    {
+        lease
+            .metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(names::ANNOTATION_RENEWAL_GAP.to_owned(), gap);
+    }
     if spec.holder_identity != fields.holder_identity {
         spec.acquire_time = fields.holder_identity.is_some().then(|| MicroTime(Timestamp::now()));
     }
     spec.holder_identity = fields.holder_identity;
     spec.lease_transitions = Some(fields.transitions);
     spec.lease_duration_seconds = fields.duration_secs;
-    // For people with kubectl. Brokers never read it.
+    // For people and for the operator. Brokers never read it.
     spec.renew_time = Some(MicroTime(Timestamp::now()));
     lease
+}
+
+/// The value of [`names::ANNOTATION_RENEWAL_GAP`] if the holder last wrote the lease more than its duration ago.
+fn renewal_gap(stored: &LeaseSpec, now: Timestamp) -> Option<String> {
+    stored.holder_identity.as_ref()?;
+    let (from, to) = (stored.renew_time.as_ref()?.0.as_second(), now.as_second());
+    (to - from > i64::from(stored.lease_duration_seconds?)).then(|| format!("{from}-{to}"))
 }
 
 #[cfg(test)]
@@ -98,6 +114,20 @@ mod tests {
         {
             assert_eq!(key_of("demo", name), None, "{name}");
         }
+    }
+
+    #[test]
+    fn only_a_renewal_after_more_than_the_lease_duration_is_a_gap() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let stored = LeaseSpec {
+            holder_identity: Some("demo-0_uid_1".to_owned()),
+            renew_time: Some(MicroTime(at(100))),
+            lease_duration_seconds: Some(9),
+            ..LeaseSpec::default()
+        };
+
+        assert_eq!(renewal_gap(&stored, at(109)), None);
+        assert_eq!(renewal_gap(&stored, at(140)).as_deref(), Some("100-140"));
     }
 
     #[test]

@@ -12,6 +12,8 @@ const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <=
 /// Writing the default value explicitly, or removing it again, is no change.
 const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
      == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
+const GROUPS_GROW_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
+     >= (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
 
 /// Kafka as the store for messages and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -25,7 +27,9 @@ const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroup
     validation = Rule::new(GROUPS_RULE)
         .message("partitionGroups must not exceed partitions")
         .field_path(".partitionGroups"),
-    validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups")
+    validation = Rule::new(GROUPS_GROW_RULE)
+        .message("partitionGroups cannot decrease because the owners of the removed groups would not be fenced in Kafka")
+        .field_path(".partitionGroups")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Kafka {
@@ -72,8 +76,8 @@ pub struct Kafka {
     #[schemars(range(min = 1, max = 64))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change because existing session queues would map to different partitions"))]
     pub partitions: u16,
-    /// Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot change. Default:
-    /// 16, or `partitions` if that is less.
+    /// Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot decrease. An
+    /// increase stops all brokers and starts them again. Default: 16, or `partitions` if that is less.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,

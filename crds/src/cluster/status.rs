@@ -1,6 +1,6 @@
 //! The status. It contains nothing that changes all the time, such as times of renewals or counters.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ pub struct MqttClusterStatus {
     /// Number of broker pods.
     #[serde(default)]
     pub replicas: i32,
-    /// Number of ready broker pods.
+    /// Number of broker pods that are ready and not terminating.
     #[serde(default)]
     pub ready_replicas: i32,
     /// Number of broker pods that run the current pod template.
@@ -77,10 +77,31 @@ pub struct MqttClusterStatus {
     /// Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
+    /// Time since which Kafka responds again after an outage. Absent once `KafkaReady` is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_recovered_at: Option<Time>,
+    /// Incidents for which the operator has published an Event. It prevents duplicate Events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reported: Option<ReportedEvents>,
     /// Conditions of the cluster. `Ready` summarizes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
+}
+
+/// Incidents for which the operator has published an Event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Default)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportedEvents {
+    /// Lost brokers whose failover is not complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_brokers: Vec<String>,
+    /// Number of the membership view that resolved the last network split.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_view: Option<i64>,
+    /// End of the last outage of the Kubernetes API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_outage_ended_at: Option<Time>,
 }
 
 /// Addresses of one listener.

@@ -112,7 +112,7 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
         (kafka(&[("kafka", Value::Null)]), "exactly one of kafka and embedded must be set"),
         (kafka(&[("embedded", json!({}))]), "exactly one of kafka and embedded must be set"),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
-        (kafka(&[("replicas", json!(0))]), "spec.replicas"),
+        (kafka(&[("replicas", json!(-1))]), "spec.replicas"),
         (kafka(&[("replicas", json!(65))]), "spec.replicas"),
         (kafka(&[("kafka/partitions", json!(65))]), "spec.kafka.partitions"),
         (kafka(&[("kafka/partitionGroups", json!(33))]), "partitionGroups must not exceed partitions"),
@@ -270,7 +270,12 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
     );
     let refused = [
         ("kept", plain(&[("kafka/partitions", json!(64))]), "partitions cannot change"),
-        ("kept", plain(&[("kafka/partitionGroups", json!(8))]), "partitionGroups cannot change"),
+        ("kept", plain(&[("kafka/partitionGroups", json!(8))]), "partitionGroups cannot decrease"),
+        (
+            "solo",
+            changed(embedded_spec(), &[("embedded/partitionGroups", json!(32))]),
+            "partitionGroups cannot change",
+        ),
         // A rule on an optional field does not run if the field is missing on one side.
         ("kept", plain(&[("kafka/topicPrefix", json!("iot"))]), "topicPrefix cannot change"),
         ("prefixed", kafka_spec(), "topicPrefix cannot change"),
@@ -300,6 +305,8 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
         ("paused", json!(false)),
     ]);
     dry_run(&clusters, "kept", &allowed).await.map_err(anyhow::Error::msg)?;
+    let grown = plain(&[("replicas", json!(0)), ("kafka/partitionGroups", json!(32))]);
+    dry_run(&clusters, "kept", &grown).await.map_err(anyhow::Error::msg)?;
 
     for name in ["kept", "prefixed", "solo"] {
         clusters.delete(name, &DeleteParams::default()).await?;

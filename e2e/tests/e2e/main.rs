@@ -33,6 +33,7 @@ mod pods_access;
 mod pods_admin;
 mod pods_names;
 mod pods_outages;
+mod pods_rollouts;
 mod pods_samples;
 mod pods_secured;
 mod processes_admin;

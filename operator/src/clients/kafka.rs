@@ -14,7 +14,8 @@ use tidemill_kafka::{
     Admin, ClientSettings, CreateError, DeleteError, DescribeError, KafkaError, observe_topics,
 };
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// Clients at the same time.
@@ -24,72 +25,129 @@ const REUSE: Duration = Duration::from_secs(20);
 /// The same while Kafka does not answer: that it is back must show soon.
 const REUSE_SILENCE: Duration = Duration::from_secs(5);
 
-/// What was seen of the topics `topics`.
+/// How long a pass waits for a response if an earlier one is known.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A response is forgotten if no pass has asked again for this long.
+const KEEP: Duration = Duration::from_secs(300);
+/// The start of the advice that a request without any response gets.
+const SECURITY_HINT: &str = "; check whether this port requires TLS or SASL";
+
+#[derive(Clone)]
+struct Response {
+    at: Instant,
+    seen: KafkaObservation,
+    /// Kafka has responded to these settings, now or earlier.
+    was_reached: bool,
+}
+
+impl Response {
+    fn is_reached(&self) -> bool {
+        matches!(self.seen, KafkaObservation::Reached { .. })
+    }
+
+    fn is_fresh(&self) -> bool {
+        self.at.elapsed() < if self.is_reached() { REUSE } else { REUSE_SILENCE }
+    }
+}
+
+/// The last request for the topics `topics`.
+#[derive(Clone)]
 struct Look {
     access: KafkaAccess,
     /// Of the cluster that the topics belong to.
     names: Topics,
     topics: Vec<String>,
-    at: Instant,
-    seen: KafkaObservation,
+    started: Instant,
+    /// The previous response until the request ends. The sender is dropped then.
+    response: watch::Receiver<Option<Response>>,
 }
 
 impl Look {
-    fn is_fresh(&self) -> bool {
-        let reuse = match self.seen {
-            KafkaObservation::Reached { .. } => REUSE,
-            KafkaObservation::Unreachable { .. } | KafkaObservation::NoCredentials { .. } => REUSE_SILENCE,
-        };
-        self.at.elapsed() < reuse
+    fn is_pending(&self) -> bool {
+        self.response.has_changed().is_ok()
     }
 }
 
-/// Looks at Kafka for all clusters and remembers for a short time what it saw.
+/// Queries Kafka for all clusters in the background, and caches the responses.
 pub struct KafkaObserver {
     /// Bounded: those that are too old are dropped at each insertion.
     looks: Mutex<Vec<Look>>,
+    requests: Mutex<JoinSet<()>>,
     clients: Arc<Semaphore>,
 }
 
 impl Default for KafkaObserver {
     fn default() -> Self {
-        Self { looks: Mutex::default(), clients: Arc::new(Semaphore::new(CLIENTS_MAX)) }
+        Self {
+            looks: Mutex::default(),
+            requests: Mutex::default(),
+            clients: Arc::new(Semaphore::new(CLIENTS_MAX)),
+        }
     }
 }
 
 impl KafkaObserver {
-    /// Looks at `topics`; what was seen a moment ago is told again. Takes at most about 20 s once a client is free.
+    /// Describes `topics`. If Kafka does not respond within a second, returns its previous response while the request
+    /// continues. Without a previous response it takes at most about 20 s once a client is free.
     pub async fn observe(
         &self,
         access: &KafkaAccess,
         names: &Topics,
         topics: Vec<String>,
     ) -> KafkaObservation {
-        let is_known = |look: &&Look| look.access == *access && look.topics == topics && look.is_fresh();
-        if let Some(look) = self.looks.lock().iter().find(is_known) {
-            return look.seen.clone();
+        let Look { started, mut response, .. } = self.look(access, names, topics);
+        let has_previous = response.borrow().is_some();
+        let ended = async { while response.changed().await.is_ok() {} };
+        if has_previous {
+            let _ = tokio::time::timeout_at((started + PATIENCE).into(), ended).await;
+        } else {
+            ended.await;
         }
-        let (wanted, of_cluster, names) = (topics.clone(), names.clone(), names.clone());
-        let describe = move |admin: &Admin, settings: &ClientSettings, handle: &Handle| {
-            let described = handle.block_on(observe_topics(admin, settings, &names, &wanted));
-            described.map_err(|error| reason(error, settings, &names))
-        };
-        let seen = match self.with_client(access, describe).await {
-            Ok(Ok(topics)) => KafkaObservation::Reached { topics },
-            Ok(Err(reason)) => KafkaObservation::Unreachable { reason },
-            Err(error) => KafkaObservation::Unreachable { reason: error.to_string() },
-        };
+        let seen = response.borrow().as_ref().map(|response| response.seen.clone());
+        seen.unwrap_or_else(|| KafkaObservation::Unreachable { reason: KafkaError::Canceled.to_string() })
+    }
+
+    /// Whether a request is running, so that [`Self::observe`] may return something else soon.
+    pub fn is_pending(&self, access: &KafkaAccess) -> bool {
+        self.looks.lock().iter().any(|look| look.access == *access && look.is_pending())
+    }
+
+    /// Starts a request unless one is running or the last response is fresh.
+    fn look(&self, access: &KafkaAccess, names: &Topics, topics: Vec<String>) -> Look {
         let mut looks = self.looks.lock();
-        looks.retain(Look::is_fresh);
-        let at = Instant::now();
-        looks.push(Look { access: access.clone(), names: of_cluster, topics, at, seen: seen.clone() });
-        seen
+        let is_same = |look: &Look| look.access == *access && look.topics == topics;
+        let known = looks.iter().find(|look| is_same(look) && look.started.elapsed() < KEEP);
+        let is_pending = known.is_some_and(Look::is_pending);
+        let previous = known.and_then(|look| look.response.borrow().clone());
+        if let Some(known) = known.filter(|_| is_pending || previous.as_ref().is_some_and(Response::is_fresh))
+        {
+            return known.clone();
+        }
+        looks.retain(|look| !is_same(look) && look.started.elapsed() < KEEP);
+        let was_reached = previous.as_ref().is_some_and(|previous| previous.was_reached);
+        let (sender, response) = watch::channel(previous);
+        let described = describe(Arc::clone(&self.clients), access.clone(), names.clone(), topics.clone());
+        let mut requests = self.requests.lock();
+        while requests.try_join_next().is_some() {}
+        requests.spawn(async move {
+            let mut response = Response { seen: described.await, at: Instant::now(), was_reached };
+            response.was_reached |= response.is_reached();
+            if let (KafkaObservation::Unreachable { reason }, true) = (&mut response.seen, was_reached) {
+                reason.truncate(reason.find(SECURITY_HINT).unwrap_or(reason.len()));
+            }
+            sender.send_replace(Some(response));
+        });
+        let look =
+            Look { access: access.clone(), names: names.clone(), topics, started: Instant::now(), response };
+        looks.push(look.clone());
+        look
     }
 
     /// Drops the cached topics of one cluster. A cached failure stays, because repeating it takes seconds.
     pub fn forget(&self, names: &Topics) {
-        let is_dropped =
-            |look: &Look| look.names == *names && matches!(look.seen, KafkaObservation::Reached { .. });
+        let is_dropped = |look: &Look| {
+            look.names == *names && look.response.borrow().as_ref().is_some_and(Response::is_reached)
+        };
         self.looks.lock().retain(|look| !is_dropped(look));
     }
 
@@ -107,7 +165,7 @@ impl KafkaObserver {
         let change = move |admin: &Admin, _: &ClientSettings, handle: &Handle| {
             handle.block_on(change_topics(admin, &report))
         };
-        let changed = self.with_client(access, change).await;
+        let changed = with_client(&self.clients, access, change).await;
         self.looks.lock().retain(|look| look.access != *access);
         changed?
     }
@@ -122,28 +180,45 @@ impl KafkaObserver {
         let delete = move |admin: &Admin, _: &ClientSettings, handle: &Handle| {
             topics.iter().try_for_each(|topic| handle.block_on(admin.delete(topic)))
         };
-        let deleted = self.with_client(access, delete).await;
+        let deleted = with_client(&self.clients, access, delete).await;
         self.looks.lock().retain(|look| look.access != *access);
         deleted.map_err(|error| DeleteError { topic, reason: error.to_string() })?
     }
+}
 
-    /// Does `work` with a client of its own. [`KafkaError::Canceled`]: the operator is shutting down.
-    async fn with_client<T: Send + 'static>(
-        &self,
-        access: &KafkaAccess,
-        work: impl FnOnce(&Admin, &ClientSettings, &Handle) -> T + Send + 'static,
-    ) -> Result<T, KafkaError> {
-        let permit = Arc::clone(&self.clients).acquire_owned().await.map_err(|_| KafkaError::Canceled)?;
-        let handle = Handle::current();
-        let settings = access.settings();
-        let task = tokio::task::spawn_blocking(move || {
-            // The permit goes with the work: a caller that gives up does not let another client start.
-            let _permit = permit;
-            let admin = Admin::connect(&settings, "admin", REQUEST_MAX)?;
-            Ok(work(&admin, &settings, &handle))
-        });
-        task.await.unwrap_or(Err(KafkaError::Canceled))
+async fn describe(
+    clients: Arc<Semaphore>,
+    access: KafkaAccess,
+    names: Topics,
+    topics: Vec<String>,
+) -> KafkaObservation {
+    let describe = move |admin: &Admin, settings: &ClientSettings, handle: &Handle| {
+        let described = handle.block_on(observe_topics(admin, settings, &names, &topics));
+        described.map_err(|error| reason(error, settings, &names))
+    };
+    match with_client(&clients, &access, describe).await {
+        Ok(Ok(topics)) => KafkaObservation::Reached { topics },
+        Ok(Err(reason)) => KafkaObservation::Unreachable { reason },
+        Err(error) => KafkaObservation::Unreachable { reason: error.to_string() },
     }
+}
+
+/// Does `work` with a client of its own. [`KafkaError::Canceled`]: the operator is shutting down.
+async fn with_client<T: Send + 'static>(
+    clients: &Arc<Semaphore>,
+    access: &KafkaAccess,
+    work: impl FnOnce(&Admin, &ClientSettings, &Handle) -> T + Send + 'static,
+) -> Result<T, KafkaError> {
+    let permit = Arc::clone(clients).acquire_owned().await.map_err(|_| KafkaError::Canceled)?;
+    let handle = Handle::current();
+    let settings = access.settings();
+    let task = tokio::task::spawn_blocking(move || {
+        // The permit goes with the work: a caller that gives up does not let another client start.
+        let _permit = permit;
+        let admin = Admin::connect(&settings, "admin", REQUEST_MAX)?;
+        Ok(work(&admin, &settings, &handle))
+    });
+    task.await.unwrap_or(Err(KafkaError::Canceled))
 }
 
 /// Why nothing was seen. A refused password or certificate looks like silence to a request, so Kafka is asked once more

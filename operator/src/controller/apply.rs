@@ -5,9 +5,9 @@ use crate::controller::build::Objects;
 use crate::controller::plan::Surplus;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -111,11 +111,8 @@ async fn scale(client: &Client, namespace: &str, wanted: &StatefulSet) -> Result
 pub async fn delete_surplus(client: &Client, namespace: &str, surplus: &[Surplus]) -> Result<(), ApplyError> {
     for object in surplus {
         match object {
-            Surplus::Service(name) => delete::<Service>(client, namespace, name, None).await?,
-            Surplus::DisruptionBudget(name) => {
-                delete::<PodDisruptionBudget>(client, namespace, name, None).await?
-            }
-            Surplus::Pod { name, uid } => delete::<Pod>(client, namespace, name, uid.clone()).await?,
+            Surplus::Service(name) => delete::<Service>(client, namespace, name).await?,
+            Surplus::DisruptionBudget(name) => delete::<PodDisruptionBudget>(client, namespace, name).await?,
         }
     }
     Ok(())
@@ -151,23 +148,16 @@ where
         .map_err(|source| failed("apply", object, source))
 }
 
-/// With `uid`, a newer object of the same name is kept.
-pub(super) async fn delete<K>(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    uid: Option<String>,
-) -> Result<(), ApplyError>
+pub(super) async fn delete<K>(client: &Client, namespace: &str, name: &str) -> Result<(), ApplyError>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
         + Clone
         + Debug
         + DeserializeOwned,
 {
-    let params = DeleteParams::background().preconditions(Preconditions { uid, resource_version: None });
-    match Api::<K>::namespaced(client.clone(), namespace).delete(name, &params).await {
+    match Api::<K>::namespaced(client.clone(), namespace).delete(name, &DeleteParams::background()).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.code == 409 => Ok(()),
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         Err(source) => Err(ApplyError {
             verb: "deletion",
             kind: K::kind(&()).into_owned(),
@@ -177,6 +167,10 @@ where
     }
 }
 
-fn failed<K: Resource<DynamicType = ()>>(verb: &'static str, object: &K, source: kube::Error) -> ApplyError {
+pub(super) fn failed<K: Resource<DynamicType = ()>>(
+    verb: &'static str,
+    object: &K,
+    source: kube::Error,
+) -> ApplyError {
     ApplyError { verb, kind: K::kind(&()).into_owned(), name: object.name_any(), source: Box::new(source) }
 }

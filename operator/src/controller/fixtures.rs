@@ -209,6 +209,51 @@ pub(crate) fn ready_pod(name: &str) -> Pod {
     }
 }
 
+/// A ready pod of the StatefulSet of [`healthy`]. It has the UID that the member leases name.
+pub(crate) fn owned_pod(name: &str, revision: &str) -> Pod {
+    let mut pod = ready_pod(name);
+    pod.metadata = serde_json::from_value(json!({
+        "name": name,
+        "uid": "u",
+        "labels": {"controller-revision-hash": revision},
+        "ownerReferences": [{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": "set"}],
+    }))
+    .unwrap();
+    pod
+}
+
+/// Gives the StatefulSet a new update revision, `b`.
+pub(crate) fn start_rollout(observed: &mut Observed) {
+    observed.stateful_set.as_mut().unwrap().status.as_mut().unwrap().update_revision = Some("b".to_owned());
+}
+
+pub(crate) fn set_status(pod: &mut Pod, status: Value) {
+    pod.status = serde_json::from_value(status).unwrap();
+}
+
+/// The status of a pod whose container waits for `reason`.
+pub(crate) fn waiting(reason: &str) -> Value {
+    json!({"containerStatuses": [{
+        "image": "wrong",
+        "state": {"waiting": {"reason": reason}},
+        "lastState": {"terminated": {"reason": "OOMKilled", "exitCode": 137}},
+    }]})
+}
+
+pub(crate) fn terminate(pod: &mut Pod) {
+    pod.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:01:00Z")).unwrap();
+}
+
+pub(crate) fn lease_mut<'a>(observed: &'a mut Observed, name: &str) -> &'a mut Lease {
+    observed.leases.iter_mut().find(|lease| lease.metadata.name.as_deref() == Some(name)).unwrap()
+}
+
+/// Sets an annotation of the member lease of `demo-<ordinal>`.
+pub(crate) fn announce(observed: &mut Observed, ordinal: usize, annotation: &str, text: &str) {
+    let lease = lease_mut(observed, &format!("demo.member.demo-{ordinal}"));
+    lease.metadata.annotations.get_or_insert_default().insert(annotation.to_owned(), text.to_owned());
+}
+
 /// An identity with readable text instead of random keys, so that golden files stay the same.
 pub(crate) fn identity(pods: &[&str]) -> ClusterIdentity {
     let credential = |name: &str| Credential {
@@ -236,6 +281,7 @@ pub(crate) fn healthy(replicas: i32) -> Observed {
     let identity = identity(&pods.iter().map(String::as_str).collect::<Vec<_>>());
     let mut stateful_set: StatefulSet =
         crate::controller::build::build(&cluster, &plan, Some(&identity)).stateful_set;
+    stateful_set.metadata.uid = Some("set".to_owned());
     stateful_set.metadata.generation = Some(1);
     stateful_set.status = Some(StatefulSetStatus {
         observed_generation: Some(1),
@@ -255,7 +301,7 @@ pub(crate) fn healthy(replicas: i32) -> Observed {
     });
     Observed {
         leases: members.chain(groups).chain([lease("demo.view", "", 0, None)]).collect(),
-        pods: pods.iter().map(|pod| ready_pod(pod)).collect(),
+        pods: pods.iter().map(|pod| owned_pod(pod, "a")).collect(),
         stateful_set: Some(stateful_set),
         ..Observed::default()
     }

@@ -1,10 +1,12 @@
 //! Who is a member and who owns which partition group, read from the leases of a cluster. Pure. The operator uses it
-//! for the status and to shrink a cluster without a gap; the brokers alone decide about membership.
+//! for the status, rolling restarts and scaling; the brokers alone decide about membership.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::names;
 
@@ -15,6 +17,19 @@ pub struct MemberObservation {
     pub epoch: i32,
     /// As the holder wrote it; `None` when nobody holds the lease.
     pub state: Option<String>,
+    /// Of the holder's pod.
+    pub pod_uid: Option<String>,
+    /// The peer protocols of the holder.
+    pub protocols: Option<RangeInclusive<u16>>,
+    /// The members to which the holder is linked.
+    pub reachable: Option<BTreeSet<String>>,
+    /// Whether the holder keeps serving while the Kubernetes API is unavailable.
+    pub holds: bool,
+    pub is_declared_dead: bool,
+    /// One lease duration after the last renewal, by the broker's clock.
+    pub expires_at: Option<Timestamp>,
+    /// The last period in which a holder missed its renewals.
+    pub renewal_gap: Option<(Timestamp, Timestamp)>,
     /// What keeps users of the holder from being served.
     pub troubles: Vec<Trouble>,
     /// Of the streams that the holder captures; 0 if it does not say.
@@ -43,8 +58,27 @@ impl Formats {
     }
 }
 
+/// The brokers' decision about a network split.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verdict {
+    /// The number of the view that it created.
+    pub view: i64,
+    pub by: String,
+    pub dropped: Vec<String>,
+}
+
+impl Verdict {
+    fn parse(text: &str) -> Option<Self> {
+        let (view, rest) = text.split_once('=')?;
+        let (by, dropped) = rest.split_once('=')?;
+        let dropped = dropped.split(',').map(|member| member_of(member).to_owned()).collect();
+        Some(Self { view: view.parse().ok()?, by: by.to_owned(), dropped })
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
+    pub verdict: Option<Verdict>,
     pub members: BTreeMap<String, MemberObservation>,
     /// The owner of each partition group; `None` if it has none.
     pub groups: BTreeMap<u16, Option<String>>,
@@ -67,10 +101,24 @@ impl Membership {
                 membership.members.insert(member.to_owned(), observe_member(lease, &spec));
             } else if let Some(group) = group_number(cluster, &name) {
                 membership.groups.insert(group, holder(&spec).map(|text| member_of(text).to_owned()));
+            } else if name == names::view_lease(cluster) {
+                let text = lease.annotations().get(names::ANNOTATION_VERDICT);
+                membership.verdict = text.and_then(|text| Verdict::parse(text));
             }
             membership.lease_names.insert(name);
         }
         membership
+    }
+
+    /// The state of `member`, if it holds its lease.
+    #[must_use]
+    pub fn state_of(&self, member: &str) -> Option<&str> {
+        self.members.get(member)?.state.as_deref()
+    }
+
+    #[must_use]
+    pub fn is_serving(&self, member: &str) -> bool {
+        self.state_of(member) == Some("Serving")
     }
 
     #[must_use]
@@ -97,7 +145,20 @@ impl Membership {
 
 fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
     let written = lease.annotations().get(names::ANNOTATION_STATE).cloned();
+    let of_holder = |annotation| holder(spec).and(lease.annotations().get(annotation)).map(String::as_str);
+    let pod_uid = holder(spec).and_then(|holder| holder.split('_').nth(1));
+    let duration = spec.lease_duration_seconds.map(|secs| SignedDuration::from_secs(secs.into()));
     MemberObservation {
+        pod_uid: pod_uid.map(str::to_owned),
+        protocols: of_holder(names::ANNOTATION_PROTOCOL).and_then(pair).map(|(min, max)| min..=max),
+        reachable: of_holder(names::ANNOTATION_REACHABLE)
+            .map(|list| list.split_terminator(',').map(str::to_owned).collect()),
+        holds: of_holder(names::ANNOTATION_MODE) == Some("hold"),
+        is_declared_dead: pod_uid.is_some() && of_holder(names::ANNOTATION_DECLARED_DEAD) == pod_uid,
+        expires_at: spec.renew_time.as_ref().zip(duration).and_then(|(at, span)| at.0.checked_add(span).ok()),
+        renewal_gap: of_holder(names::ANNOTATION_RENEWAL_GAP)
+            .and_then(pair)
+            .and_then(|(from, to)| Timestamp::from_second(from).ok().zip(Timestamp::from_second(to).ok())),
         epoch: spec.lease_transitions.unwrap_or_default(),
         state: holder(spec).map(|_| written.unwrap_or_else(|| STATE_UNKNOWN.to_owned())),
         troubles: signed(lease, spec, names::ANNOTATION_TROUBLES).unwrap_or_default(),
@@ -106,6 +167,12 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
             .and_then(Formats::parse)
             .unwrap_or(Formats::FIRST),
     }
+}
+
+/// Two numbers with a hyphen between them.
+fn pair<T: std::str::FromStr>(text: &str) -> Option<(T, T)> {
+    let (first, second) = text.split_once('-')?;
+    first.parse().ok().zip(second.parse().ok())
 }
 
 fn signed<T: DeserializeOwned>(lease: &Lease, spec: &LeaseSpec, annotation: &str) -> Option<T> {
@@ -155,6 +222,13 @@ mod tests {
         let serving = MemberObservation {
             epoch: 3,
             state: Some("Serving".to_owned()),
+            pod_uid: Some("uid".to_owned()),
+            protocols: None,
+            reachable: None,
+            holds: false,
+            is_declared_dead: false,
+            expires_at: None,
+            renewal_gap: None,
             troubles: Vec::new(),
             streams_revision: 0,
             formats: Formats::FIRST,

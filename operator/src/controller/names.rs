@@ -19,6 +19,8 @@ pub(crate) const ANNOTATION_EXPIRY: &str = "tidemill.dev/certificates-expire";
 pub(crate) const ANNOTATION_POD_DEFAULTS: &str = "tidemill.dev/pod-defaults";
 /// Annotation of a StatefulSet whose pods do not all have those defaults: hash of the pod template without them.
 pub(crate) const ANNOTATION_EARLIER_TEMPLATE: &str = "tidemill.dev/template-without-defaults";
+/// Annotation of the StatefulSet: the number of partition groups in the config of its pods.
+pub(crate) const ANNOTATION_PARTITION_GROUPS: &str = "tidemill.dev/partition-groups";
 /// Annotation of the StatefulSet: the last image that was rolled out and became ready. Empty if there is none yet.
 pub(crate) const ANNOTATION_READY_IMAGE: &str = "tidemill.dev/last-ready-image";
 

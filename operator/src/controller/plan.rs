@@ -1,6 +1,9 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
+pub mod pods;
 mod rollout;
+pub mod step;
+pub mod stop;
 
 use crate::controller::broker_config::hash::ConfigHash;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
@@ -10,15 +13,21 @@ use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::streams::StreamPlan;
 use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
 use crate::controller::users::files::read_files;
-use crate::controller::validate::ValidatedCluster;
+use crate::controller::validate::{REPLICAS_MAX, ValidatedCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
+use pods::{BrokerPod, broker_pods};
 pub use rollout::PodDefaults;
 use std::collections::BTreeSet;
+use step::Step;
+use stop::StopCause;
 use tidemill_contract::names;
 use tidemill_contract::topics::{Alteration, TopicReport};
+
+/// Brokers that support this peer protocol drain their clients before they stop.
+const PROTOCOL_WITH_DRAIN: u16 = 4;
 
 /// What happens to the brokers in this pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,10 +36,12 @@ pub enum Operation {
     Steady,
     Create,
     Expand,
-    /// Brokers are removed one by one. This pass removes one, or waits for the one before.
+    /// This pass removes brokers, or waits for the one before.
     Shrink,
     /// The brokers restart one by one with a new pod template.
     Roll,
+    /// The StatefulSet is scaled to 0 until all brokers have stopped.
+    Stop(StopCause),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,14 +60,16 @@ pub enum Surplus {
     Service(String),
     /// Of a cluster with a single broker.
     DisruptionBudget(String),
-    /// It is stuck in an abandoned rollout. The StatefulSet replaces it.
-    Pod { name: String, uid: Option<String> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     pub operation: Operation,
-    /// Replicas of the StatefulSet after this pass. A cluster that shrinks reaches the number of its spec step by step.
+    /// Known when the StatefulSet is applied.
+    pub step: Step,
+    /// The number of partition groups that the brokers have, if the spec has more.
+    pub groups_before: Option<u16>,
+    /// Replicas of the StatefulSet after this pass.
     pub replicas: i32,
     pub image: String,
     pub config_hash: ConfigHash,
@@ -90,16 +103,19 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
     let ready_image = current.and_then(|set| rollout::ready_image(set, &observed.pods));
     let image =
         cluster.image.as_ref().or(ready_image.as_ref()).map_or(default_image, String::as_str).to_owned();
-    let replicas = next_replicas(cluster, observed, &membership);
     let with_same_image = current.filter(|current| rollout::template_image(current) == Some(&image));
     let config_hash = ConfigHash::new(&cluster.config, with_same_image.zip(current.and_then(template_hash)));
     let pod_defaults = current.map_or(PodDefaults::Applied, |set| {
         rollout::pod_defaults(set, has_config_and_image(set, &config_hash, &image))
     });
-    let operation = match current {
-        None => Operation::Create,
-        Some(current) => operation(cluster, current, &image, &config_hash),
+    let pods = broker_pods(cluster, observed);
+    let is_unchanged = current.is_some_and(|set| has_config_and_image(set, &config_hash, &image));
+    let (operation, replicas) = match current {
+        None => (Operation::Create, cluster.replicas),
+        Some(set) => operation(cluster, set, &pods, &membership, is_unchanged),
     };
+    // A broker keeps its certificate while it drains.
+    let certified = pods.iter().map(|pod| pod.ordinal.min(REPLICAS_MAX - 1) + 1).fold(replicas, i32::max);
     let lease_names = lease_names(cluster);
     let granted_leases = lease_names
         .iter()
@@ -108,6 +124,8 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         .collect::<BTreeSet<_>>();
     Plan {
         operation,
+        step: Step::Idle,
+        groups_before: current.and_then(|set| stop::groups_before(cluster, set, &membership, is_unchanged)),
         replicas,
         image,
         config_hash,
@@ -115,7 +133,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         pod_defaults,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
-        certificates: cluster.has_authority().then(|| certificates(cluster, observed, replicas, now)),
+        certificates: cluster.has_authority().then(|| certificates(cluster, observed, certified, now)),
         topics: topic_report(cluster, observed),
         rejected_settings: Vec::new(),
         unusable_files: read_files(cluster, &observed.access).faults,
@@ -142,6 +160,30 @@ impl Plan {
         let has_no_credentials = matches!(observed.kafka, Some(KafkaObservation::NoCredentials { .. }));
         self.holds_brokers = self.operation != Operation::Create
             && (is_refused || is_missing || has_no_credentials || !self.unusable_files.is_empty());
+        self.decide_stop(cluster);
+    }
+
+    /// Brokers that could not start again are not stopped. The Leases of new partition groups are created together with
+    /// the config that has them.
+    fn decide_stop(&mut self, cluster: &ValidatedCluster) {
+        match self.operation {
+            Operation::Stop(StopCause::MoreGroups | StopCause::NewerProtocol) if self.holds_brokers => {
+                (self.operation, self.replicas) = (Operation::Roll, cluster.replicas);
+            }
+            Operation::Stop(StopCause::MoreGroups) => self.holds_brokers = true,
+            Operation::Stop(StopCause::NewerProtocol | StopCause::OutdatedPods)
+            | Operation::Steady
+            | Operation::Create
+            | Operation::Expand
+            | Operation::Shrink
+            | Operation::Roll => {}
+        }
+        if let Some(before) = self.groups_before.filter(|_| self.holds_brokers) {
+            let new: BTreeSet<_> = (before..cluster.group_count())
+                .map(|group| names::group_lease(&cluster.name, group))
+                .collect();
+            self.missing_leases.retain(|lease| !new.contains(&lease.name));
+        }
     }
 }
 
@@ -176,43 +218,64 @@ pub(crate) fn template_hash(stateful_set: &StatefulSet) -> Option<&String> {
     stateful_set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(ANNOTATION_CONFIG)
 }
 
-fn current_replicas(stateful_set: &StatefulSet) -> i32 {
+pub(crate) fn current_replicas(stateful_set: &StatefulSet) -> i32 {
     stateful_set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
 }
 
-/// Brokers are added at once and removed one by one: the next one goes only after the pod before is deleted and its
-/// partition groups have other owners. If no broker is ready, none could take the groups over, and the operator does
-/// not wait for that.
-fn next_replicas(cluster: &ValidatedCluster, observed: &Observed, membership: &Membership) -> i32 {
-    let Some(current) = observed.stateful_set.as_ref() else { return cluster.replicas };
-    let present = current_replicas(current);
-    if cluster.replicas >= present {
+/// The operation, and the replicas of the StatefulSet after this pass. Scaling comes before a rolling restart.
+fn operation(
+    cluster: &ValidatedCluster,
+    set: &StatefulSet,
+    pods: &[BrokerPod<'_>],
+    membership: &Membership,
+    is_unchanged: bool,
+) -> (Operation, i32) {
+    let present = current_replicas(set);
+    if let Some(cause) = stop::stop_cause(cluster, set, pods, membership, is_unchanged) {
+        (Operation::Stop(cause), 0)
+    } else if cluster.replicas > present {
+        (Operation::Expand, cluster.replicas)
+    } else if cluster.replicas < present {
+        (Operation::Shrink, fewer_replicas(cluster, present, pods, membership))
+    } else if is_unchanged && is_settled(set) && !pods.iter().any(|pod| pod.is_outdated) {
+        (Operation::Steady, present)
+    } else {
+        (Operation::Roll, present)
+    }
+}
+
+/// All surplus brokers drain together, so that their clients and partition groups move only to brokers that stay.
+///
+/// If a broker that stays is down, or a broker cannot drain, they are removed one by one: the next one goes only after
+/// the pod before is deleted and its partition groups have other owners. If no broker is ready, none could take the
+/// groups over, and the operator does not wait for that.
+fn fewer_replicas(
+    cluster: &ValidatedCluster,
+    present: i32,
+    pods: &[BrokerPod<'_>],
+    membership: &Membership,
+) -> i32 {
+    let serves = |name: &String| {
+        membership.is_serving(name) && pods.iter().any(|pod| pod.name == name && pod.is_available())
+    };
+    let mut holders = membership.members.values().filter(|member| member.state.is_some());
+    let all_drain =
+        holders.all(|it| it.protocols.as_ref().is_some_and(|all| *all.end() >= PROTOCOL_WITH_DRAIN));
+    if cluster.replicas == 0 || (all_drain && cluster.pods().iter().all(serves)) {
         return cluster.replicas;
     }
     let leaving = |member: &str| ordinal(&cluster.name, member).is_some_and(|ordinal| ordinal >= present);
-    let pods_gone = !observed.pods.iter().any(|pod| leaving(name(&pod.metadata)));
+    let pods_gone = pods.iter().all(|pod| pod.ordinal < present);
     let groups_moved = !membership.groups.values().flatten().any(|owner| leaving(owner));
-    let nobody_ready = !observed.pods.iter().any(is_ready);
+    let nobody_ready = !pods.iter().any(|pod| is_ready(pod.pod));
     if pods_gone && (groups_moved || nobody_ready) { present - 1 } else { present }
-}
-
-fn operation(cluster: &ValidatedCluster, current: &StatefulSet, image: &str, hash: &ConfigHash) -> Operation {
-    let present = current_replicas(current);
-    if cluster.replicas > present {
-        return Operation::Expand;
-    }
-    if cluster.replicas < present {
-        return Operation::Shrink;
-    }
-    let is_same = has_config_and_image(current, hash, image);
-    if is_same && is_settled(current) { Operation::Steady } else { Operation::Roll }
 }
 
 fn has_config_and_image(set: &StatefulSet, hash: &ConfigHash, image: &str) -> bool {
     template_hash(set) == Some(&hash.text) && rollout::template_image(set) == Some(image)
 }
 
-/// Whether all pods have the newest template.
+/// Whether the last rolling restart has finished.
 fn is_settled(stateful_set: &StatefulSet) -> bool {
     let Some(status) = &stateful_set.status else { return false };
     status.update_revision.is_none() || status.update_revision == status.current_revision
@@ -251,7 +314,11 @@ fn missing_leases(
     observed: &Observed,
     membership: &Membership,
 ) -> Vec<LeaseToCreate> {
-    let nobody_runs = observed.stateful_set.is_none() && observed.pods.is_empty();
+    let nobody_runs = observed.pods.is_empty()
+        && observed
+            .stateful_set
+            .as_ref()
+            .is_none_or(|set| current_replicas(set) == 0 && rollout::current_status(set).is_some());
     wanted
         .into_iter()
         .filter(|(name, _)| !membership.lease_names.contains(name))
@@ -273,10 +340,7 @@ fn surplus(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Surplus> {
     let services = services.filter(|name| !wanted.contains(name));
     let budgets = observed.disruption_budgets.iter().filter_map(|budget| own(&budget.metadata));
     let budgets = budgets.filter(|_| cluster.replicas < 2);
-    let pods = observed.stateful_set.iter().flat_map(|set| rollout::stuck_pods(set, &observed.pods));
-    let pods =
-        pods.map(|pod| Surplus::Pod { name: name(&pod.metadata).to_owned(), uid: pod.metadata.uid.clone() });
-    services.map(Surplus::Service).chain(budgets.map(Surplus::DisruptionBudget)).chain(pods).collect()
+    services.map(Surplus::Service).chain(budgets.map(Surplus::DisruptionBudget)).collect()
 }
 
 fn name(metadata: &ObjectMeta) -> &str {

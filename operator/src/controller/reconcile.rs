@@ -3,6 +3,8 @@
 pub(crate) mod access;
 mod adoption;
 mod network_policy;
+mod events;
+mod rollout;
 mod streams;
 mod volume;
 
@@ -12,9 +14,14 @@ use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delet
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
-use crate::controller::plan::{Operation, Plan, awaits_former_pods, plan};
+use crate::controller::plan::step::{Step, next_step};
+use crate::controller::plan::stop::check_groups;
+use crate::controller::plan::{Operation, Plan, awaits_former_pods, current_replicas, plan};
 use crate::controller::platform::Platform;
-use crate::controller::status::{NOT_POWER_LOSS_DURABLE, build_status, failed_status, refused_status};
+use crate::controller::status::events::Notice;
+use crate::controller::status::{
+    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_status, failed_status, refused_status,
+};
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
 use crate::metrics::{Metrics, Outcome};
@@ -37,8 +44,12 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 const RECHECK_READY: Duration = Duration::from_secs(60);
 /// Time to the next pass over a cluster that is changing or not healthy.
 const RECHECK_UNSETTLED: Duration = Duration::from_secs(15);
+/// The same while a broker is down or restarts, because some rules depend on elapsed time.
+const RECHECK_BROKERS: Duration = Duration::from_secs(5);
 /// The same while the pods of a deleted cluster terminate.
 const RECHECK_FORMER_PODS: Duration = Duration::from_secs(1);
+/// The same while a request to Kafka is pending.
+const RECHECK_KAFKA: Duration = Duration::from_secs(3);
 /// Deadline of an event and of a status that report a failure.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -150,6 +161,10 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         return Ok((Outcome::Done, Some(Duration::ZERO)));
     }
     let volume = volume::resize(&context.client, &mut validated, &observed).await;
+    if let Err(refusal) = check_groups(&validated, &observed) {
+        refuse(cluster, context, &refusal, now).await?;
+        return Ok((Outcome::Refused, None));
+    }
     let catalogs = take_up(&mut validated, &observed, &context.default_image);
     let mut plan = plan(&validated, &observed, &context.default_image, now);
     let mut refused_users = 0;
@@ -176,18 +191,63 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     }
     let is_waiting = awaits_former_pods(&observed, now);
     if !validated.paused && !is_waiting {
-        write_objects(&validated, &mut plan, &mut observed, context, now).await?;
+        Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
     }
-    let status = build_status(status, &validated, &plan, &observed, now);
+    let (status, notices) = build_status(status, &validated, &plan, &observed, now);
+    context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
+    let is_asking_kafka = observed.kafka_access.as_ref().is_some_and(|it| context.kafka.is_pending(it));
+    let sooner = [is_waiting.then_some(RECHECK_FORMER_PODS), is_asking_kafka.then_some(RECHECK_KAFKA)];
+    let again =
+        sooner.into_iter().flatten().fold(next_pass(&status, &plan, refused_users, now), Duration::min);
     let status = volume::report(status, cluster, volume, now);
-    let ready = is_true(&status, condition::READY);
-    context.metrics.set_ready(&validated.namespace, &validated.name, ready);
-    let has_access = refused_users == 0 && plan.unusable_files.is_empty();
-    let is_steady =
-        ready && has_access && plan.operation == Operation::Steady && plan.topics.missing.is_empty();
     write_status(cluster, status, context).await.map_err(PassError::Status)?;
-    let unsettled = if is_waiting { RECHECK_FORMER_PODS } else { RECHECK_UNSETTLED };
-    Ok((Outcome::Done, Some(if is_steady { RECHECK_READY } else { unsettled })))
+    for notice in notices {
+        events::publish(cluster, context, notice).await;
+    }
+    Ok((Outcome::Done, Some(again)))
+}
+
+/// The time after which the plan or the status can change although no watched object does.
+fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now: Timestamp) -> Duration {
+    let is_steady = plan.operation == Operation::Steady;
+    let has_access = refused_users == 0 && plan.unusable_files.is_empty();
+    let regular = if is_true(status, condition::PROGRESSING)
+        || !is_true(status, condition::MEMBERSHIP_HEALTHY)
+    {
+        RECHECK_BROKERS
+    } else if is_true(status, condition::READY) && has_access && is_steady && plan.topics.missing.is_empty() {
+        RECHECK_READY
+    } else {
+        RECHECK_UNSETTLED
+    };
+    let step_at = if let Step::Wait { until, .. } = plan.step { until } else { None };
+    let recovered_at = status.kafka_recovered_at.as_ref().map(|since| since.0 + QUIET_PERIOD);
+    let deadlines = step_at.into_iter().chain(recovered_at);
+    deadlines
+        .map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default())
+        .fold(regular, Duration::min)
+}
+
+/// Applies the objects, and then takes the next step of a rolling restart.
+async fn write_brokers(
+    resource: &MqttCluster,
+    cluster: &ValidatedCluster,
+    plan: &mut Plan,
+    observed: &mut Observed,
+    context: &Context,
+    now: Timestamp,
+) -> Result<(), PassError> {
+    let before = observed.stateful_set.as_ref().map(current_replicas);
+    let written = write_objects(cluster, plan, observed, context, now).await;
+    let Some(set) = &observed.stateful_set else { return written };
+    let after = current_replicas(set);
+    if let Some(before) = before.filter(|before| *before != after) {
+        let note = format!("scaling from {before} to {after} brokers");
+        events::publish(resource, context, Notice::normal("Scaling", note)).await;
+    }
+    written?;
+    plan.step = rollout::take_step(resource, set, next_step(cluster, plan, observed, now), context).await?;
+    Ok(())
 }
 
 /// Validates the spec, also against the operator's own settings.

@@ -2,6 +2,10 @@
 //! write of the status triggers another pass.
 
 mod conditions;
+pub mod events;
+mod kafka;
+mod members;
+mod pods;
 mod storage_format;
 
 use crate::controller::broker_config::access::alike;
@@ -9,16 +13,19 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::user_secret;
 use crate::controller::plan::Plan;
+use crate::controller::plan::pods::{BrokerPod, broker_pods};
 use crate::controller::topics::{KafkaObservation, remember_topics};
 use crate::controller::users::UserRefusal;
 use crate::controller::validate::{Refusal, ValidatedCluster};
 use conditions::Facts;
 pub(crate) use conditions::NOT_POWER_LOSS_DURABLE;
 pub use conditions::{ConditionStatus, Finding};
+use events::Notice;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
+pub(crate) use kafka::QUIET_PERIOD;
 use kube::ResourceExt;
 use tidemill_crds::{
     Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
@@ -28,7 +35,7 @@ use tidemill_crds::{
 /// State of a member without a lease.
 const STATE_ABSENT: &str = "Absent";
 
-/// The status after a complete pass.
+/// The status after a complete pass, and the Events to publish once it is stored.
 #[must_use]
 pub fn build_status(
     old: Option<&MqttClusterStatus>,
@@ -36,15 +43,20 @@ pub fn build_status(
     plan: &Plan,
     observed: &Observed,
     now: Timestamp,
-) -> MqttClusterStatus {
+) -> (MqttClusterStatus, Vec<Notice>) {
+    let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
     let membership = Membership::from_leases(&cluster.name, &observed.leases);
-    let replicas = Replicas::of(observed.stateful_set.as_ref());
-    let starting = conditions::is_starting(old, now);
-    let mut findings =
-        conditions::findings(&Facts { cluster, plan, observed, membership: &membership, replicas, starting });
+    let pods = broker_pods(cluster, observed);
+    let replicas = Replicas::of(observed.stateful_set.as_ref(), &pods);
+    let facts = Facts { cluster, plan, observed, membership: &membership, pods: &pods, replicas, old, now };
+    let (kafka_ready, recovered_at) =
+        observed.kafka.as_ref().map(|seen| kafka::kafka_ready(&facts, seen)).unzip();
+    let mut findings = conditions::findings(&facts, kafka_ready);
     let streams = plan.streams.as_ref().map(|streams| streams.statuses.clone()).unwrap_or_default();
     add_streams(&mut findings, &streams);
-    MqttClusterStatus {
+    let mut status = MqttClusterStatus {
+        kafka_recovered_at: recovered_at.flatten().map(Time),
+        reported: None,
         streams,
         observed_generation: Some(cluster.generation),
         replicas: replicas.present,
@@ -74,7 +86,9 @@ pub fn build_status(
             cluster.generation,
             now,
         ),
-    }
+    };
+    let notices = events::record_events(&facts, &mut status);
+    (status, notices)
 }
 
 /// A cluster with a stream that is not ready does not run its spec yet.
@@ -157,34 +171,25 @@ pub fn user_status(user: &MqttUser, refusal: Option<&UserRefusal>, now: Timestam
     }
 }
 
-/// Numbers of broker pods from the status of the StatefulSet.
+/// Numbers of broker pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Replicas {
     pub(crate) present: i32,
     pub(crate) ready: i32,
     pub(crate) updated: i32,
-    /// Whether these numbers belong to the newest spec of the StatefulSet.
+    /// Whether the StatefulSet controller has processed the newest spec.
     pub(crate) current: bool,
-    /// Whether every pod has the newest template.
-    pub(crate) settled: bool,
 }
 
 impl Replicas {
-    fn of(stateful_set: Option<&StatefulSet>) -> Self {
-        let status = stateful_set.and_then(|set| set.status.clone()).unwrap_or_default();
-        let generation = stateful_set.and_then(|set| set.metadata.generation);
-        let revisions_agree =
-            status.update_revision.is_none() || status.update_revision == status.current_revision;
-        let updated = match revisions_agree {
-            true => status.replicas,
-            false => status.updated_replicas.unwrap_or_default(),
-        };
+    fn of(stateful_set: Option<&StatefulSet>, pods: &[BrokerPod<'_>]) -> Self {
+        let observed = stateful_set.and_then(|set| set.status.as_ref()?.observed_generation);
+        let current = observed.is_some() && observed == stateful_set.and_then(|set| set.metadata.generation);
         Self {
-            present: status.replicas,
-            ready: status.ready_replicas.unwrap_or_default(),
-            updated,
-            current: generation.is_some() && status.observed_generation == generation,
-            settled: updated == status.replicas,
+            present: count(pods.len()),
+            ready: count(pods.iter().filter(|pod| pod.is_available()).count()),
+            updated: count(pods.iter().filter(|pod| !pod.is_outdated).count()),
+            current,
         }
     }
 }

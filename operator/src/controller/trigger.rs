@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tidemill_contract::names;
 
-/// Finds changes of a lease's holder, epoch, state, troubles, streams or storage format, and deletions.
+/// Finds changes of a lease's holder, epoch, state, links, troubles, streams or storage format, and deletions.
 #[derive(Debug, Default)]
 pub struct LeaseChanges {
     /// A digest of each existing lease, by namespace and name.
@@ -56,6 +56,14 @@ fn digest(lease: &Lease) -> u64 {
     if let Some(spec) = &lease.spec {
         spec.holder_identity.hash(&mut hasher);
         spec.lease_transitions.hash(&mut hasher);
+    }
+    for annotation in [
+        names::ANNOTATION_REACHABLE,
+        names::ANNOTATION_VERDICT,
+        names::ANNOTATION_DECLARED_DEAD,
+        names::ANNOTATION_RENEWAL_GAP,
+    ] {
+        lease.annotations().get(annotation).hash(&mut hasher);
     }
     lease.annotations().get(names::ANNOTATION_STATE).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_TROUBLES).hash(&mut hasher);

@@ -30,7 +30,7 @@ pub enum Refusal {
         "invalid name '{0}': use at most 40 characters from a-z, 0-9 and '-', start with a letter, and do not end with '-'"
     )]
     Name(String),
-    #[error("replicas must be between 1 and 64, but is {0}")]
+    #[error("replicas must be between 0 and 64, but is {0}")]
     Replicas(i32),
     #[error("{key}: {reason}")]
     Value { key: &'static str, reason: String },
@@ -42,7 +42,9 @@ pub enum Refusal {
     Rules(#[from] RulesError),
     #[error("exactly one of kafka and embedded must be set to select the message store")]
     StoreChoice,
-    #[error("replicas must be 1 with embedded, but is {0}; use kafka to run more brokers")]
+    #[error(
+        "replicas must be 1 with embedded, or 0 to stop the broker, but is {0}; use kafka to run more brokers"
+    )]
     EmbeddedReplicas(i32),
     /// Names the field: `name` or `port`.
     #[error("two listeners have the same {0}")]
@@ -82,7 +84,7 @@ pub struct ValidatedCluster {
     pub namespace: String,
     pub uid: String,
     pub generation: i64,
-    /// 1 to [`REPLICAS_MAX`].
+    /// 0 to [`REPLICAS_MAX`].
     pub replicas: i32,
     /// `None`: the brokers keep the last image that ran; new ones get the operator's default.
     pub image: Option<String>,
@@ -124,7 +126,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
     let namespace = metadata.namespace.clone().ok_or(Refusal::MetadataMissing("namespace"))?;
     let uid = metadata.uid.clone().ok_or(Refusal::MetadataMissing("uid"))?;
     check_name(&name)?;
-    if !(1..=REPLICAS_MAX).contains(&spec.replicas) {
+    if !(0..=REPLICAS_MAX).contains(&spec.replicas) {
         return Err(Refusal::Replicas(spec.replicas));
     }
     check_listeners(&spec.listeners)?;
@@ -173,7 +175,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
 fn choose_coordination(store: &Store, replicas: i32) -> Result<Coordination, Refusal> {
     if store.is_shared() {
         Ok(Coordination::Kubernetes)
-    } else if replicas == 1 {
+    } else if replicas <= 1 {
         Ok(Coordination::Local)
     } else {
         Err(Refusal::EmbeddedReplicas(replicas))

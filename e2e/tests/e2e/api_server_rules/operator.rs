@@ -5,7 +5,9 @@ mod process;
 
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, PodSpec, ServiceAccount};
+use k8s_openapi::api::events::v1::Event;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::events::Recorder;
 use kube::{Api, ResourceExt};
@@ -200,7 +202,7 @@ async fn removing_a_wrong_image_returns_to_the_last_image_that_ran() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_that_is_stuck_in_an_abandoned_rollout_is_deleted() -> Result<()> {
+async fn a_pod_that_is_stuck_in_an_abandoned_rollout_is_evicted() -> Result<()> {
     let world = World::new("stuck").await?;
     let stored = world.apply(&embedded(&[])).await?;
     let set = world.stateful_set().await?;
@@ -222,6 +224,38 @@ async fn a_pod_that_is_stuck_in_an_abandoned_rollout_is_deleted() -> Result<()> 
     reconcile(&stored, &world.context).await?;
 
     assert!(pods.get_opt("solo-0").await?.is_none());
+    let events = world.api::<Event>().list(&ListParams::default()).await?;
+    assert_eq!(events.iter().filter(|event| event.reason.as_deref() == Some("RolloutStep")).count(), 1);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_partition_groups_are_applied_only_after_all_brokers_have_stopped() -> Result<()> {
+    let world = World::new("groups").await?;
+    let spec = |groups: u16| {
+        let changes = [("kafka/partitions", json!(2)), ("kafka/partitionGroups", json!(groups))];
+        anyhow::Ok(super::changed(world.on_kafka(1)?, &changes))
+    };
+    let replicas = async || anyhow::Ok(world.stateful_set().await?.spec.and_then(|spec| spec.replicas));
+    world.apply(&spec(1)?).await?;
+    world.report("a", "a", 1).await?;
+    let before = world.stateful_set().await?.spec.context("a spec")?.template;
+
+    // A pass that still finds the topics missing creates them.
+    let stopped = async || {
+        world.apply(&spec(2)?).await?;
+        Ok((replicas().await? == Some(0)).then_some(()))
+    };
+    until("the StatefulSet is scaled to 0", PATIENCE, stopped).await?;
+    assert_eq!(world.stateful_set().await?.spec.context("a spec")?.template, before);
+    assert!(world.api::<Lease>().get_opt("solo.pg.1").await?.is_none());
+    world.report("a", "a", 0).await?;
+    world.apply(&spec(2)?).await?;
+
+    assert_eq!(replicas().await?, Some(1));
+    assert_ne!(world.stateful_set().await?.spec.context("a spec")?.template, before);
+    let lease = world.api::<Lease>().get("solo.pg.1").await?;
+    assert_eq!(lease.spec.and_then(|spec| spec.lease_transitions), Some(1), "it can be claimed at once");
     world.finish().await
 }
 
@@ -244,7 +278,8 @@ async fn the_stateful_set_of_d4fde9e_gets_the_pod_defaults_only_with_another_cha
 
     world.apply(&spec(&[])).await?;
     world.apply(&spec(&[("pod", json!({"serviceAccountAnnotations": {"a": "b"}}))])).await?;
-    assert_eq!(world.stateful_set().await?.metadata.generation, before.metadata.generation);
+    let template = |set: StatefulSet| set.spec.map(|spec| spec.template);
+    assert_eq!(template(world.stateful_set().await?), template(before.clone()));
 
     world.apply(&spec(&[("image", json!("wrong"))])).await?;
     let requests = world.pod_spec().await?.containers.remove(0).resources.and_then(|it| it.requests);
@@ -252,7 +287,11 @@ async fn the_stateful_set_of_d4fde9e_gets_the_pod_defaults_only_with_another_cha
 
     world.report("a", "b", 0).await?;
     world.apply(&spec(&[])).await?;
-    assert_eq!(world.stateful_set().await?.spec, before.spec, "a reverted change restarts no other broker");
+    assert_eq!(
+        template(world.stateful_set().await?),
+        template(before),
+        "a reverted change restarts no other broker"
+    );
     world.finish().await
 }
 

@@ -10,7 +10,8 @@ use crate::controller::broker_config::{
 };
 use crate::controller::certificates::ClusterIdentity;
 use crate::controller::names::{
-    ANNOTATION_AUTHORITY, ANNOTATION_CONFIG, ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_READY_IMAGE,
+    ANNOTATION_AUTHORITY, ANNOTATION_CONFIG, ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_PARTITION_GROUPS,
+    ANNOTATION_READY_IMAGE,
 };
 use crate::controller::plan::{Plan, PodDefaults};
 use crate::controller::validate::{Store, ValidatedCluster};
@@ -52,6 +53,9 @@ pub(crate) fn build_stateful_set(
     }
     let mut annotations = plan.config_hash.annotations().unwrap_or_default();
     annotations.insert(ANNOTATION_READY_IMAGE.to_owned(), plan.ready_image.clone().unwrap_or_default());
+    if cluster.has_leases() {
+        annotations.insert(ANNOTATION_PARTITION_GROUPS.to_owned(), cluster.group_count().to_string());
+    }
     annotations.extend(earlier_hash.map(|hash| (ANNOTATION_EARLIER_TEMPLATE.to_owned(), hash.clone())));
     StatefulSet {
         metadata: ObjectMeta { annotations: Some(annotations), ..metadata(cluster, cluster.name.clone()) },
@@ -60,8 +64,9 @@ pub(crate) fn build_stateful_set(
             service_name: Some(cluster.peer_service()),
             // With OrderedReady a broker that cannot start would keep all later ones from starting.
             pod_management_policy: Some("Parallel".to_owned()),
+            // The operator evicts the pods. RollingUpdate would restart a broker while another one is down.
             update_strategy: Some(StatefulSetUpdateStrategy {
-                type_: Some("RollingUpdate".to_owned()),
+                type_: Some("OnDelete".to_owned()),
                 ..StatefulSetUpdateStrategy::default()
             }),
             selector: LabelSelector { match_labels: Some(cluster.selector()), ..LabelSelector::default() },

@@ -48,26 +48,6 @@ pub(super) fn ready_image(set: &StatefulSet, pods: &[Pod]) -> Option<String> {
     image.map(str::to_owned)
 }
 
-/// Pods of a rollout that was reverted or superseded, in which no container runs. Some Kubernetes versions wait for such
-/// a pod to become ready instead of replacing it. A replacement has the current or the update revision, so it is not
-/// selected again.
-pub(super) fn stuck_pods<'a>(set: &StatefulSet, pods: &'a [Pod]) -> Vec<&'a Pod> {
-    let Some(StatefulSetStatus { current_revision: Some(current), update_revision: Some(update), .. }) =
-        current_status(set)
-    else {
-        return Vec::new();
-    };
-    let is_stuck = |pod: &&Pod| {
-        let ObjectMeta { labels, owner_references, deletion_timestamp, .. } = &pod.metadata;
-        let revision = labels.as_ref().and_then(|labels| labels.get("controller-revision-hash"));
-        owner_references.iter().flatten().any(|owner| Some(&owner.uid) == set.metadata.uid.as_ref())
-            && revision.is_some_and(|revision| revision != current && revision != update)
-            && deletion_timestamp.is_none()
-            && container_states(pod).all(|state| state.running.is_none())
-    };
-    pods.iter().filter(is_stuck).collect()
-}
-
 pub(super) fn template_image(set: &StatefulSet) -> Option<&str> {
     image(set.spec.as_ref()?.template.spec.as_ref()?)
 }
@@ -84,7 +64,7 @@ fn is_rolled_out(set: &StatefulSet) -> bool {
 }
 
 /// The status, if it describes the present spec.
-fn current_status(set: &StatefulSet) -> Option<&StatefulSetStatus> {
+pub(super) fn current_status(set: &StatefulSet) -> Option<&StatefulSetStatus> {
     set.status.as_ref().filter(|status| status.observed_generation == set.metadata.generation)
 }
 
@@ -102,6 +82,6 @@ fn image(pod: &PodSpec) -> Option<&str> {
     pod.containers.iter().find(|container| container.name == "broker")?.image.as_deref()
 }
 
-fn annotation<'a>(metadata: &'a ObjectMeta, name: &str) -> Option<&'a str> {
+pub(super) fn annotation<'a>(metadata: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(name).map(String::as_str)
 }

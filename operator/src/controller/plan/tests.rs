@@ -1,3 +1,5 @@
+mod rollouts;
+
 use super::*;
 use crate::controller::fixtures::{
     all_topics, embedded_cluster, healthy, kafka_cluster, lease, now, ready_pod, with,

@@ -1,10 +1,11 @@
 //! The part of a pass that records the streams, copies their credentials, and creates and deletes their topics.
 
-use super::{Context, publish};
+use super::{Context, events, publish};
 use crate::controller::apply::{ApplyError, apply_object};
 use crate::controller::build::config_map::build_streams_record;
 use crate::controller::build::secrets::build_archives_secret;
 use crate::controller::dereference::Observed;
+use crate::controller::status::events::Notice;
 use crate::controller::streams::{Catalogs, Situation, StreamPlan};
 use crate::controller::topics::KafkaObservation;
 use crate::controller::validate::{Store, ValidatedCluster};
@@ -39,8 +40,21 @@ pub(super) async fn write_streams(
     }
     let plan = situation.plan();
     if plan.released != catalogs.released {
-        let catalogs = Catalogs { released: plan.released.clone(), next: catalogs.next.clone() };
-        apply_object(client, namespace, &build_streams_record(cluster, &catalogs)).await?;
+        let record = Catalogs { released: plan.released.clone(), next: catalogs.next.clone() };
+        apply_object(client, namespace, &build_streams_record(cluster, &record)).await?;
+        let deleted: Vec<_> = (catalogs.released.streams.iter())
+            .filter(|old| {
+                plan.released.get(&old.definition.name).is_none_or(|new| new.generation != old.generation)
+            })
+            .map(|old| old.definition.name.as_str())
+            .collect();
+        if !deleted.is_empty() {
+            let note = format!(
+                "deleting streams that were removed from the spec, with their messages: {}",
+                deleted.join(", ")
+            );
+            events::publish(resource, context, Notice::warning("StreamDeleted", note)).await;
+        }
     }
     if let Some(access) = observed.kafka_access.as_ref().filter(|_| !plan.surplus.is_empty())
         && let Err(error) = context.kafka.delete(access, plan.surplus.clone()).await

@@ -1,13 +1,17 @@
 //! The conditions of a cluster, with messages for the user. Pure.
 
-use super::Replicas;
+use super::{Replicas, kafka, members, pods};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
+use crate::controller::plan::pods::{BrokerPod, missing_pods};
+use crate::controller::plan::step::Step;
+use crate::controller::plan::stop::{StopCause, unproven_holders};
 use crate::controller::plan::{Operation, Plan};
 use crate::controller::topics::{self, KafkaObservation};
 use crate::controller::validate::{Store, ValidatedCluster};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use tidemill_contract::admin::trouble::Affected;
+use tidemill_contract::admin::trouble::{Affected, Trouble};
 use tidemill_crds::{Kafka, MqttClusterStatus, TopicManagement, condition};
 
 /// Kafka keeps a single copy and does not flush each record to the disk.
@@ -15,7 +19,9 @@ pub(crate) const NOT_POWER_LOSS_DURABLE: &str = "with replicationFactor 1, a pow
 /// Brokers that are not ready this long after the beginning of a change count as a problem.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 const PAUSED: &str = "reconciliation is paused by spec.paused";
-const MESSAGE_LENGTH_MAX: usize = 1_024;
+const STOPPED: &str = "the cluster is stopped because spec.replicas is 0";
+/// Enough for a command that names 64 brokers. Kubernetes allows 32,768 bytes.
+const MESSAGE_LENGTH_MAX: usize = 16_384;
 
 /// The `status` of a condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +53,7 @@ pub struct Finding {
     pub status: ConditionStatus,
     /// One word for machines.
     pub reason: &'static str,
-    /// At most 1,024 bytes.
+    /// At most 16,384 bytes.
     pub message: String,
 }
 
@@ -55,16 +61,21 @@ impl Finding {
     /// Cuts a message that is too long.
     #[must_use]
     pub fn new(type_: &'static str, status: ConditionStatus, reason: &'static str, message: &str) -> Self {
-        let mut end = message.len().min(MESSAGE_LENGTH_MAX);
-        while !message.is_char_boundary(end) {
-            end -= 1;
-        }
-        Self { type_, status, reason, message: message[..end].to_owned() }
+        Self { type_, status, reason, message: shorten(message, MESSAGE_LENGTH_MAX).to_owned() }
     }
 
     fn holds(&self) -> bool {
         self.status == ConditionStatus::True
     }
+}
+
+/// Drops whole clauses from the end if possible, so that no partial command remains.
+pub(super) fn shorten(message: &str, bytes_max: usize) -> &str {
+    if message.len() <= bytes_max {
+        return message;
+    }
+    let start = &message[..message.floor_char_boundary(bytes_max)];
+    start.rsplit_once("; ").map_or(start, |(clauses, _)| clauses)
 }
 
 /// What the conditions are derived from.
@@ -74,71 +85,92 @@ pub(crate) struct Facts<'a> {
     pub(crate) observed: &'a Observed,
     pub(crate) membership: &'a Membership,
     pub(crate) replicas: Replicas,
-    /// The brokers may still be starting after a change.
-    pub(crate) starting: bool,
+    pub(crate) pods: &'a [BrokerPod<'a>],
+    /// The status before this pass.
+    pub(crate) old: Option<&'a MqttClusterStatus>,
+    pub(crate) now: Timestamp,
 }
 
-/// Whether brokers that are not ready may still be starting: the last pass saw a change under way, and it began less
-/// than ten minutes ago.
-pub(crate) fn is_starting(old: Option<&MqttClusterStatus>, now: Timestamp) -> bool {
-    let progressing =
-        old.and_then(|old| old.conditions.iter().find(|one| one.type_ == condition::PROGRESSING));
-    match progressing {
-        None => true,
-        Some(progressing) => {
-            let since = progressing.last_transition_time.0;
-            progressing.status == ConditionStatus::True.as_str() && now.duration_since(since) < START_TIMEOUT
-        }
+impl Facts<'_> {
+    /// The condition before this pass.
+    pub(super) fn before(&self, type_: &str) -> Option<&Condition> {
+        self.old?.conditions.iter().find(|condition| condition.type_ == type_)
+    }
+
+    /// The health issues that brokers report, each with the broker's name.
+    pub(super) fn reported(&self, is_meant: impl Fn(&Trouble) -> bool) -> Vec<String> {
+        let of_all = self.membership.members.iter().flat_map(|(name, member)| {
+            // A broker that joins has no sessions yet, and one that drains hands its partition groups over.
+            let serves = self.membership.is_serving(name);
+            let troubles =
+                member.troubles.iter().filter(move |it| serves || it.affected != Affected::PartitionGroups);
+            troubles.map(move |trouble| (name, trouble))
+        });
+        of_all
+            .filter(|(_, trouble)| is_meant(trouble))
+            .map(|(name, trouble)| format!("{name}: {trouble}"))
+            .collect()
+    }
+
+    /// Whether brokers that are not ready may still be starting: the last pass saw a change under way, and it began less
+    /// than ten minutes ago.
+    fn is_starting(&self) -> bool {
+        self.before(condition::PROGRESSING).is_none_or(|progressing| {
+            progressing.status == ConditionStatus::True.as_str()
+                && self.now.duration_since(progressing.last_transition_time.0) < START_TIMEOUT
+        })
     }
 }
 
-pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<Finding> {
     let cluster = facts.cluster;
-    let mut findings = Vec::new();
+    let is_slow = kafka_ready.as_ref().is_some_and(|finding| finding.reason == kafka::SLOW);
+    let mut findings = Vec::from_iter(kafka_ready);
     if let (Store::Kafka { kafka, .. }, Some(seen)) = (&cluster.store, &facts.observed.kafka) {
-        findings.push(kafka_ready(seen, &silent_for(facts.membership)));
         findings.push(topics_ready(facts.plan, seen, kafka));
     }
-    let membership = membership_healthy(cluster, facts.membership);
+    let membership = membership_healthy(facts);
     let progressing = progressing(facts, &membership);
     let of_kafka = findings.iter().find(|finding| !finding.holds() && finding.reason != CREATING);
     let of_kafka = of_kafka.map(|finding| (finding.reason, finding.message.clone()));
+    let of_brokers = |reason, affected| problem(reason, &facts.reported(|it| it.affected == affected));
     let problems: Vec<_> = [
         of_kafka,
         waiting_for_files(facts),
-        users_not_served(facts.membership),
-        memory_high(facts.membership),
-        clocks_off(facts.membership),
+        members::lost_majority(facts),
+        pods::incompatible_image(facts),
+        pods::failing_pods(facts),
+        problem(
+            "UsersNotServed",
+            &facts.reported(|it| blocks_users(it) && !(is_slow && kafka::is_stalled_write(it))),
+        ),
+        of_brokers("MemoryHigh", Affected::Memory),
+        of_brokers("ClockOff", Affected::Clock),
     ]
     .into_iter()
     .flatten()
     .collect();
-    let degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
+    let mut degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
     findings.push(ready(cluster, &progressing, &degraded, &membership, facts.replicas));
+    if !degraded.holds() && !facts.plan.unusable_files.is_empty() {
+        // The cluster stays ready, because running brokers keep the files that they have.
+        let message =
+            format!("a broker that restarts will not start: {}", facts.plan.unusable_files.join("; "));
+        degraded = Finding::new(condition::DEGRADED, ConditionStatus::True, "FileUnusable", &message);
+    }
     findings.push(available(facts));
     findings.push(paused(cluster));
     findings.extend([progressing, membership, degraded, access_ready(facts)]);
     findings
 }
 
-/// The brokers that Kafka does not answer, with since when and why.
-fn silent_for(membership: &Membership) -> Vec<String> {
-    told(membership, |affected| affected == Affected::Storage)
+fn problem(reason: &'static str, reports: &[String]) -> Option<(&'static str, String)> {
+    (!reports.is_empty()).then(|| (reason, reports.join("; ")))
 }
 
-/// What brokers say of themselves, each with its name.
-fn told(membership: &Membership, is_meant: impl Fn(Affected) -> bool) -> Vec<String> {
-    let of_all = membership
-        .members
-        .iter()
-        .flat_map(|(name, member)| member.troubles.iter().map(move |trouble| (name, trouble)));
-    let meant = of_all.filter(|(_, trouble)| is_meant(trouble.affected));
-    meant.map(|(name, trouble)| format!("{name}: {trouble}")).collect()
-}
-
-/// Reason and message if brokers say that sessions or publishes of theirs wait.
-fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
-    let told = told(membership, |affected| match affected {
+/// Whether sessions or publishes wait.
+fn blocks_users(trouble: &Trouble) -> bool {
+    match trouble.affected {
         Affected::Topics
         | Affected::Membership
         | Affected::Appends
@@ -146,18 +178,7 @@ fn users_not_served(membership: &Membership) -> Option<(&'static str, String)> {
         | Affected::Partitions
         | Affected::Streams => true,
         Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory => false,
-    });
-    (!told.is_empty()).then(|| ("UsersNotServed", told.join("; ")))
-}
-
-fn clocks_off(membership: &Membership) -> Option<(&'static str, String)> {
-    let told = told(membership, |affected| affected == Affected::Clock);
-    (!told.is_empty()).then(|| ("ClockOff", told.join("; ")))
-}
-
-fn memory_high(membership: &Membership) -> Option<(&'static str, String)> {
-    let told = told(membership, |affected| affected == Affected::Memory);
-    (!told.is_empty()).then(|| ("MemoryHigh", told.join("; ")))
+    }
 }
 
 /// Brokers that run keep the files that they have. Only one that has to start is held up by an unusable file.
@@ -169,33 +190,13 @@ fn waiting_for_files(Facts { cluster, plan, replicas, .. }: &Facts<'_>) -> Optio
 fn access_ready(facts: &Facts<'_>) -> Finding {
     let finding =
         |status, reason, message: &str| Finding::new(condition::ACCESS_READY, status, reason, message);
-    let told = told(facts.membership, |affected| affected == Affected::Access);
+    let told = facts.reported(|trouble| trouble.affected == Affected::Access);
     if !facts.plan.unusable_files.is_empty() {
         finding(ConditionStatus::False, "FileUnusable", &facts.plan.unusable_files.join("; "))
     } else if !told.is_empty() {
         finding(ConditionStatus::False, "ReportedByBrokers", &told.join("; "))
     } else {
         finding(ConditionStatus::True, "NoFault", "no known problems with certificates, users or ACLs")
-    }
-}
-
-fn kafka_ready(seen: &KafkaObservation, silent_for: &[String]) -> Finding {
-    match seen {
-        KafkaObservation::Reached { .. } if !silent_for.is_empty() => Finding::new(
-            condition::KAFKA_READY,
-            ConditionStatus::False,
-            "NotReachedByBrokers",
-            &silent_for.join("; "),
-        ),
-        KafkaObservation::Reached { .. } => {
-            Finding::new(condition::KAFKA_READY, ConditionStatus::True, "Reached", "Kafka is reachable")
-        }
-        KafkaObservation::Unreachable { reason } => {
-            Finding::new(condition::KAFKA_READY, ConditionStatus::False, "Unreachable", reason)
-        }
-        KafkaObservation::NoCredentials { reason } => {
-            Finding::new(condition::KAFKA_READY, ConditionStatus::False, "SecretUnusable", reason)
-        }
     }
 }
 
@@ -251,26 +252,28 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
     }
     let finding =
         |reason, message: &str| Finding::new(condition::PROGRESSING, ConditionStatus::True, reason, message);
+    let unsettled = unsettled_pod(facts).unwrap_or_default();
     match plan.operation {
         Operation::Create => finding("Creating", "creating the brokers"),
         Operation::Expand => finding("Expanding", &format!("scaling up to {} brokers", cluster.replicas)),
-        Operation::Shrink => {
-            let target = cluster.replicas;
-            finding("Shrinking", &format!("scaling down to {target} replicas, one broker at a time"))
-        }
+        Operation::Shrink => finding("Shrinking", &format!("scaling down to {} brokers", cluster.replicas)),
+        Operation::Stop(cause) => finding("Stopping", &stopping(facts, cause)),
         Operation::Roll if plan.holds_brokers => Finding::new(
             condition::PROGRESSING,
             ConditionStatus::False,
             "Held",
             "the rolling restart is on hold because restarted brokers would fail to start; see AccessReady, KafkaReady and TopicsReady",
         ),
-        Operation::Roll => finding("Rolling", "rolling restart with a new pod template"),
-        Operation::Steady
-            if !replicas.current || !replicas.settled || replicas.present != cluster.replicas =>
-        {
+        Operation::Roll => finding("Rolling", &rolling(facts)),
+        Operation::Steady if !replicas.current => {
             finding("Settling", "waiting for the broker pods to match the spec")
         }
-        Operation::Steady if facts.starting && (replicas.ready < cluster.replicas || !membership.holds()) => {
+        Operation::Steady if !unsettled.is_empty() => {
+            finding("Settling", &format!("waiting for {unsettled}"))
+        }
+        Operation::Steady
+            if facts.is_starting() && (replicas.ready < cluster.replicas || !membership.holds()) =>
+        {
             finding("Starting", "the brokers are starting")
         }
         Operation::Steady => {
@@ -279,32 +282,76 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
     }
 }
 
-fn membership_healthy(cluster: &ValidatedCluster, membership: &Membership) -> Finding {
+fn unsettled_pod(Facts { cluster, pods, .. }: &Facts<'_>) -> Option<String> {
+    let leaving = pods.iter().find(|pod| pod.is_terminating() || pod.ordinal >= cluster.replicas);
+    let leaving = leaving.map(|pod| format!("{} to terminate", pod.name));
+    leaving.or_else(|| Some(format!("{} to be created", missing_pods(cluster, pods).first()?)))
+}
+
+fn rolling(facts: &Facts<'_>) -> String {
+    let step = match &facts.plan.step {
+        Step::Idle | Step::Finish { .. } => return "rolling restart with a new pod template".to_owned(),
+        Step::Evict(pods) => {
+            let names: Vec<_> = pods.iter().map(|pod| pod.name.as_str()).collect();
+            format!("restarting {}", names.join(", "))
+        }
+        Step::Wait { obstacle, .. } => format!("waiting for {obstacle}"),
+        Step::Incompatible { pod } => format!("stopped because {pod} cannot link to the other brokers"),
+    };
+    format!("rolling restart with a new pod template: {step}")
+}
+
+fn stopping(Facts { cluster, membership, pods, .. }: &Facts<'_>, cause: StopCause) -> String {
+    let purpose = match cause {
+        StopCause::MoreGroups => format!("to increase partitionGroups to {}", cluster.group_count()),
+        StopCause::NewerProtocol => "because the new image shares no peer protocol with them".to_owned(),
+        StopCause::OutdatedPods => "before they start with the new pod template".to_owned(),
+    };
+    let unproven = unproven_holders(cluster, membership);
+    let obstacle = match pods.first() {
+        Some(pod) => format!("; waiting for {} to terminate", pod.name),
+        None if unproven.is_empty() => String::new(),
+        None => {
+            let advice = members::declare_dead(cluster, membership, &unproven);
+            format!("; these brokers have not released their Leases: {}; {advice}", unproven.join(", "))
+        }
+    };
+    format!("stopping all brokers {purpose}{obstacle}")
+}
+
+fn membership_healthy(Facts { cluster, membership, now, .. }: &Facts<'_>) -> Finding {
     let finding =
         |status, reason, message: &str| Finding::new(condition::MEMBERSHIP_HEALTHY, status, reason, message);
+    if cluster.replicas == 0 {
+        return finding(ConditionStatus::True, "Stopped", STOPPED);
+    }
     if !cluster.has_leases() {
         return finding(ConditionStatus::True, "SingleBroker", "the single broker owns all partition groups");
     }
-    let serving = |pod: &String| {
-        membership.members.get(pod).and_then(|member| member.state.as_deref()) == Some("Serving")
-    };
+    let serving = |pod: &String| matches!(membership.state_of(pod), Some("Serving" | "Draining"));
     let missing: Vec<_> = cluster.pods().into_iter().filter(|pod| !serving(pod)).collect();
+    let mut faults = members::missing_links(membership, *now);
     if !missing.is_empty() {
-        return finding(
-            ConditionStatus::False,
-            "NotServing",
-            &format!("not serving: {}", missing.join(", ")),
-        );
+        faults.insert(0, format!("not serving: {}", missing.join(", ")));
+        return finding(ConditionStatus::False, "NotServing", &faults.join("; "));
+    }
+    if !faults.is_empty() {
+        return finding(ConditionStatus::False, "NotLinked", &faults.join("; "));
     }
     let unowned = (0..cluster.group_count()).filter(|group| !membership.is_owned(*group)).count();
     if unowned > 0 {
         return finding(ConditionStatus::False, "UnownedGroups", "some partition groups have no owner");
     }
-    finding(
-        ConditionStatus::True,
-        "AllServing",
-        "all brokers are serving and all partition groups have an owner",
-    )
+    let mut message = "all brokers are serving and all partition groups have an owner".to_owned();
+    let groups = i32::from(cluster.group_count());
+    if cluster.replicas > groups {
+        message += &format!(
+            "; {} brokers share {groups} partition groups, so some brokers own none; increase kafka.partitionGroups \
+             to spread persistent sessions over all brokers",
+            cluster.replicas
+        );
+    }
+    finding(ConditionStatus::True, "AllServing", &message)
 }
 
 /// Degraded is for problems that a change under way does not solve. `problems`: reasons and messages, the cause first.
@@ -348,6 +395,9 @@ fn ready(
         Some(obstacle) => {
             Finding::new(condition::READY, ConditionStatus::False, obstacle.reason, &obstacle.message)
         }
+        None if cluster.replicas == 0 => {
+            Finding::new(condition::READY, ConditionStatus::True, "Stopped", STOPPED)
+        }
         None => {
             let holds = replicas.ready == cluster.replicas;
             let message = format!("{} of {} brokers are ready", replicas.ready, cluster.replicas);
@@ -360,7 +410,9 @@ fn ready(
 /// Every CONNECT needs the owner of a partition group, so ready brokers alone serve no client.
 fn available(Facts { cluster, membership, replicas, .. }: &Facts<'_>) -> Finding {
     let finding = |status, reason, message| Finding::new(condition::AVAILABLE, status, reason, message);
-    if replicas.ready == 0 {
+    if replicas.ready == 0 && cluster.replicas == 0 {
+        finding(ConditionStatus::False, "Stopped", STOPPED)
+    } else if replicas.ready == 0 {
         finding(ConditionStatus::False, "NoBrokerReady", "no broker is ready")
     } else if cluster.has_leases() && !(0..cluster.group_count()).any(|group| membership.is_owned(group)) {
         finding(

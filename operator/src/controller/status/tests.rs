@@ -1,9 +1,21 @@
+mod incidents;
+
 use super::*;
 use crate::controller::fixtures::{all_topics, chosen_access_cluster, healthy, kafka_cluster, lease, now};
 use crate::controller::plan::plan;
 use crate::controller::topics::KafkaObservation;
 use crate::controller::validate::validate;
 use k8s_openapi::jiff::SignedDuration;
+
+fn build_status(
+    old: Option<&MqttClusterStatus>,
+    cluster: &ValidatedCluster,
+    plan: &Plan,
+    observed: &Observed,
+    now: Timestamp,
+) -> MqttClusterStatus {
+    super::build_status(old, cluster, plan, observed, now).0
+}
 
 fn reached(cluster: &MqttCluster) -> KafkaObservation {
     KafkaObservation::Reached { topics: all_topics(&validate(cluster).unwrap()) }
@@ -147,8 +159,7 @@ fn a_paused_cluster_says_so() {
 fn brokers_that_start_are_progress_for_ten_minutes_and_a_degradation_after_that() {
     let mut cluster = kafka_cluster();
     let mut observed = healthy_with_kafka();
-    let stateful_set = observed.stateful_set.as_mut().unwrap();
-    stateful_set.status.as_mut().unwrap().ready_replicas = Some(2);
+    observed.pods[2].status = None;
     cluster.status = Some(status(&cluster, &observed));
     let validated = validate(&cluster).unwrap();
     let plan = plan(&validated, &observed, "tidemill/broker:0.2.0", now());

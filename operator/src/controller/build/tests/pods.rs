@@ -4,6 +4,7 @@ use super::*;
 use crate::controller::fixtures::chosen_streams_cluster;
 use crate::controller::names::{ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_POD_DEFAULTS};
 use crate::controller::streams::take_up;
+use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
 
@@ -43,7 +44,8 @@ fn upgrading_the_operator_changes_no_pod_template_of_d4fde9e() {
         let first = pass(&resource, Some(&before));
         let second = pass(&resource, Some(&first));
 
-        assert_eq!(first.spec, before.spec);
+        let update_strategy = before.spec.as_ref().unwrap().update_strategy.clone();
+        assert_eq!(Some(StatefulSetSpec { update_strategy, ..first.spec.clone().unwrap() }), before.spec);
         assert_eq!(second, first);
     }
 }

@@ -1,0 +1,257 @@
+//! Rolling restarts and scaling on real pods, under the audit.
+
+use anyhow::{Context, Result, ensure};
+use futures::{StreamExt, TryStreamExt};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::events::v1::Event;
+use kube::api::{EvictParams, ListParams};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client, ResourceExt};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tidemill_contract::{names, ports};
+use tidemill_crds::MqttCluster;
+use tidemill_e2e::audit::{Audit, Load};
+use tidemill_e2e::environment::{is_soak, kafka};
+use tidemill_e2e::kubernetes::{apply, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
+use tidemill_e2e::wait::until;
+use tidemill_operator::controller::plan::is_ready;
+
+const NAMESPACE: &str = "default";
+const PATIENCE: Duration = Duration::from_secs(400);
+/// An invalid name, so that the kubelet asks no registry.
+const WRONG_IMAGE: &str = "localhost/NO-SUCH-IMAGE";
+
+struct Cluster {
+    kube: Client,
+    name: &'static str,
+    spec: Value,
+}
+
+impl Cluster {
+    async fn start(name: &'static str, replicas: usize) -> Result<Self> {
+        let kafka = json!({
+            "bootstrapServers": kafka()?,
+            "topicPrefix": format!("{name}-{}", std::process::id()),
+            "partitions": 4,
+            "partitionGroups": 2,
+            "replicationFactor": 1,
+            "minInSyncReplicas": 1,
+        });
+        let spec = json!({"auth": {"anonymous": true}, "resources": {}, "kafka": kafka});
+        let mut cluster = Self { kube: client().await?, name, spec };
+        cluster.set("replicas", json!(replicas)).await?;
+        cluster.ready().await?;
+        Ok(cluster)
+    }
+
+    fn api<K>(&self) -> Api<K>
+    where
+        K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(self.kube.clone(), NAMESPACE)
+    }
+
+    /// `null` removes the key.
+    async fn set(&mut self, key: &str, value: Value) -> Result<()> {
+        self.spec[key] = value;
+        self.spec.as_object_mut().context("a spec")?.retain(|_, value| !value.is_null());
+        let document = json!({
+            "apiVersion": "tidemill.dev/v1alpha1",
+            "kind": "MqttCluster",
+            "metadata": {"name": self.name},
+            "spec": self.spec,
+        });
+        apply(&self.kube, NAMESPACE, &document.to_string()).await.map(|_| ())
+    }
+
+    async fn ready(&self) -> Result<()> {
+        wait_until_ready(&self.kube, NAMESPACE, self.name, PATIENCE).await
+    }
+
+    async fn wait_for_message(&self, type_: &str, words: &str) -> Result<()> {
+        let has_words = async || {
+            let status = self.api::<MqttCluster>().get(self.name).await?.status.context("a status")?;
+            let condition = status.conditions.iter().find(|it| it.type_ == type_).context("the condition")?;
+            ensure!(condition.message.contains(words), "{}", condition.message);
+            Ok(Some(()))
+        };
+        until(words, PATIENCE, has_words).await
+    }
+
+    /// Events follow the status, so this waits for at least `count`.
+    async fn notes(&self, reason: &str, count: usize) -> Result<Vec<String>> {
+        let uid = self.api::<MqttCluster>().get(self.name).await?.uid().context("a UID")?;
+        let params = ListParams::default().fields(&format!("regarding.uid={uid},reason={reason}"));
+        let published = async || {
+            let events = self.api::<Event>().list(&params).await?;
+            let notes: Vec<_> = events.into_iter().filter_map(|event| event.note).collect();
+            Ok((notes.len() >= count).then_some(notes))
+        };
+        until(reason, PATIENCE, published).await
+    }
+
+    async fn service(&self) -> Result<Endpoint> {
+        let service = self.api::<Service>().get(&format!("{}-mqtt", self.name)).await?;
+        Ok(Endpoint::new(service.spec.and_then(|spec| spec.cluster_ip).context("an address")?, ports::MQTT))
+    }
+
+    async fn audit(&self) -> Result<Audit> {
+        let load = Load { name: self.name.to_owned(), publishers: 3, pause: Duration::from_millis(50) };
+        Audit::start(vec![self.service().await?], load).await
+    }
+
+    async fn finish(self, audit: Audit) -> Result<()> {
+        audit.wait_for_progress(20, PATIENCE).await?;
+        let verdict = audit.finish(Duration::from_secs(40)).await?;
+        assert_eq!(verdict.lost, []);
+        assert_eq!(verdict.reordered, []);
+        kubectl(&format!("delete mqttcluster {} --wait=false", self.name), "").await.map(|_| ())
+    }
+}
+
+/// Watches the pods, and returns the first set of two that are down at the same time.
+async fn two_down(pods: Api<Pod>, cluster: &str) -> Result<BTreeSet<String>> {
+    let config = watcher::Config::default().labels(&format!("{}={cluster}", names::LABEL_CLUSTER));
+    let mut changes = watcher(pods, config).touched_objects().boxed();
+    let mut down = BTreeSet::new();
+    while down.len() < 2 {
+        let pod = changes.try_next().await?.context("the watch has ended")?;
+        if is_ready(&pod) && pod.metadata.deletion_timestamp.is_none() {
+            down.remove(&pod.name_any());
+        } else {
+            down.insert(pod.name_any());
+        }
+    }
+    Ok(down)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_never_takes_a_second_broker_down_and_heals_when_the_spec_is_corrected() -> Result<()> {
+    let replicas = if is_soak() { 3 } else { 2 };
+    let mut cluster = Cluster::start("rolled", replicas).await?;
+    let audit = cluster.audit().await?;
+    let pods = cluster.api::<Pod>();
+    let changes = async {
+        correct_a_wrong_image(&mut cluster, replicas).await?;
+        if is_soak() {
+            change_while_a_broker_crashes(&mut cluster).await?;
+            disturb_a_rollout(&mut cluster).await?;
+        }
+        anyhow::Ok(())
+    };
+
+    tokio::select! {
+        down = two_down(pods, "rolled") => panic!("two brokers are down: {down:?}"),
+        changed = Box::pin(changes) => changed?,
+    }
+
+    cluster.finish(audit).await
+}
+
+/// The short form reverts the image together with another change, so that one rollout covers both.
+async fn correct_a_wrong_image(cluster: &mut Cluster, replicas: usize) -> Result<()> {
+    let last = replicas - 1;
+    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, replicas, None).await?;
+    cluster.set("image", json!(WRONG_IMAGE)).await?;
+    cluster.wait_for_message("Degraded", &format!("pod rolled-{last} cannot use the image")).await?;
+    assert_eq!(cluster.api::<Pod>().get("rolled-0").await?.uid().as_ref(), Some(&before[0].uid));
+
+    if is_soak() {
+        cluster.set("image", Value::Null).await?;
+        cluster.ready().await?;
+        let after = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, replicas, None).await?;
+        assert_eq!(after[..last], before[..last], "reverting restarts no other broker");
+    }
+    cluster.spec["image"] = Value::Null;
+    cluster.set("threads", json!(2)).await?;
+    cluster.ready().await?;
+
+    wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, replicas, Some(&before[0].uid)).await?;
+    let status = cluster.api::<StatefulSet>().get(cluster.name).await?.status.context("a status")?;
+    assert_eq!(status.current_revision, status.update_revision);
+    let steps = cluster.notes("RolloutStep", replicas + 1).await?;
+    assert_eq!(steps.iter().filter(|note| note.contains("rolled-0")).count(), 1, "{steps:?}");
+    Ok(())
+}
+
+/// The image of a pod can change without a new revision. With a wrong one, pod 0 stays down after its container stops.
+async fn change_while_a_broker_crashes(cluster: &mut Cluster) -> Result<()> {
+    kubectl(&format!("set image pod/rolled-0 broker={WRONG_IMAGE}"), "").await?;
+    cluster.wait_for_message("Degraded", "pod rolled-0").await?;
+    cluster.set("threads", json!(1)).await?;
+    cluster.ready().await
+}
+
+/// Kills the operator at each step, and evicts a pod as a node drain does.
+async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
+    let pods = cluster.api::<Pod>();
+    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, None).await?;
+    cluster.set("threads", json!(2)).await?;
+    for pod in before.iter().rev() {
+        let is_evicted = async || {
+            let found = pods.get_opt(&pod.name).await?.map(|found| found.metadata);
+            let runs =
+                found.is_some_and(|it| it.uid.as_ref() == Some(&pod.uid) && it.deletion_timestamp.is_none());
+            Ok((!runs).then_some(()))
+        };
+        until("the next eviction", PATIENCE, is_evicted).await?;
+        let operators = ListParams::default().labels("app.kubernetes.io/component=operator");
+        let operators = Api::<Pod>::all(cluster.kube.clone()).list(&operators).await?;
+        ensure!(!operators.items.is_empty(), "no operator pod was found");
+        for operator in operators {
+            kill_pod(&cluster.kube, &operator.namespace().unwrap_or_default(), &operator.name_any()).await?;
+        }
+        if pod.name == "rolled-1" {
+            let is_drained = async || Ok(Some(pods.evict("rolled-2", &EvictParams::default()).await?));
+            until("the disruption budget allows the eviction", PATIENCE, is_drained).await?;
+        }
+    }
+    cluster.ready().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<()> {
+    let (first, steps): (_, &[usize]) = if is_soak() { (3, &[6, 2, 0, 3]) } else { (1, &[0, 1]) };
+    let mut cluster = Cluster::start("scaled", first).await?;
+    let audit = cluster.audit().await?;
+    let service = cluster.service().await?;
+    // Eight sessions, so that some are in partitions that move to a new partition group.
+    let subscribe = async |number: usize| {
+        Subscriber::start(&service, "orders/#", 1, &["-i", &format!("reader-{number}"), "-c"]).await
+    };
+    for number in 0..8 {
+        subscribe(number).await?.kill().await?;
+    }
+    publish(&service, "orders/1", "kept", 1, &[]).await?;
+
+    for replicas in steps {
+        // The short form changes the number while the cluster is stopped, which saves a restart.
+        if !is_soak() && *replicas > 0 {
+            cluster.spec["kafka"]["partitionGroups"] = json!(4);
+        }
+        cluster.set("replicas", json!(replicas)).await?;
+        cluster.ready().await?;
+        wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, *replicas, None).await?;
+    }
+    if is_soak() {
+        cluster.notes("Scaling", steps.len()).await?;
+        cluster.spec["kafka"]["partitionGroups"] = json!(4);
+        cluster.set("replicas", json!(3)).await?;
+        cluster.ready().await?;
+        assert_eq!(cluster.notes("StoppingAllBrokers", 1).await?.len(), 1);
+    }
+
+    let status = cluster.api::<MqttCluster>().get(cluster.name).await?.status.context("a status")?;
+    assert_eq!(status.partition_groups.map(|groups| groups.owned), Some(4));
+    audit.wait_for_progress(20, PATIENCE).await?;
+    for number in 0..8 {
+        let mut subscriber =
+            until("the session", PATIENCE, async || subscribe(number).await.map(Some)).await?;
+        assert_eq!(subscriber.next_message().await?, "orders/1 kept");
+    }
+    cluster.finish(audit).await
+}

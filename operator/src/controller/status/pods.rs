@@ -1,0 +1,63 @@
+//! Pods that need attention. Pure.
+
+use super::conditions::Facts;
+use crate::controller::plan::pods::{BrokerPod, missing_pods};
+use crate::controller::plan::{Operation, step::Step};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use tidemill_crds::condition;
+
+pub(super) const POD_FAILING: &str = "PodFailing";
+/// A pod that makes no progress for this long is reported, even if Kubernetes names no error.
+const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(2);
+/// The time for the kubelet to remove a pod after its grace period.
+const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(30);
+const PODS_NAMED_MAX: usize = 4;
+
+/// Reason and message if pods cannot start or terminate.
+pub(super) fn failing_pods(facts: &Facts<'_>) -> Option<(&'static str, String)> {
+    let of_pod = |pod: &BrokerPod<'_>| {
+        let failure = pod.start_failure(facts.now).or_else(|| stall(pod, facts.now))?;
+        Some(format!("pod {} {failure}", pod.name))
+    };
+    let mut failures: Vec<_> = facts.pods.iter().filter_map(of_pod).chain(not_created(facts)).collect();
+    let more = failures.len().saturating_sub(PODS_NAMED_MAX);
+    failures.truncate(PODS_NAMED_MAX);
+    failures.extend((more > 0).then(|| format!("{more} more pods are failing")));
+    (!failures.is_empty()).then(|| (POD_FAILING, failures.join("; ")))
+}
+
+pub(super) fn incompatible_image(facts: &Facts<'_>) -> Option<(&'static str, String)> {
+    let Step::Incompatible { pod } = &facts.plan.step else { return None };
+    let message = format!(
+        "the rolling restart has stopped because the image of {pod} supports only older peer protocols than the \
+         running brokers; set spec.image back"
+    );
+    Some(("IncompatibleImage", message))
+}
+
+fn stall(pod: &BrokerPod<'_>, now: Timestamp) -> Option<String> {
+    if let Some(deadline) = &pod.pod.metadata.deletion_timestamp {
+        let is_overdue = now.duration_since(deadline.0) >= TERMINATION_MARGIN;
+        return is_overdue.then(|| "is still terminating after its grace period; check its node".to_owned());
+    }
+    if pod.is_available() || now < pod.readiness_changed_at()? + STUCK_AFTER {
+        return None;
+    }
+    let waiting = pod.containers().find_map(|it| it.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
+    let advice = match waiting {
+        Some(reason) => format!("({reason}); its Events name the volume or image that it waits for"),
+        None => "(the readiness probe fails); check its log and its node".to_owned(),
+    };
+    Some(format!("has not been ready for {} minutes {advice}", STUCK_AFTER.as_mins()))
+}
+
+/// The StatefulSet controller replaces a pod within a moment, so the previous pass must have missed the pod, too.
+fn not_created(facts: &Facts<'_>) -> Option<String> {
+    let Facts { cluster, plan, pods, now, .. } = facts;
+    let before = facts.before(condition::PROGRESSING).filter(|before| before.status == "True")?;
+    let name = missing_pods(cluster, pods).into_iter().next()?;
+    let is_stuck = matches!(plan.operation, Operation::Steady | Operation::Roll)
+        && before.message.ends_with(&format!("{name} to be created"))
+        && before.last_transition_time.0 + STUCK_AFTER <= *now;
+    is_stuck.then(|| format!("pod {name} was not created; check the Events of StatefulSet {}", cluster.name))
+}

@@ -1,0 +1,278 @@
+//! Conditions and Events over several passes.
+
+use super::*;
+use crate::controller::fixtures::{
+    announce, lease_mut, owned_pod, set_status, start_rollout, terminate, waiting,
+};
+use crate::controller::plan::step::next_step;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use serde_json::json;
+use tidemill_contract::names;
+
+/// A healthy cluster after its first pass.
+struct History {
+    resource: MqttCluster,
+    observed: Observed,
+    now: Timestamp,
+    events: Vec<Notice>,
+}
+
+impl History {
+    fn new() -> Self {
+        let mut history = Self {
+            resource: kafka_cluster(),
+            observed: healthy_with_kafka(),
+            now: now(),
+            events: Vec::new(),
+        };
+        history.pass(0);
+        history
+    }
+
+    /// Makes two passes after `secs`. The second one must publish nothing.
+    fn pass(&mut self, secs: i64) {
+        self.now += SignedDuration::from_secs(secs);
+        for is_first in [true, false] {
+            let (cluster, old) = (validate(&self.resource).unwrap(), self.resource.status.as_ref());
+            self.observed.known_topics = old.map(|old| old.topics.clone()).unwrap_or_default();
+            let mut plan = plan(&cluster, &self.observed, "tidemill/broker:0.2.0", self.now);
+            plan.step = next_step(&cluster, &plan, &self.observed, self.now);
+            let (status, events) = super::super::build_status(old, &cluster, &plan, &self.observed, self.now);
+            assert!(is_first || events.is_empty(), "{events:?}");
+            self.resource.status = Some(status);
+            self.events.extend(events);
+        }
+    }
+
+    fn state(&self, type_: &str) -> (&str, &str) {
+        status_and_reason(self.resource.status.as_ref().unwrap(), type_)
+    }
+
+    fn message(&self, type_: &str) -> &str {
+        &condition_of(self.resource.status.as_ref().unwrap(), type_).message
+    }
+
+    fn reasons(&self) -> Vec<&str> {
+        self.events.iter().map(|event| event.reason).collect()
+    }
+
+    fn report(&mut self, ordinal: usize, affected: &str) {
+        let trouble = json!([{"affected": affected, "since": self.now.to_string(), "reason": "why"}]);
+        announce(&mut self.observed, ordinal, names::ANNOTATION_TROUBLES, &format!("c {trouble}"));
+    }
+}
+
+#[test]
+fn a_pod_that_cannot_start_is_named_with_its_reason() {
+    let unschedulable = json!({"conditions": [
+        {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "Insufficient cpu"},
+    ]});
+    for (status, expected) in [
+        (waiting("ImagePullBackOff"), "pod demo-2 cannot pull the image wrong (ErrImagePull)"),
+        (
+            waiting("CrashLoopBackOff"),
+            "pod demo-2 exits repeatedly (CrashLoopBackOff): OOMKilled, exit code 137",
+        ),
+        (unschedulable, "pod demo-2 cannot be scheduled (Unschedulable): Insufficient cpu"),
+    ] {
+        let mut history = History::new();
+        start_rollout(&mut history.observed);
+        history.observed.pods[2] = owned_pod("demo-2", "b");
+        set_status(&mut history.observed.pods[2], status);
+
+        history.pass(1);
+
+        assert_eq!(history.state(condition::READY), ("False", "PodFailing"));
+        assert_eq!(history.message(condition::DEGRADED), expected);
+        assert!(history.message(condition::PROGRESSING).ends_with("waiting for demo-2 to become ready"));
+        assert_eq!(history.reasons(), ["PodFailing", "RolloutStarted"]);
+    }
+}
+
+#[test]
+fn a_pod_that_is_not_created_degrades_the_cluster_after_two_minutes() {
+    let mut history = History::new();
+    history.observed.pods.pop();
+    history.pass(1);
+    assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
+
+    history.pass(120);
+
+    assert!(history.message(condition::DEGRADED).starts_with("pod demo-2 was not created"));
+}
+
+#[test]
+fn a_draining_broker_is_not_ready_but_no_error() {
+    let mut history = History::new();
+    terminate(&mut history.observed.pods[1]);
+    announce(&mut history.observed, 1, names::ANNOTATION_STATE, "Draining");
+    history.pass(1);
+    assert_eq!(history.resource.status.as_ref().unwrap().ready_replicas, 2);
+    assert_eq!(history.state(condition::MEMBERSHIP_HEALTHY), ("True", "AllServing"));
+
+    lease_mut(&mut history.observed, "demo.member.demo-1").spec = None;
+    history.pass(1);
+
+    assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
+    assert_eq!(history.events, []);
+}
+
+#[test]
+fn a_lost_broker_and_its_failover_are_reported_once_each() {
+    let mut history = History::new();
+    lease_mut(&mut history.observed, "demo.member.demo-1").spec = None;
+    history.pass(1);
+    assert_eq!(history.reasons(), ["BrokerLost"]);
+
+    for group in (1..16).step_by(3) {
+        let name = format!("demo.pg.{group}");
+        *lease_mut(&mut history.observed, &name) = lease(&name, "demo-0_aa", 2, None);
+    }
+    history.pass(1);
+
+    assert_eq!(history.reasons(), ["BrokerLost", "FailoverCompleted"]);
+}
+
+#[test]
+fn a_slow_kafka_is_called_slow_and_the_conditions_do_not_change_until_it_is_quiet() {
+    let mut history = History::new();
+    history.report(0, "appends");
+    history.pass(1);
+    let conditions = history.resource.status.clone().unwrap().conditions;
+    assert_eq!(history.state(condition::READY), ("False", "Slow"));
+
+    for (ordinal, affected) in [(0, "storage"), (1, "appends"), (2, "storage")] {
+        history.report(ordinal, affected);
+        history.pass(3);
+        assert_eq!(history.resource.status.as_ref().unwrap().conditions, conditions);
+        history.observed.leases = healthy(3).leases;
+        history.pass(1);
+        history.pass(14);
+        assert_eq!(history.resource.status.as_ref().unwrap().conditions, conditions);
+    }
+    history.pass(1);
+
+    assert_eq!(history.state(condition::READY), ("True", "AllReady"));
+    assert_eq!(history.reasons(), ["KafkaUnavailable", "KafkaAvailable"]);
+}
+
+#[test]
+fn a_lost_topic_is_reported_once_with_the_whole_command() {
+    let mut history = History::new();
+    let mut topics = all_topics(&validate(&history.resource).unwrap());
+    topics.remove("messaging.demo.log");
+    history.observed.kafka = Some(KafkaObservation::Reached { topics });
+
+    history.pass(1);
+
+    assert_eq!(history.reasons(), ["TopicLost"]);
+    assert_eq!(history.events[0].note, history.message(condition::TOPICS_READY));
+}
+
+#[test]
+fn a_split_names_the_missing_links_and_then_the_verdict() {
+    let mut history = History::new();
+    for (ordinal, peers) in ["demo-2", "demo-2", "demo-0,demo-1"].into_iter().enumerate() {
+        announce(&mut history.observed, ordinal, names::ANNOTATION_REACHABLE, peers);
+    }
+    history.pass(1);
+    assert_eq!(history.state(condition::READY), ("False", "NotLinked"));
+    assert_eq!(
+        history.message(condition::READY),
+        "demo-0 is not linked to demo-1; demo-1 is not linked to demo-0"
+    );
+
+    let view = lease_mut(&mut history.observed, "demo.view").annotations_mut();
+    view.insert(names::ANNOTATION_VERDICT.to_owned(), "7=demo-0=demo-1:00ff".to_owned());
+    history.pass(10);
+
+    assert_eq!(history.reasons(), ["NetworkSplit"]);
+    assert!(history.events[0].note.ends_with("demo-0 removed demo-1 from the cluster"));
+}
+
+#[test]
+fn a_broker_that_cannot_join_blocks_no_sessions() {
+    let mut history = History::new();
+    announce(&mut history.observed, 1, names::ANNOTATION_STATE, "Joining");
+    announce(&mut history.observed, 1, names::ANNOTATION_REACHABLE, "");
+    history.report(1, "partitionGroups");
+
+    history.pass(1);
+
+    assert_eq!(
+        history.message(condition::DEGRADED),
+        "not serving: demo-1; demo-1 is not linked to demo-0, demo-2"
+    );
+}
+
+#[test]
+fn a_vanished_majority_gets_the_command_but_a_wrong_clock_does_not() {
+    let mut history = History::new();
+    for ordinal in [1, 2] {
+        announce(&mut history.observed, ordinal, names::ANNOTATION_MODE, "hold");
+        let spec =
+            lease_mut(&mut history.observed, &format!("demo.member.demo-{ordinal}")).spec.as_mut().unwrap();
+        (spec.renew_time, spec.lease_duration_seconds) = (Some(MicroTime(now())), Some(9));
+    }
+    announce(&mut history.observed, 0, names::ANNOTATION_REACHABLE, "demo-1,demo-2");
+    history.pass(20);
+    assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
+
+    announce(&mut history.observed, 0, names::ANNOTATION_REACHABLE, "");
+    history.pass(1);
+
+    let command = |pod| {
+        format!(
+            "kubectl annotate lease demo.member.{pod} --namespace messaging --overwrite tidemill.dev/declared-dead=u"
+        )
+    };
+    let expected = format!("run: {} && {}", command("demo-1"), command("demo-2"));
+    assert!(history.message(condition::READY).ends_with(&expected), "{}", history.message(condition::READY));
+    assert_eq!(history.reasons(), ["MajorityLost"]);
+}
+
+#[test]
+fn an_api_outage_is_reported_once_when_most_brokers_missed_their_renewals() {
+    let mut history = History::new();
+    for (ordinal, gap, events) in
+        [(0, "100-160", 0), (1, "101-161", 1), (2, "99-165", 1), (0, "200-230", 1), (1, "201-230", 2)]
+    {
+        announce(&mut history.observed, ordinal, names::ANNOTATION_RENEWAL_GAP, gap);
+
+        history.pass(1);
+
+        assert_eq!(history.reasons(), vec!["KubernetesApiOutage"; events]);
+    }
+}
+
+#[test]
+fn a_cluster_with_no_replicas_is_ready_but_not_available() {
+    let mut resource = kafka_cluster();
+    resource.spec.replicas = 0;
+    let mut observed = Observed { pods: Vec::new(), leases: Vec::new(), ..healthy_with_kafka() };
+    observed.stateful_set.as_mut().unwrap().spec.as_mut().unwrap().replicas = Some(0);
+
+    let status = status(&resource, &observed);
+
+    assert_eq!(status_and_reason(&status, condition::READY), ("True", "Stopped"));
+    assert_eq!(status_and_reason(&status, condition::AVAILABLE), ("False", "Stopped"));
+}
+
+#[test]
+fn more_brokers_than_partition_groups_are_healthy_with_a_note() {
+    let mut resource = kafka_cluster();
+    resource.spec.replicas = 20;
+
+    let status = status(&resource, &healthy(20));
+
+    assert_eq!(status_and_reason(&status, condition::READY), ("True", "AllReady"));
+    let message = &condition_of(&status, condition::MEMBERSHIP_HEALTHY).message;
+    assert!(message.contains("20 brokers share 16 partition groups"), "{message}");
+}
+
+#[test]
+fn a_long_note_loses_whole_clauses() {
+    let note = Notice::warning("Any", format!("a topic is missing; run: {}", "ä".repeat(600))).note;
+
+    assert_eq!(note, "a topic is missing");
+}
