@@ -199,7 +199,7 @@ async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
             Ok((!runs).then_some(()))
         };
         until("the next eviction", PATIENCE, is_evicted).await?;
-        let operators = ListParams::default().labels("app.kubernetes.io/component=operator");
+        let operators = ListParams::default().labels("app.kubernetes.io/name=tidemill-operator");
         let operators = Api::<Pod>::all(cluster.kube.clone()).list(&operators).await?;
         ensure!(!operators.items.is_empty(), "no operator pod was found");
         for operator in operators {

@@ -241,12 +241,8 @@ async fn more_partition_groups_are_applied_only_after_all_brokers_have_stopped()
     world.report("a", "a", 1).await?;
     let before = world.stateful_set().await?.spec.context("a spec")?.template;
 
-    // A pass that still finds the topics missing creates them.
-    let stopped = async || {
-        world.apply(&spec(2)?).await?;
-        Ok((replicas().await? == Some(0)).then_some(()))
-    };
-    until("the StatefulSet is scaled to 0", PATIENCE, stopped).await?;
+    world.apply(&spec(2)?).await?;
+    assert_eq!(replicas().await?, Some(0));
     assert_eq!(world.stateful_set().await?.spec.context("a spec")?.template, before);
     assert!(world.api::<Lease>().get_opt("solo.pg.1").await?.is_none());
     world.report("a", "a", 0).await?;

@@ -59,7 +59,9 @@ pub(super) fn kafka_ready(facts: &Facts<'_>, seen: &KafkaObservation) -> (Findin
         return (still_slow.unwrap_or_else(|| failing(SLOW, &message)), None);
     }
     let since = quiet_since.unwrap_or(facts.now);
-    if before.is_some() && facts.now.duration_since(since) < QUIET_PERIOD {
+    // A new cluster that has waited for Kafka to start has nothing to confirm.
+    let was_in_use = !facts.observed.known_topics.is_empty();
+    if was_in_use && before.is_some() && facts.now.duration_since(since) < QUIET_PERIOD {
         let message = format!("Kafka responds again; waiting {} s to confirm that", QUIET_PERIOD.as_secs());
         return (still_slow.unwrap_or_else(|| failing(RECOVERING, &message)), Some(since));
     }
