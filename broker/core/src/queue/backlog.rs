@@ -136,10 +136,13 @@ impl Backlog {
             return None;
         }
         self.counted_to = message.offset + 1;
-        if limits.policy == QueuePolicy::DropNewest
-            && let Some(reason) = self.refuse(message, limits)
-        {
-            return Some(reason);
+        if limits.policy == QueuePolicy::DropNewest {
+            if let Some(reason) = self.refuse(message, limits) {
+                return Some(reason);
+            }
+        } else if let Some(last) = self.skipped.last_mut().filter(|last| last.end == Offset::MAX) {
+            // The policy changed while the queue was full.
+            last.end = message.offset;
         }
         self.mark(message);
         self.counted.add(message.bytes);

@@ -52,6 +52,18 @@ fn of_too_many_bytes_no_more_is_given_up_than_holds_them_when_all_are_of_one_siz
 }
 
 #[test]
+fn a_full_queue_accepts_messages_after_its_policy_changes_from_drop_newest() {
+    let mut backlog = Backlog::new(0);
+    fill(&mut backlog, 0, 2, 1);
+    let rejected = backlog.count(passing(2, 1), &limits(2, u64::MAX, QueuePolicy::DropNewest));
+
+    let accepted = backlog.count(passing(3, 1), &limits(2, u64::MAX, QueuePolicy::DropOldest));
+
+    assert_eq!((rejected, accepted), (Some(DropReason::Messages), None));
+    assert_eq!([backlog.skips(2), backlog.skips(3)], [Some(3), None]);
+}
+
+#[test]
 fn a_full_queue_that_takes_nothing_takes_again_when_it_has_drained_an_eighth() {
     let limits = limits(16, u64::MAX, QueuePolicy::DropNewest);
     let mut backlog = Backlog::new(0);
