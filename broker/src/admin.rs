@@ -119,6 +119,8 @@ pub struct AdminParts {
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
     pub token: Option<Token>,
+    /// The config that is in effect.
+    pub config: watch::Receiver<Arc<Config>>,
 }
 
 /// What the handlers of the admin port work with.
@@ -127,8 +129,6 @@ struct AdminState {
     health: Health,
     routes: RoutesWait,
     retained: RetainedWait,
-    /// The response of `/v1/config`. It has no secrets.
-    settings: Config,
 }
 
 impl Admin {
@@ -152,9 +152,7 @@ impl Admin {
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
-        let settings = settings::without_secrets(whole);
-        let state =
-            Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes, settings });
+        let state = Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes });
         let public = axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))

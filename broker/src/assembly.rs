@@ -10,6 +10,7 @@ mod descriptors;
 mod drain;
 mod gap_closer;
 mod health;
+mod live_settings;
 pub mod membership;
 mod membership_health;
 mod partitions;
@@ -20,6 +21,7 @@ mod watermark;
 
 pub use data_path::{DataPath, Foundation, PeerWiring, Wiring};
 pub use drain::Drainer;
+pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
 use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Token};
@@ -61,7 +63,7 @@ use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_owner::metrics::OwnerMetrics;
-use tidemill_owner::parts::{OwnerContext, OwnerParts};
+use tidemill_owner::parts::OwnerParts;
 use tidemill_owner::service::OwnerService;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -198,16 +200,18 @@ pub async fn start_with(
     tasks.spawn(Arc::clone(&data_path.reloads).run());
     tasks.spawn(Arc::clone(&data_path.gate).run());
     tasks.spawn(watch_stream_access(&data_path, config));
-    tasks.spawn(watermark::watch(Arc::clone(&services), Arc::clone(&data_path.troubles)));
+    tasks.spawn(watermark::watch(
+        Arc::clone(&services),
+        Arc::clone(&data_path.troubles),
+        data_path.config.subscribe(),
+    ));
     let following =
         Arc::clone(&data_path.router).follow_retained(wiring.admin.view, Arc::clone(&data_path.validity));
     // By a clock that is ahead, the copy would leave out messages as expired.
     tasks.spawn(wiring.knows_time.then(|()| following));
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
-    if config.mqtt.sys_interval_secs > 0 {
-        let interval = Duration::from_secs(u64::from(config.mqtt.sys_interval_secs));
-        tasks.spawn(SysPublisher::new(Arc::clone(&data_path.router), interval, wiring.peer_figures).run());
-    }
+    let sys = SysPublisher::new(Arc::clone(&data_path.router), wiring.peer_figures);
+    tasks.spawn(sys.run(data_path.config.subscribe()));
     let connections = ConnectionLimiter::new(
         Arc::clone(&services),
         descriptors::make_room_for_clients(
@@ -215,8 +219,13 @@ pub async fn start_with(
             descriptors::reserved(config, data_path.partitioning.group_count()),
         ),
     );
-    let dispatcher =
-        Dispatcher::new(&listeners, services, api, Arc::clone(&threads), Arc::clone(&connections));
+    let dispatcher = Dispatcher::new(
+        &listeners,
+        Arc::clone(&services),
+        api,
+        Arc::clone(&threads),
+        Arc::clone(&connections),
+    );
     let dispatcher = dispatcher.map_err(StartError::Threads)?;
     let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
     for listener in listeners {
@@ -229,6 +238,7 @@ pub async fn start_with(
     Ok(Running {
         logs,
         data_path,
+        services,
         threads,
         addresses,
         admin_address,
@@ -265,8 +275,7 @@ fn wire(
         member: view.borrow().own.clone(),
         partitioning: data_path.partitioning,
         trim_interval: TRIM_INTERVAL,
-        subscriptions_max: usize::try_from(config.limits.subscriptions).unwrap_or(usize::MAX),
-        queues: queues::rules(&config.sessions, surroundings.now_ms()),
+        queues: data_path.config.queue_rules(),
         index_block_offsets: BLOCK_OFFSETS,
         has_peers,
         log,
@@ -299,6 +308,7 @@ fn wire(
     };
     let (health, troubles) = HealthWatch::new(observed, registry)?;
     tasks.spawn(health.run(stop.clone()));
+    tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
     let links = Arc::clone(node.links());
     let survey = Survey::new(data_path, &owner, &node, view.clone());
@@ -481,6 +491,7 @@ fn admin_parts(
         streams: Arc::clone(api),
         threads: threads.handles().to_vec(),
         token: Token::open(&config.admin, &data_path.reloads)?,
+        config: data_path.config.subscribe(),
     })
 }
 

@@ -6,6 +6,7 @@ use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
+use tidemill_broker::assembly::ConfigSource;
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_broker::{assembly, log_filter};
@@ -231,14 +232,19 @@ fn run(serve: Serve) -> anyhow::Result<()> {
         runtime.event_interval(3).global_queue_interval(3);
     }
     let runtime = runtime.enable_all().build().context("cannot start the runtime threads")?;
-    let outcome = runtime.block_on(serve_until_signal(&config, &environment));
+    let source = serve.config.map(|file| ConfigSource { file, overrides, environment: environment.clone() });
+    let outcome = runtime.block_on(serve_until_signal(&config, &environment, source));
     // Whatever still runs ends with the process; it must not hold it up.
     runtime.shutdown_background();
     outcome
 }
 
 /// Runs the broker until a signal or a fault, then stops it. Only a signal drains it first. A second signal ends it at once.
-async fn serve_until_signal(config: &Config, environment: &Environment) -> anyhow::Result<()> {
+async fn serve_until_signal(
+    config: &Config,
+    environment: &Environment,
+    source: Option<ConfigSource>,
+) -> anyhow::Result<()> {
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
     let mut hangups = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
@@ -251,6 +257,9 @@ async fn serve_until_signal(config: &Config, environment: &Environment) -> anyho
             return Ok(());
         }
     };
+    if let Some(source) = source {
+        running.watch_config(source);
+    }
     // It is aborted when the set is dropped.
     let _clock_task: tokio::task::JoinSet<_> = clock.map(ExpiryClock::record_steps).into_iter().collect();
     let outcome = loop {

@@ -194,6 +194,11 @@ pub trait Coordination: Send + Sync + 'static {
         let _ = revision;
     }
 
+    /// Sets the hash of the live settings that are in effect. The operator reads it in the member lease.
+    fn set_settings_hash(&self, hash: u64) {
+        let _ = hash;
+    }
+
     /// Sets how the log's storage answers this broker and its peers. A broker that it alone does not answer gives its
     /// groups to others.
     fn set_log_reach(&self, reach: LogReach) {

@@ -6,6 +6,7 @@ mod check;
 mod drain;
 mod kafka;
 mod listeners;
+mod live;
 mod sections;
 mod sessions;
 mod shared;

@@ -34,6 +34,10 @@ pub const ANNOTATION_VERDICT: &str = "tidemill.dev/verdict";
 pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the revision of the streams that it captures.
 pub const ANNOTATION_STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
+/// Annotation of a member lease: the incarnation that wrote it, a space, and the
+/// [hash of its live settings](crate::config::Config::live_hash) as a decimal number. A broker that reads its config file
+/// only at startup does not write it.
+pub const ANNOTATION_SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the active, the accepted and the supported
 /// storage format, such as `1/2/2`. A broker that supports only format 1 does not write it.
 pub const ANNOTATION_STORAGE_FORMAT: &str = "tidemill.dev/storage-format";

@@ -100,6 +100,7 @@ pub struct Membership {
     /// What people should know of this broker; the lease shows it.
     troubles: String,
     streams_revision: u64,
+    settings_hash: Option<u64>,
     /// Members that had stopped renewing at the last decision about [`MembershipEvent::MembersChanged`].
     unrenewed: BTreeSet<MemberId>,
     /// Number of boot ids used so far.
@@ -130,6 +131,7 @@ impl Membership {
             cut_off: CutOff::default(),
             troubles: String::new(),
             streams_revision: 0,
+            settings_hash: None,
             unrenewed: BTreeSet::new(),
             boots: 0,
             wake: BootTime::MAX,

@@ -340,6 +340,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
         self.clients.hosts().chain(self.groups.hosts()).collect()
     }
 
+    /// Changes the limit for new subscriptions of a persistent session. Existing subscriptions stay.
+    pub fn set_subscriptions_max(&mut self, subscriptions: usize) {
+        self.limits.subscriptions = subscriptions;
+    }
+
     /// All partitions in order, also refused ones; none while the state is not there.
     pub fn partitions(&mut self) -> impl Iterator<Item = &mut OwnedPartition<S>> {
         let partitions = match &mut self.queues {

@@ -69,6 +69,11 @@ impl<M> Members<M> {
         Self { strategy, members: Vec::new(), turn: 0 }
     }
 
+    /// Changes the strategy for the next messages.
+    pub fn set_strategy(&mut self, strategy: Strategy) {
+        self.strategy = strategy;
+    }
+
     /// Adds a member, or replaces what is known of it; returns what was.
     pub fn insert(&mut self, name: ByteString, value: M) -> Option<M> {
         match self.place_of(&name) {

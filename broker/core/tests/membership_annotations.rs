@@ -70,6 +70,7 @@ fn member_lease() -> MemberLease {
         log_access: Some(LogAccess::CutOff),
         troubles: "no answer".to_owned(),
         streams_revision: 5,
+        settings_hash: Some(77),
         formats: FormatStatus::at_start(false),
         declared_dead: None,
     }
@@ -98,6 +99,7 @@ fn a_member_lease_is_written_like_this() {
             ("log", "0000000000c0ffee cut-off"),
             ("troubles", "0000000000c0ffee no answer"),
             ("streams-revision", "0000000000c0ffee 5"),
+            ("settings-hash", "0000000000c0ffee 77"),
             ("storage-format", "0000000000c0ffee 1/2/2"),
         ],
     );

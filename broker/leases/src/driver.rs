@@ -354,6 +354,7 @@ impl LeaseDriver {
             log_reach,
             troubles,
             streams_revision,
+            settings_hash,
         } = requests;
         if let Some(digest) = digest {
             self.membership.handle_route_digest(digest);
@@ -369,6 +370,9 @@ impl LeaseDriver {
         }
         if let Some(revision) = streams_revision {
             self.membership.handle_streams_revision(revision, now());
+        }
+        if let Some(hash) = settings_hash {
+            self.membership.handle_settings_hash(hash, now());
         }
         for (group, epoch) in raised {
             self.membership.handle_epoch_raised(group, epoch, now());

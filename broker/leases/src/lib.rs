@@ -129,6 +129,7 @@ struct Requests {
     log_reach: Option<LogReach>,
     troubles: Option<String>,
     streams_revision: Option<u64>,
+    settings_hash: Option<u64>,
 }
 
 /// What the broker and the driver tell each other.
@@ -303,6 +304,10 @@ impl Coordination for LeaseCoordination {
 
     fn set_streams_revision(&self, revision: u64) {
         self.state.request(|requests| requests.streams_revision = Some(revision));
+    }
+
+    fn set_settings_hash(&self, hash: u64) {
+        self.state.request(|requests| requests.settings_hash = Some(hash));
     }
 
     fn set_troubles(&self, troubles: String) {

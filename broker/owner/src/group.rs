@@ -21,6 +21,7 @@ mod queue_reader;
 mod readings;
 mod rebuild;
 mod recent;
+mod rules;
 mod scan;
 mod trim;
 mod unreadable;
@@ -71,8 +72,9 @@ pub(super) fn prepare(
 ) -> (GroupHandle, Group) {
     let (handle, inbox) = inbox::open();
     let started = Instant::now();
+    let rules = rules::Rules::new(&parts.queues);
     let limits = OwnerLimits {
-        subscriptions: parts.subscriptions_max,
+        subscriptions: rules.current.subscriptions_max,
         key_bytes: KEY_BYTES_MAX,
         has_peers: parts.has_peers,
     };
@@ -80,6 +82,7 @@ pub(super) fn prepare(
     let group = Group {
         owner: Owner::new(parts.partitioning, epoch, limits, &RandomState::new(), now),
         parts,
+        rules,
         intent_search,
         fence_search,
         unlinked: BTreeMap::new(),
@@ -113,6 +116,7 @@ enum End {
 /// One group being served.
 pub(super) struct Group {
     parts: Arc<OwnerParts>,
+    rules: rules::Rules,
     intent_search: Arc<IntentSearch>,
     fence_search: Arc<FenceSearch>,
     group: PartitionGroup,
@@ -176,6 +180,7 @@ impl Group {
         if self.end.is_some() {
             return;
         }
+        self.follow_rules();
         self.end_reattachment();
         self.process_heads();
         self.catch_up();
@@ -186,6 +191,7 @@ impl Group {
     }
 
     fn handle_request(&mut self, request: Request) {
+        self.follow_rules();
         // What a host reported before its request applies first.
         let notices = self.inbox.notices.take_now();
         self.handle_notices(notices);
@@ -268,6 +274,7 @@ impl Group {
     }
 
     fn handle_tick(&mut self) {
+        self.follow_rules();
         let now = self.now();
         let is_dead = |host: &&Member| self.parts.surroundings.is_dead(host.incarnation);
         let dead: BTreeSet<Member> = self.owner.hosts().into_iter().filter(is_dead).cloned().collect();

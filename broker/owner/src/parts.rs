@@ -24,7 +24,7 @@ use tidemill_runtime::health::Troubles;
 use tidemill_store::Log;
 use tidemill_store::retained::CompactedLog;
 use tidemill_store::state::State;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// What the owner asks and tells the rest of the broker. Calls must not block.
 pub trait OwnerContext: Send + Sync + 'static {
@@ -63,6 +63,8 @@ pub trait OwnerContext: Send + Sync + 'static {
 #[derive(Debug, Clone)]
 pub struct QueueRules {
     pub limits: QueueLimits,
+    /// Most subscriptions of one persistent session.
+    pub subscriptions_max: usize,
     /// The topic of dead letters; may contain `{clientId}`.
     pub dead_letter_topic: Arc<str>,
     /// How long a receiver may have a message before it is parked outside the log.
@@ -78,6 +80,7 @@ impl Default for QueueRules {
     fn default() -> Self {
         Self {
             limits: QueueLimits::NONE,
+            subscriptions_max: usize::MAX,
             dead_letter_topic: "$dead/{clientId}".into(),
             park_after: Duration::from_secs(3_600),
             replay_per_queue: None,
@@ -96,9 +99,8 @@ pub struct OwnerParts {
     pub partitioning: Partitioning,
     /// How often a partition's trim floor is computed when little is read.
     pub trim_interval: Duration,
-    /// Most subscriptions of one persistent session.
-    pub subscriptions_max: usize,
-    pub queues: QueueRules,
+    /// They change with the config file.
+    pub queues: watch::Receiver<QueueRules>,
     /// Offsets in one block of the index, if the state keeps an index.
     pub index_block_offsets: Offset,
     pub log: Arc<dyn Log>,

@@ -30,6 +30,8 @@ pub enum Affected {
     Memory,
     /// Streams, which the reason names.
     Streams,
+    /// The config file: it is invalid, or a changed key needs a restart.
+    Config,
 }
 
 /// Something that does not work now.

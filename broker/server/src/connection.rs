@@ -14,6 +14,7 @@ mod pace;
 mod packets;
 mod retained;
 mod services;
+mod settings;
 mod shared;
 mod stall;
 mod subscriptions;
@@ -25,6 +26,7 @@ pub use arrival::{Arrival, ListenerInfo, Origin};
 pub use drain::ACKNOWLEDGE_WAIT;
 pub use limiter::{ConnectionLimiter, ConnectionPermit, PendingLogin};
 pub use services::{OwnerHandle, ServiceParts, Services};
+pub use settings::Settings;
 pub use threads::{ConnectionThreads, default_count};
 
 use crate::access::LoginEnd;
@@ -76,6 +78,7 @@ pub async fn serve(services: Arc<Services>, arrival: Box<Arrival>) {
 /// A client after its CONNACK.
 struct Connection {
     services: Arc<Services>,
+    settings: Arc<Settings>,
     mailbox: Arc<Mailbox>,
     writer: Arc<OwnedWriteHalf>,
     input: Input,
@@ -133,13 +136,15 @@ impl Connection {
         place: ConnectionPermit,
     ) -> Self {
         let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
-        let has_more = input.has_rest();
+        let (has_more, settings) = (input.has_rest(), services.settings());
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
-                .with_payload_format(services.payload_format),
+                .with_payload_format(settings.payload_format),
             is_guarded: mailbox.with_guard(|_| ()).is_some(),
             cache: RouteCache::new(Publisher::Connection(mailbox.id())),
-            subscriptions: Subscriptions::new(services.limits.subscriptions),
+            // A resumed session keeps its subscriptions even if the limit was lowered.
+            subscriptions: Subscriptions::new(u32::MAX),
+            settings,
             services,
             mailbox,
             writer,
@@ -169,6 +174,7 @@ impl Connection {
         connection.resume_feeds(&mut grant.subscriptions);
         connection.rejoin(&grant.subscriptions);
         let gate = connection.restore(grant.subscriptions);
+        connection.subscriptions.set_maximum(connection.settings.limits.subscriptions);
         connection.restore_retained(resumed.retained, gate);
         connection.begin_shared();
         connection
@@ -299,6 +305,7 @@ impl Connection {
             }
             self.poll_origin(context, state.has_undecided);
             self.poll_work(context);
+            self.follow_settings();
             self.poll_exactly_once(context);
             self.poll_retained(context);
             self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);

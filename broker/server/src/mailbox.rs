@@ -12,6 +12,7 @@ mod close;
 mod deliver;
 mod drain;
 mod flush;
+mod limits;
 mod overtaken;
 mod publish;
 mod shared;
@@ -22,6 +23,7 @@ mod write_batch;
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
+pub use limits::LiveMailboxLimits;
 pub use shared::Offer;
 pub use streams::Pushed;
 pub use write_batch::monotonic_us;
@@ -58,7 +60,7 @@ pub struct MailboxLimits {
 
 /// The surroundings of all mailboxes of a broker.
 pub struct MailboxContext {
-    pub limits: MailboxLimits,
+    pub limits: LiveMailboxLimits,
     /// Metrics for drops, latencies and written packets.
     pub metrics: Metrics,
     /// Whether this broker may acknowledge publishes. Called just before each acknowledgement.
@@ -299,6 +301,11 @@ impl Mailbox {
         wake(inner);
     }
 
+    /// Has the connection's task polled.
+    pub fn wake_task(&self) {
+        wake(self.inner.lock());
+    }
+
     /// Returns what the connection's task has to react to, and registers its waker for the next change.
     pub fn poll_state(&self, context: &mut Context<'_>) -> MailboxState {
         let mut inner = self.inner.lock();
@@ -310,7 +317,7 @@ impl Mailbox {
             closing: inner.closing,
             draining: inner.draining,
             is_blocked: inner.is_blocked,
-            is_crowded: inner.is_blocked && inner.buffer.is_crowded(self.context.limits.bytes),
+            is_crowded: inner.is_blocked && inner.buffer.is_crowded(self.context.limits.get().bytes),
             has_undecided: inner.undecided.is_some(),
         }
     }

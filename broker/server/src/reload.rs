@@ -1,4 +1,4 @@
-//! Files that are read again when they change: certificates, users, rules. What is broken never replaces what works.
+//! Files that are read again when they change: certificates, users, rules and the config. What is broken never replaces what works.
 //!
 //! They are looked at by path, so it does not matter whether a file is rewritten, renamed, or reached through the `..data` link
 //! of a mounted Secret.
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 /// A change is read when it is the same at two looks, so that no half-written file counts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -101,6 +101,7 @@ pub struct Reloads {
     watched: Mutex<Vec<Watched>>,
     generation: AtomicU64,
     asked: Notify,
+    added: Notify,
     /// By config key.
     complaints: Mutex<BTreeMap<String, String>>,
     troubles: Arc<Troubles>,
@@ -111,7 +112,8 @@ pub struct Reloads {
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 struct Watched {
-    key: String,
+    /// `None` for the config file.
+    key: Option<String>,
     paths: Vec<PathBuf>,
     seen: Stamps,
     read: Stamps,
@@ -123,8 +125,8 @@ struct Watched {
 impl Reloads {
     #[must_use]
     pub fn new(metrics: Metrics, troubles: Arc<Troubles>) -> Arc<Self> {
-        let (watched, generation, asked, complaints) = Default::default();
-        Arc::new(Self { watched, generation, asked, complaints, troubles, metrics })
+        let (watched, generation, asked, added, complaints) = Default::default();
+        Arc::new(Self { watched, generation, asked, added, complaints, troubles, metrics })
     }
 
     /// Calls `load` now, and with the former value whenever one of `paths` has changed. `key` is where the config names them.
@@ -150,7 +152,7 @@ impl Reloads {
         });
         if !paths.is_empty() {
             self.watched.lock().push(Watched {
-                key: key.to_owned(),
+                key: Some(key.to_owned()),
                 paths,
                 read: seen.clone(),
                 seen,
@@ -159,6 +161,15 @@ impl Reloads {
             });
         }
         Ok(current)
+    }
+
+    /// Calls `reload` whenever the config file has changed. `reload` reports its own errors. The first call follows at
+    /// once, because the file may have changed while the broker started.
+    pub fn watch_config(&self, path: PathBuf, reload: impl Fn() -> Result<(), FileError> + Send + 'static) {
+        let paths = vec![path];
+        let (seen, reload) = (stamps(&paths), Box::new(reload));
+        self.watched.lock().push(Watched { key: None, paths, seen, read: Vec::new(), failed: None, reload });
+        self.added.notify_one();
     }
 
     /// Grows whenever something was read again.
@@ -188,9 +199,13 @@ impl Reloads {
 
     /// Watches until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        let every = if self.watched.lock().is_empty() { Duration::MAX } else { LOOK_EVERY };
         loop {
-            let is_asked = timeout(every, self.asked.notified()).await.is_ok();
+            let has_files = !self.watched.lock().is_empty();
+            let is_asked = tokio::select! {
+                () = self.asked.notified() => true,
+                () = self.added.notified() => false,
+                () = sleep(LOOK_EVERY), if has_files => false,
+            };
             let reloads = Arc::clone(&self);
             if tokio::task::spawn_blocking(move || reloads.look(is_asked)).await.is_err() {
                 return;
@@ -209,17 +224,15 @@ impl Reloads {
             }
         }
         if is_asked {
-            tracing::info!(
-                "checked all certificate, user and ACL files for changes; the config file is read only at \
-                 startup"
-            );
+            tracing::info!("checked all certificate, user, ACL and config files for changes");
         }
     }
 
     fn reload(&self, watched: &mut Watched) {
         watched.read.clone_from(&watched.seen);
-        let (key, outcome) = (watched.key.as_str(), (watched.reload)());
+        let outcome = (watched.reload)();
         watched.failed = outcome.is_err().then_some(0);
+        let Some(key) = watched.key.as_deref() else { return };
         match &outcome {
             Ok(()) => {
                 self.generation.fetch_add(1, Ordering::AcqRel);

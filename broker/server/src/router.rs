@@ -24,7 +24,7 @@ pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
 pub use sink::{Confirmation, Sink};
 pub use unsettled::Joined;
 
-use crate::mailbox::{LinkFlush, MailboxLimits};
+use crate::mailbox::LinkFlush;
 use crate::metrics::Metrics;
 use delivered::Delivered;
 use live::Announced;
@@ -37,7 +37,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tables::Tables;
 use tidemill_cluster_api::{Forwarder, RouteExchange};
-use tidemill_contract::config::SharedSubscriptions;
 use tidemill_core::member::Member;
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_store::Log;
@@ -76,9 +75,6 @@ struct Links {
 
 /// What only a broker of a cluster needs.
 struct InCluster {
-    /// For groups whose members are all at other brokers.
-    strategies: SharedSubscriptions,
-    limits: MailboxLimits,
     delivered: Mutex<Delivered>,
 }
 
@@ -115,8 +111,8 @@ impl Router {
     }
 
     /// Says that clients may be at other brokers. Call it before the first route arrives.
-    pub fn join_cluster(&self, strategies: SharedSubscriptions, limits: MailboxLimits) {
-        self.cluster.get_or_init(|| InCluster { strategies, limits, delivered: Mutex::default() });
+    pub fn join_cluster(&self) {
+        self.cluster.get_or_init(|| InCluster { delivered: Mutex::default() });
     }
 
     #[must_use]

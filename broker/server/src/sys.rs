@@ -13,9 +13,11 @@ use load::Loads;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_contract::config::Config;
 use tidemill_core::member::MemberId;
 use tidemill_core::topic::TopicName;
-use tokio::time::MissedTickBehavior;
+use tokio::sync::watch;
+use tokio::time::{Interval, MissedTickBehavior};
 
 /// The way to the figures of the other brokers.
 pub trait PeerFigures: Send + Sync + 'static {
@@ -27,7 +29,6 @@ pub trait PeerFigures: Send + Sync + 'static {
 /// Publishes the figures.
 pub struct SysPublisher {
     router: Arc<Router>,
-    interval: Duration,
     peers: Option<Arc<dyn PeerFigures>>,
     started: Instant,
     last: Option<Instant>,
@@ -36,23 +37,39 @@ pub struct SysPublisher {
 
 impl SysPublisher {
     #[must_use]
-    pub fn new(router: Arc<Router>, interval: Duration, peers: Option<Arc<dyn PeerFigures>>) -> Self {
-        Self { router, interval, peers, started: Instant::now(), last: None, loads: Loads::default() }
+    pub fn new(router: Arc<Router>, peers: Option<Arc<dyn PeerFigures>>) -> Self {
+        Self { router, peers, started: Instant::now(), last: None, loads: Loads::default() }
     }
 
-    /// Publishes at once and then in every interval, until it is dropped.
-    pub async fn run(mut self) {
-        let mut every = tokio::time::interval(self.interval);
-        every.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    /// Publishes at once and then every `mqtt.sysIntervalSecs`, until it is dropped. An interval of 0 clears the topics.
+    pub async fn run(mut self, mut config: watch::Receiver<Arc<Config>>) {
         let (mut of_broker, mut of_cluster) = (Payloads::new(), Payloads::new());
         let mut cluster = ClusterFigures::default();
+        let mut secs = config.borrow_and_update().mqtt.sys_interval_secs;
+        let mut every = ticks(secs);
         loop {
-            every.tick().await;
-            let own = self.measure();
-            self.publish_changes(&mut of_broker, own.payloads("$SYS/broker"));
-            if let Some(peers) = &self.peers {
-                cluster.handle_answers(peers.exchange(own).await);
-                self.publish_changes(&mut of_cluster, cluster.payloads());
+            tokio::select! {
+                _ = every.tick(), if secs > 0 => {
+                    let own = self.measure();
+                    self.publish_changes(&mut of_broker, own.payloads("$SYS/broker"));
+                    if let Some(peers) = &self.peers {
+                        cluster.handle_answers(peers.exchange(own).await);
+                        self.publish_changes(&mut of_cluster, cluster.payloads());
+                    }
+                }
+                changed = config.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let wanted = config.borrow_and_update().mqtt.sys_interval_secs;
+                    if wanted != secs {
+                        (secs, every) = (wanted, ticks(wanted));
+                    }
+                    if secs == 0 {
+                        self.publish_changes(&mut of_broker, Payloads::new());
+                        self.publish_changes(&mut of_cluster, Payloads::new());
+                    }
+                }
             }
         }
     }
@@ -80,4 +97,10 @@ impl SysPublisher {
             Err(error) => tracing::debug!(topic, %error, "skipping a $SYS value with an invalid topic"),
         }
     }
+}
+
+fn ticks(secs: u32) -> Interval {
+    let mut every = tokio::time::interval(Duration::from_secs(secs.max(1).into()));
+    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    every
 }

@@ -17,10 +17,10 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn show(State(state): State<Arc<AdminState>>) -> Json<Config> {
-    Json(state.settings.clone())
+    Json(without_secrets(&state.parts.config.borrow()))
 }
 
-pub(super) fn without_secrets(config: &Config) -> Config {
+fn without_secrets(config: &Config) -> Config {
     let mut config = config.clone();
     config.limits.maximum_packet_bytes = Some(config.maximum_packet_bytes());
     config.limits.mailbox_bytes = Some(config.mailbox_bytes());

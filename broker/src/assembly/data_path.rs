@@ -1,6 +1,6 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
-use super::{Drainer, StartError};
+use super::{Drainer, LiveConfig, StartError};
 use crate::admin::{ClusterSources, StartupPort};
 use futures::future::BoxFuture;
 use std::fmt;
@@ -45,6 +45,7 @@ pub struct Foundation {
 /// The parts that owner and peers work with.
 #[derive(Clone, Debug)]
 pub struct DataPath {
+    pub config: LiveConfig,
     pub lifecycle: Lifecycle,
     pub own: Member,
     pub validity: Arc<Validity>,
@@ -114,6 +115,7 @@ impl DataPath {
         };
         let streams = Streams::open(config, parts, &reloads)?;
         Ok(Self {
+            config: LiveConfig::new(config),
             lifecycle: Lifecycle::default(),
             own,
             validity,
@@ -136,8 +138,9 @@ impl DataPath {
         retained: Option<RetainedStorage>,
     ) -> Result<(), LoadError> {
         if config.coordination == Coordination::Kubernetes {
-            self.router.join_cluster(config.shared_subscriptions.clone(), Services::mailbox_limits(config));
+            self.router.join_cluster();
         }
+        self.router.configure_groups(config);
         self.streams.prepare().await;
         self.router.serve_retained(config.limits.retained_bytes, retained).await
     }

@@ -66,7 +66,7 @@ mod tests {
     async fn deliveries_stop_at_once_and_500_connections_are_closed_in_a_second() {
         let metrics = Metrics::new().unwrap();
         let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: 20, bytes: usize::MAX },
+            limits: MailboxLimits { messages: 20, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
             may_acknowledge: Box::new(|| true),
         });

@@ -234,6 +234,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Access => (Named::Access, None),
         Affected::Memory => (Named::Memory, None),
         Affected::Streams => (Named::Streams, None),
+        Affected::Config => (Named::Config, None),
     }
 }
 

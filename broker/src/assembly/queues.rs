@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{DeadLetterError, DeadLetters};
-use tidemill_contract::config::{self, Sessions};
+use tidemill_contract::config::{self, Config};
 use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy};
 use tidemill_core::queue::pace::TokenBucket;
@@ -15,10 +15,11 @@ use tidemill_owner::parts::QueueRules;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
 
-/// Builds the queue rules from the config. The broker's replay budget is full at `now_ms`.
-pub(super) fn rules(sessions: &Sessions, now_ms: u64) -> QueueRules {
-    let queue = &sessions.queue;
+/// Builds the queue rules from the config. The broker's replay budget starts full.
+pub(super) fn rules(config: &Config) -> QueueRules {
+    let (sessions, queue) = (&config.sessions, &config.sessions.queue);
     QueueRules {
+        subscriptions_max: usize::try_from(config.limits.subscriptions).unwrap_or(usize::MAX),
         limits: QueueLimits {
             messages: queue.messages,
             bytes: queue.bytes,
@@ -35,7 +36,7 @@ pub(super) fn rules(sessions: &Sessions, now_ms: u64) -> QueueRules {
         replay_per_queue: sessions.replay_per_session,
         replay_total: sessions
             .replay_total
-            .map(|per_second| Arc::new(Mutex::new(TokenBucket::new(per_second, now_ms)))),
+            .map(|per_second| Arc::new(Mutex::new(TokenBucket::new(per_second, 0)))),
     }
 }
 

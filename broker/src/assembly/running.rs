@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
 use tidemill_runtime::lifecycle::Phase;
-use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads};
+use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, Services};
 use tidemill_store::logs::Logs;
 use tokio::task::JoinSet;
 
@@ -20,6 +20,7 @@ const LOG_WAIT: Duration = Duration::from_secs(10);
 pub struct Running {
     pub(super) logs: Arc<dyn Logs>,
     pub(super) data_path: DataPath,
+    pub(super) services: Arc<Services>,
     pub(super) threads: Arc<ConnectionThreads>,
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) admin_address: SocketAddr,

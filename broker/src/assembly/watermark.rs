@@ -4,8 +4,10 @@ use std::fs::read_to_string;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tidemill_contract::config::Config;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
 use tidemill_server::connection::Services;
+use tokio::sync::watch;
 
 const EVERY: Duration = Duration::from_millis(500);
 /// Where a container sees its limit, with cgroups of version 2 and 1.
@@ -14,9 +16,27 @@ const LIMIT_FILES: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/mem
 const LIMIT_BYTES_MAX: u64 = 1 << 50;
 
 /// Tells connections and status whether the process is above its watermark, until it is dropped.
-pub(super) async fn watch(services: Arc<Services>, troubles: Arc<Troubles>) {
-    let mark = services.limits.memory_bytes.or_else(|| Some(container_bytes()? / 10 * 9));
-    let Some(mark) = mark else { return std::future::pending().await };
+pub(super) async fn watch(
+    services: Arc<Services>,
+    troubles: Arc<Troubles>,
+    mut config: watch::Receiver<Arc<Config>>,
+) {
+    loop {
+        let configured = config.borrow_and_update().limits.memory_bytes;
+        let mark = configured.or_else(|| Some(container_bytes()? / 10 * 9));
+        tokio::select! {
+            () = compare(&services, &troubles, mark) => {}
+            Ok(()) = config.changed() => {}
+        }
+    }
+}
+
+async fn compare(services: &Services, troubles: &Troubles, mark: Option<u64>) {
+    let Some(mark) = mark else {
+        services.short_of_memory.store(false, Ordering::Relaxed);
+        troubles.end(Affected::Memory);
+        return std::future::pending().await;
+    };
     let mut every = tidemill_runtime::tick::every(EVERY);
     loop {
         every.tick().await;

@@ -8,6 +8,7 @@ mod foreign_files;
 mod hostile;
 mod large_messages;
 mod limits;
+mod live_settings;
 mod rights;
 mod services;
 mod site;

@@ -48,6 +48,8 @@ pub enum Affected {
     Memory,
     /// The message log, the archive or the definition of a stream has a problem.
     Streams,
+    /// The changed config file is invalid, or it changes a key that needs a restart.
+    Config,
 }
 
 impl Affected {
@@ -63,6 +65,7 @@ impl Affected {
         (Self::Access, "access"),
         (Self::Memory, "memory"),
         (Self::Streams, "streams"),
+        (Self::Config, "config"),
     ];
 }
 
@@ -77,6 +80,7 @@ impl fmt::Display for Trouble {
             | Affected::Clock
             | Affected::Access
             | Affected::Memory
+            | Affected::Config
             | Affected::Streams => {}
             Affected::Appends => formatter.write_str("durable publishes are blocked: ")?,
             Affected::PartitionGroups => {

@@ -37,6 +37,7 @@ const STORE_UNREACHABLE: &str = "unreachable";
 const LOG: &str = "tidemill.dev/log";
 const TROUBLES: &str = "tidemill.dev/troubles";
 const STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
+const SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 /// The active, the accepted and the supported storage format, with slashes between them.
 const STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 const EPOCH: &str = "tidemill.dev/epoch";
@@ -123,6 +124,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
         (LOG, signed(lease, lease.log_access.map_or("", log_access_name))),
         (TROUBLES, signed(lease, &lease.troubles)),
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
+        (SETTINGS_HASH, signed(lease, &lease.settings_hash.map(|hash| hash.to_string()).unwrap_or_default())),
         (STORAGE_FORMAT, signed(lease, &format!("{active}/{accepted}/{supported}"))),
     ];
     LeaseFields {

@@ -156,6 +156,7 @@ impl Membership {
             reaches_store: self.reaches_store(now),
             troubles: self.troubles.clone(),
             streams_revision: self.streams_revision,
+            settings_hash: self.settings_hash,
             formats: self.config.formats,
             declared_dead: None,
         }

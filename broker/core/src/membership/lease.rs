@@ -31,6 +31,7 @@ pub struct Observed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a cluster has few leases")]
 pub enum LeaseContent {
     Member(MemberLease),
     Group(GroupLease),
@@ -95,6 +96,8 @@ pub struct MemberLease {
     pub troubles: String,
     /// Of the streams that the holder captures, for the operator.
     pub streams_revision: u64,
+    /// Of the live settings that the holder applies, for the operator.
+    pub settings_hash: Option<u64>,
     pub formats: FormatStatus,
     /// UID of a pod that an administrator has declared dead. Brokers only read it.
     pub declared_dead: Option<String>,
@@ -120,6 +123,7 @@ impl MemberLease {
             reaches_store: true,
             troubles: String::new(),
             streams_revision: 0,
+            settings_hash: None,
             formats: FormatStatus::default(),
             declared_dead: None,
         }

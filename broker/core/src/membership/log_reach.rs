@@ -129,6 +129,12 @@ impl Membership {
         self.decide(now);
     }
 
+    /// Takes the hash of the live settings that this broker applies, for the next renewal.
+    pub fn handle_settings_hash(&mut self, hash: u64, now: BootTime) {
+        self.settings_hash = Some(hash);
+        self.decide(now);
+    }
+
     pub(super) fn decide_log_access(&mut self, now: BootTime) {
         let own = &self.config.member;
         let is_peer_better_off = self.serving(now).any(|(member, lease)| {

@@ -184,6 +184,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.reaches_store != wanted.reaches_store
         || said.troubles != wanted.troubles
         || said.streams_revision != wanted.streams_revision
+        || said.settings_hash != wanted.settings_hash
     {
         newest.started + SETTLES
     } else {

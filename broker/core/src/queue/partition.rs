@@ -183,6 +183,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         Self { limits, ..self }
     }
 
+    /// Changes the limits. A queue above a lowered limit drops its excess when the next message arrives.
+    pub fn set_limits(&mut self, limits: QueueLimits) {
+        self.limits = limits;
+    }
+
     /// The log has nothing below this offset, as far as is known.
     #[must_use]
     pub fn log_start(&self) -> Offset {

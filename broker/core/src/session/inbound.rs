@@ -41,6 +41,11 @@ impl Inbound {
         Self { payload_format, ..self }
     }
 
+    /// Changes whether payloads are checked.
+    pub fn set_payload_format(&mut self, payload_format: PayloadFormat) {
+        self.payload_format = payload_format;
+    }
+
     /// Resolves the topic, and refuses publishes to `$SYS` and what this broker does not support.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ pub const FILTER_BYTES_MAX: usize = 4 << 20;
 
 /// The subscriptions of one session: one for each filter, and one for each shared filter.
 ///
-/// Invariant: at most `maximum` subscriptions, with at most [`FILTER_BYTES_MAX`] bytes of text.
+/// Invariant: no subscription is added beyond `maximum`, and all have at most [`FILTER_BYTES_MAX`] bytes of text.
 #[derive(Debug, Clone)]
 pub struct Subscriptions {
     filters: BTreeMap<TopicFilter, Kept>,
@@ -46,6 +46,11 @@ impl Subscriptions {
     pub fn new(maximum: u32) -> Self {
         let maximum = usize::try_from(maximum).unwrap_or(usize::MAX);
         Self { filters: BTreeMap::new(), shared: BTreeSet::new(), bytes: 0, maximum }
+    }
+
+    /// Changes the limit for new subscriptions. Existing subscriptions stay.
+    pub fn set_maximum(&mut self, maximum: u32) {
+        self.maximum = usize::try_from(maximum).unwrap_or(usize::MAX);
     }
 
     /// Adds or replaces a plain subscription.

@@ -22,6 +22,12 @@ impl Backlog {
         Self { messages_max: messages_max.max(1), bytes_max, waiting: VecDeque::new(), bytes: 0 }
     }
 
+    /// Changes the limits. Returns how many old messages were dropped.
+    pub fn set_limits(&mut self, messages_max: usize, bytes_max: usize) -> usize {
+        (self.messages_max, self.bytes_max) = (messages_max.max(1), bytes_max);
+        self.make_room()
+    }
+
     /// Adds the newest message. Returns how many old ones gave way.
     pub fn push(&mut self, message: Arc<Message>) -> usize {
         self.bytes += message.held_bytes();

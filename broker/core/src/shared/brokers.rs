@@ -24,6 +24,10 @@ impl Brokers {
         Self { strategy, counts: BTreeMap::new(), favourite: None, turn: 0 }
     }
 
+    pub fn set_strategy(&mut self, strategy: Strategy) {
+        self.strategy = strategy;
+    }
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()

@@ -7,7 +7,7 @@ use super::partition_run::{Served, served, served_one};
 use super::queue_reader::{QueueRead, QueueReader, Source};
 use super::readings::Reading;
 use super::unreadable::Beginning;
-use crate::parts::OwnerParts;
+use crate::parts::{OwnerParts, QueueRules};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +41,13 @@ impl Group {
     pub(super) fn catch_up(&mut self) {
         let now_ms = self.parts.surroundings.now_ms();
         for mut served in served(&mut self.owner, &mut self.runs) {
-            let mut pass =
-                CatchUpPass { parts: &self.parts, jobs: &mut self.jobs, now_ms, left: TURN_RECORDS_MAX };
+            let mut pass = CatchUpPass {
+                parts: &self.parts,
+                rules: &self.rules.current,
+                jobs: &mut self.jobs,
+                now_ms,
+                left: TURN_RECORDS_MAX,
+            };
             pass.continue_readings(&mut served);
             let has_continued = pass.left < TURN_RECORDS_MAX;
             // The queues without a reader have a budget of their own, whatever the readers have used.
@@ -66,13 +71,20 @@ impl Group {
         let parts = Arc::clone(&self.parts);
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let Some(slot) = served.run.catch_ups.slot_of(ticket) else { return };
-        let mut pass = CatchUpPass { parts: &parts, jobs: &mut self.jobs, now_ms, left: TURN_RECORDS_MAX };
+        let mut pass = CatchUpPass {
+            parts: &parts,
+            rules: &self.rules.current,
+            jobs: &mut self.jobs,
+            now_ms,
+            left: TURN_RECORDS_MAX,
+        };
         pass.handle_event(&mut served, slot, reader, event);
     }
 }
 
 struct CatchUpPass<'a> {
     parts: &'a OwnerParts,
+    rules: &'a QueueRules,
     jobs: &'a mut Jobs,
     now_ms: u64,
     left: usize,
@@ -122,7 +134,7 @@ impl CatchUpPass<'_> {
         let Some(wanted) = served.owned.queues.wanted_from(slot) else { return true };
         if served.run.catch_ups.by_slot.contains_key(&slot)
             || served.run.catch_ups.stopped.contains(&slot)
-            || served.run.catch_ups.pace.allowed(&self.parts.queues, slot, self.now_ms) == 0
+            || served.run.catch_ups.pace.allowed(self.rules, slot, self.now_ms) == 0
         {
             return true;
         }
@@ -189,8 +201,8 @@ impl CatchUpPass<'_> {
         let (queues, pace) = (&served.owned.queues, &mut served.run.catch_ups.pace);
         let mut most: Option<(usize, QueueSlot)> = None;
         for (slot, reading) in served.run.catch_ups.by_slot.iter().filter(idle) {
-            let takes_nothing = queues.wanted_from(*slot).is_none()
-                || pace.allowed(&self.parts.queues, *slot, self.now_ms) == 0;
+            let takes_nothing =
+                queues.wanted_from(*slot).is_none() || pace.allowed(self.rules, *slot, self.now_ms) == 0;
             if takes_nothing {
                 return Some(*slot);
             }
@@ -203,7 +215,7 @@ impl CatchUpPass<'_> {
 
     /// Offers a record behind the head, if the queue may be served now.
     fn offer_one(&mut self, served: &mut Served<'_>, slot: QueueSlot, read: ReadBehind<'_>) -> CatchUp {
-        let rules = &self.parts.queues;
+        let rules = self.rules;
         if served.run.catch_ups.pace.allowed(rules, slot, self.now_ms) == 0 {
             return CatchUp::Stopped;
         }

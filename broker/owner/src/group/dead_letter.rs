@@ -32,7 +32,7 @@ impl Group {
             let partition = owned.number();
             while let Some(letter) = owned.queues.poll_dead_letter() {
                 let Some(queue) = owned.queues.id(letter.slot).cloned() else { continue };
-                let template = &*self.parts.queues.dead_letter_topic;
+                let template = &*self.rules.current.dead_letter_topic;
                 let message = dead_letter::build(template, &queue, &letter.message, letter.reason, now_ms);
                 let published = message.map(|message| self.parts.dead_letters.publish(Arc::new(message)));
                 let offset = letter.offset;

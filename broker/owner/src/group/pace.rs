@@ -9,11 +9,16 @@ use tidemill_core::queue::partition::QueueSlot;
 #[derive(Default)]
 pub(super) struct Pace {
     by_slot: BTreeMap<QueueSlot, TokenBucket>,
+    /// The rate of these buckets.
+    per_second: Option<u32>,
 }
 
 impl Pace {
     /// How many messages a queue may get at the moment.
     pub(super) fn allowed(&mut self, rules: &QueueRules, slot: QueueSlot, now_ms: u64) -> u64 {
+        if self.per_second != rules.replay_per_queue {
+            *self = Self { by_slot: BTreeMap::new(), per_second: rules.replay_per_queue };
+        }
         let mut allowed = u64::MAX;
         if let Some(per_second) = rules.replay_per_queue {
             let bucket = self.by_slot.entry(slot).or_insert_with(|| TokenBucket::new(per_second, now_ms));

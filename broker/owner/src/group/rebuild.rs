@@ -56,7 +56,7 @@ pub(super) async fn build(
     logs: BTreeMap<Partition, Range<Offset>>,
     lease_epoch: OwnerEpoch,
 ) -> Result<LoadedGroup<RandomState>, LoadOutcome> {
-    let (epoch, limits) = (stored.next_epoch(lease_epoch), parts.queues.limits);
+    let (epoch, limits) = (stored.next_epoch(lease_epoch), parts.queues.borrow().limits);
     let deletion =
         if parts.log.capabilities().external_deletion { Deletion::ByOthers } else { Deletion::ByOwner };
     let building = logs.into_iter().map(|(partition, log)| {

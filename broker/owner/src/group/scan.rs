@@ -52,7 +52,7 @@ impl Group {
     /// Scans the queues of all partitions that are due for it.
     pub(super) fn scan_queues(&mut self) {
         let now_ms = self.parts.surroundings.now_ms();
-        let rules = &self.parts.queues;
+        let rules = &self.rules.current;
         let mut overdue = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
             if served.run.scanned.elapsed() < self.parts.trim_interval {

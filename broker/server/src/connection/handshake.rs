@@ -281,19 +281,21 @@ async fn attach(
     connect: &Connect,
     client_id: ByteString,
 ) -> Result<(Arc<Registered>, AttachGrant, Resumed), HandshakeError> {
+    // One snapshot, so that the connection enforces what its CONNACK states.
+    let settings = services.settings();
     let request = AttachRequest {
         client_id: client_id.clone(),
         host: services.own.clone(),
         version: connect.version,
         clean_start: connect.clean_start,
-        lifetime: lifetime(services, connect),
-        window: window(services, connect).get(),
+        lifetime: lifetime(&settings, connect),
+        window: window(&settings, connect).get(),
         user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
         will: connect.will.clone(),
     };
 
     let assigned = (connect.client_id.is_empty() && connect.version.is_v5()).then(|| client_id.clone());
-    let mut answer = acceptance(services, connect, &client_id);
+    let mut answer = acceptance(services, &settings, connect, &client_id);
     answer.properties.assigned_client_id = assigned;
     check_room_for(&answer, codec, connect)?;
     let attaching = services.registry.begin(&client_id);
@@ -314,8 +316,8 @@ async fn attach(
     mailbox.open(OpenedClient {
         client_id: client_id.clone(),
         encoder: codec.encoder(),
-        window: window(services, connect),
-        receive_maximum: services.limits.receive_maximum,
+        window: window(&settings, connect),
+        receive_maximum: settings.limits.receive_maximum,
         keep_alive: KeepAlive::of_connect(keep_alive_secs, batch.now_us() / 1_000),
         kept: match (grant.in_flight.take(), request.lifetime) {
             (None, SessionLifetime::Clean) => Kept::Nothing,

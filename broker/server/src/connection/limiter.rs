@@ -5,6 +5,7 @@ use crate::mailbox::monotonic_us;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::session::pace::Pace;
@@ -53,7 +54,7 @@ impl Limit {
 #[derive(Debug)]
 pub struct ConnectionLimiter {
     services: Arc<Services>,
-    connections_max: usize,
+    connections_max: AtomicU32,
     counts: Mutex<Counts>,
 }
 
@@ -94,7 +95,12 @@ enum Stage {
 impl ConnectionLimiter {
     #[must_use]
     pub fn new(services: Arc<Services>, connections_max: u32) -> Arc<Self> {
-        Arc::new(Self { services, connections_max: connections_max as usize, counts: Mutex::default() })
+        Arc::new(Self { services, connections_max: connections_max.into(), counts: Mutex::default() })
+    }
+
+    /// Changes the limit for new connections. It closes no connection.
+    pub fn set_connections_max(&self, connections_max: u32) {
+        self.connections_max.store(connections_max, Ordering::Relaxed);
     }
 
     /// Connections within the limits, including those before CONNECT.
@@ -106,9 +112,10 @@ impl ConnectionLimiter {
     /// `None`: close the socket. If too many have not logged in, the one that has been silent for longest makes room, so that
     /// half-open connections cannot lock clients out.
     pub fn enter(self: &Arc<Self>, origin: &Origin) -> Option<(ConnectionPermit, PendingLogin)> {
-        let (limits, mut counts) = (&self.services.limits, self.counts.lock());
+        let settings = self.services.settings();
+        let (limits, mut counts) = (&settings.limits, self.counts.lock());
         let is_crowded = counts.pending() >= limits.pending_connections as usize;
-        let limit = if counts.open >= self.connections_max {
+        let limit = if counts.open >= self.connections_max.load(Ordering::Relaxed) as usize {
             Some(Limit::Connections)
         } else if self.services.is_short_of_memory() {
             Some(Limit::Memory)

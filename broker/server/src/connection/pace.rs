@@ -18,7 +18,7 @@ impl Connection {
         publish: &PublishPacket,
         now_us: u64,
     ) -> Option<BoxFuture<'static, ()>> {
-        let limits = &self.services.limits;
+        let limits = &self.settings.limits;
         let (mut messages, mut bytes, mut limit) =
             (limits.publishes_per_second, limits.publish_bytes_per_second, "rate");
         if self.services.is_short_of_memory() {

@@ -196,7 +196,9 @@ impl Connection {
             if expiry_secs > 0 && self.registered.request.lifetime.expiry_secs() == 0 {
                 return CloseReason::Broker(ReasonCode::PROTOCOL_ERROR);
             }
-            self.session_expiry_secs = Some(expiry_secs.min(self.services.max_expiry_secs));
+            // What the CONNACK granted stays valid if the maximum was lowered since.
+            let maximum = self.settings.max_expiry_secs.max(self.registered.request.lifetime.expiry_secs());
+            self.session_expiry_secs = Some(expiry_secs.min(maximum));
         }
         // Any other reason than a normal end asks for the will (MQTT 5.0 section 3.14.4).
         CloseReason::ClientDisconnect(disconnect.reason)

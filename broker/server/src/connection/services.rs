@@ -1,5 +1,6 @@
 //! What all connections of a broker share.
 
+use super::Settings;
 use super::unfinished::UnfinishedPackets;
 use crate::access::AccessControl;
 use crate::mailbox::{MailboxContext, MailboxLimits};
@@ -7,32 +8,29 @@ use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::router::Router;
 use crate::stream_service::StreamService;
+use parking_lot::RwLock;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::Validity;
-use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
+use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::session::streams::stream_of;
 use tidemill_core::topic::levels;
 use tidemill_runtime::lifecycle::{Lifecycle, Phase};
-
-use tidemill_core::session::inbound::PayloadFormat;
 
 /// What all connections of a broker use.
 #[derive(Debug)]
 pub struct Services {
     pub own: Member,
 
-    pub limits: Limits,
+    settings: RwLock<Arc<Settings>>,
+    /// `limits.topicLevels`, for callers without a snapshot of the settings.
+    topic_levels: AtomicU8,
     /// `limits.maximumPacketBytes` or its default.
     pub packet_bytes_max: u32,
     pub(super) unfinished: Arc<UnfinishedPackets>,
-    pub shared_subscriptions: SharedSubscriptions,
-    pub mqtt: Mqtt,
-    pub payload_format: PayloadFormat,
-    pub max_expiry_secs: u32,
     pub validity: Arc<Validity>,
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
@@ -84,24 +82,17 @@ impl Services {
     pub fn new(config: &Config, parts: ServiceParts) -> Arc<Self> {
         let ServiceParts { lifecycle, own, validity, router, registry, owner, streams, gate } = parts;
 
-        let limits = Self::mailbox_limits(config);
+        let limits = MailboxLimits::of(config).into();
         let metrics = router.metrics().clone();
         let membership = Arc::clone(&validity);
         let may_acknowledge = Box::new(move || membership.is_valid());
         Arc::new(Self {
             own,
 
-            limits: config.limits.clone(),
+            settings: RwLock::new(Settings::new(config)),
+            topic_levels: config.limits.topic_levels.into(),
             packet_bytes_max: config.maximum_packet_bytes(),
             unfinished: UnfinishedPackets::new(config),
-            shared_subscriptions: config.shared_subscriptions.clone(),
-            mqtt: config.mqtt.clone(),
-            payload_format: if config.mqtt.check_payload_format {
-                PayloadFormat::Checked
-            } else {
-                PayloadFormat::Trusted
-            },
-            max_expiry_secs: config.sessions.max_expiry_secs,
             validity,
             router,
             registry,
@@ -115,12 +106,24 @@ impl Services {
         })
     }
 
-    /// What a mailbox may hold.
+    /// The newest live settings. This takes a lock, so a connection keeps the result.
     #[must_use]
-    pub fn mailbox_limits(config: &Config) -> MailboxLimits {
-        MailboxLimits {
-            messages: usize::try_from(config.limits.mailbox_messages).unwrap_or(usize::MAX),
-            bytes: usize::try_from(config.mailbox_bytes()).unwrap_or(usize::MAX),
+    pub fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings.read())
+    }
+
+    /// Applies the live settings of `config` to connections, mailboxes and the router.
+    pub fn configure(&self, config: &Config) {
+        self.topic_levels.store(config.limits.topic_levels, Ordering::Relaxed);
+        self.unfinished.configure(config);
+        self.mailboxes.limits.set(MailboxLimits::of(config));
+        self.router.configure_groups(config);
+        self.router.set_retained_bytes(config.limits.retained_bytes);
+        let previous = std::mem::replace(&mut *self.settings.write(), Settings::new(config));
+        previous.is_outdated.store(true, Ordering::Release);
+        // Other connections notice the change before they handle their next packet.
+        if previous.shared_subscriptions != config.shared_subscriptions {
+            self.registry.wake_members();
         }
     }
 
@@ -132,7 +135,7 @@ impl Services {
     /// Whether a topic or filter has more levels than the config allows, which is counted.
     #[must_use]
     pub fn refuses_depth(&self, topic: &str) -> bool {
-        let most = usize::from(self.limits.topic_levels);
+        let most = usize::from(self.topic_levels.load(Ordering::Relaxed));
         let is_too_deep = topic.len() >= most && levels(topic) > most;
         if is_too_deep {
             self.metrics.access().count_too_deep();

@@ -48,20 +48,35 @@ impl Connection {
     }
 
     fn enrol(&mut self, subscriptions: &[StoredSubscription]) -> Vec<(PartitionGroup, GroupMember)> {
-        let (config, mut members) = (&self.services.shared_subscriptions, Vec::new());
+        let (config, mut members) = (&self.settings.shared_subscriptions, Vec::new());
         for StoredSubscription { target, options, identifier } in subscriptions {
             let SubscriptionTarget::Shared(target) = target else { continue };
-            let declared = config.declares(target.share()).then_some(DECLARED_KEEPS_SECS);
             let terms = MemberTerms {
                 options: *options,
                 identifiers: identifier.map(|identifier| [identifier].into()),
                 strategy: strategy_of(config, target),
-                keeps_secs: declared.or(self.services.router.is_in_cluster().then_some(KEEPS_SECS_MIN)),
+                keeps_secs: self.keeps_secs(target),
             };
             members.push(self.services.registry.join(&self.registered, target, terms));
             self.is_member = true;
         }
         members
+    }
+
+    fn keeps_secs(&self, target: &SharedFilter) -> Option<u32> {
+        let is_declared = self.settings.shared_subscriptions.declares(target.share());
+        let in_cluster = self.services.router.is_in_cluster().then_some(KEEPS_SECS_MIN);
+        is_declared.then_some(DECLARED_KEEPS_SECS).or(in_cluster)
+    }
+
+    /// Applies changed settings to the groups that the client has joined.
+    pub(super) fn update_memberships(&self) {
+        if self.is_member {
+            self.services.registry.update_terms(&self.registered, |target, terms| {
+                terms.strategy = strategy_of(&self.settings.shared_subscriptions, target);
+                terms.keeps_secs = self.keeps_secs(target);
+            });
+        }
     }
 
     /// The client has been told of its subscriptions: the messages of their queues follow.
@@ -83,8 +98,7 @@ impl Connection {
         if !self.subscriptions.insert_shared(target.clone()) {
             return;
         }
-        let strategy = strategy_of(&self.services.shared_subscriptions, &target);
-        let subscription = SharedSubscription { target, strategy, options, identifier };
+        let subscription = SharedSubscription { target, options, identifier };
         self.services.router.subscribe_shared(&self.mailbox, subscription);
     }
 

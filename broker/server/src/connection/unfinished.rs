@@ -8,6 +8,7 @@ use crate::mailbox::{CloseReason, Mailbox};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tidemill_contract::config::Config;
 use tidemill_core::packet::ReasonCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -25,7 +26,7 @@ const CLOSED: &str =
 
 #[derive(Debug)]
 pub(super) struct UnfinishedPackets {
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     table: Mutex<Table>,
     connects: Semaphore,
 }
@@ -48,13 +49,15 @@ pub(super) struct Entry {
 
 impl UnfinishedPackets {
     pub(super) fn new(config: &Config) -> Arc<Self> {
-        let share = config.limits.memory_bytes.map_or(TOTAL_BYTES, |bytes| bytes / 4);
-        let bytes_max = share.max(2 * u64::from(config.maximum_packet_bytes()));
         Arc::new(Self {
-            bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
+            bytes_max: bytes_max(config).into(),
             table: Mutex::default(),
             connects: Semaphore::new(CONNECT_TOTAL_BYTES),
         })
+    }
+
+    pub(super) fn configure(&self, config: &Config) {
+        self.bytes_max.store(bytes_max(config), Ordering::Relaxed);
     }
 
     /// Counts an incomplete CONNECT until the permit is dropped. `None` if there is no room.
@@ -71,6 +74,11 @@ impl UnfinishedPackets {
     }
 }
 
+fn bytes_max(config: &Config) -> usize {
+    let share = config.limits.memory_bytes.map_or(TOTAL_BYTES, |bytes| bytes / 4);
+    usize::try_from(share.max(2 * u64::from(config.maximum_packet_bytes()))).unwrap_or(usize::MAX)
+}
+
 impl Entry {
     /// Returns the connections to close.
     fn grow(&mut self, bytes: usize) -> Vec<Arc<Mailbox>> {
@@ -79,7 +87,7 @@ impl Entry {
         *counted = bytes;
         table.bytes += bytes - self.bytes;
         self.bytes = bytes;
-        while table.bytes > self.all.bytes_max
+        while table.bytes > self.all.bytes_max.load(Ordering::Relaxed)
             && let Some((_, (mailbox, bytes))) = table.packets.pop_first()
         {
             table.bytes -= bytes;

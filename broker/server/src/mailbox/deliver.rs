@@ -54,7 +54,7 @@ impl Mailbox {
         if !inner.may_receive(delivery.message, delivery.qos) {
             return self.context.metrics.count_drop(DropReason::NotAuthorized);
         }
-        if self.context.limits.are_reached(&inner, delivery.message.held_bytes()) {
+        if self.context.limits.get().are_reached(&inner, delivery.message.held_bytes()) {
             return self.handle_full(inner, delivery.qos);
         }
         self.take(&mut inner, delivery, Source::Live, batch);
@@ -73,7 +73,7 @@ impl Mailbox {
         for _ in 0..CHECKS_MAX {
             // Writing makes no room for messages that wait for acknowledgements.
             let can_be_written = !inner.is_blocked && inner.buffer.unsent_bytes() > 0;
-            if !can_be_written || !self.context.limits.are_reached(&inner, bytes) {
+            if !can_be_written || !self.context.limits.get().are_reached(&inner, bytes) {
                 break;
             }
             if inner.is_writing {

@@ -216,7 +216,7 @@ mod tests {
     fn threads_that_deliver_at_once_never_take_each_others_batches_for_a_full_mailbox() {
         let metrics = Metrics::new().unwrap();
         let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: 20, bytes: usize::MAX },
+            limits: MailboxLimits { messages: 20, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
             may_acknowledge: Box::new(|| true),
         });
@@ -241,7 +241,7 @@ mod tests {
         let (_reader, writer) = server.into_split();
         let metrics = Metrics::new().unwrap();
         let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX },
+            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
             may_acknowledge: Box::new(|| true),
         });
@@ -269,7 +269,7 @@ mod tests {
         let writer = Arc::new(writer);
         let metrics = Metrics::new().unwrap();
         let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX },
+            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
             may_acknowledge: Box::new(|| true),
         });

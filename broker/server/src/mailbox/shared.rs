@@ -21,7 +21,7 @@ pub enum Offer {
 impl Mailbox {
     #[must_use]
     pub fn limits(&self) -> MailboxLimits {
-        self.context.limits
+        self.context.limits.get()
     }
 
     /// Number of deliveries above QoS 0 that are in flight or wait. Does not take the lock.
@@ -34,7 +34,7 @@ impl Mailbox {
     #[must_use]
     pub fn has_room(&self) -> bool {
         let inner = self.inner.lock();
-        inner.takes_deliveries() && !self.context.limits.are_reached(&inner, 0)
+        inner.takes_deliveries() && !self.context.limits.get().are_reached(&inner, 0)
     }
 
     /// Delivers one message of the shared subscription `share`, unless the mailbox is full or the connection is closing.
@@ -48,7 +48,7 @@ impl Mailbox {
         if !inner.takes_deliveries() || !inner.may_receive_shared(delivery.message, delivery.qos) {
             return Offer::Closed;
         }
-        if self.context.limits.are_reached(&inner, delivery.message.held_bytes()) {
+        if self.context.limits.get().are_reached(&inner, delivery.message.held_bytes()) {
             return Offer::Full;
         }
         self.take(&mut inner, delivery, Source::Shared(share), batch);

@@ -25,7 +25,7 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         match (self.can_send_now(&mut inner, qos, 0), qos) {
             (false, _) => 0,
-            (true, QoS::AtMostOnce) => self.context.limits.messages.div_ceil(2),
+            (true, QoS::AtMostOnce) => self.context.limits.get().messages.div_ceil(2),
             (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => inner.outbound.room(),
         }
     }
@@ -59,7 +59,7 @@ impl Mailbox {
         if !inner.takes_deliveries() {
             return false;
         }
-        let limits = self.context.limits;
+        let limits = self.context.limits.get();
         let half = MailboxLimits { messages: limits.messages.div_ceil(2), bytes: limits.bytes / 2 };
         if half.are_reached(inner, bytes) {
             inner.is_room_awaited = true;

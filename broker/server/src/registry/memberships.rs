@@ -106,6 +106,28 @@ impl Registry {
         told
     }
 
+    /// Changes strategy and queue lifetime of a client's memberships, and reports those that differ to their owners.
+    pub fn update_terms(&self, client: &Registered, update: impl Fn(&SharedFilter, &mut MemberTerms)) {
+        self.change_memberships(client, |one| {
+            let before = (one.terms.strategy, one.terms.keeps_secs);
+            update(&one.target, &mut one.terms);
+            if one.stage != Stage::Leaving && before != (one.terms.strategy, one.terms.keeps_secs) {
+                one.version = self.next_version();
+                self.tell(self.group_of(one), OwnerNotice::Member(Box::new(self.describe(client, one))));
+            }
+        });
+    }
+
+    /// Wakes the connections that are members of a group.
+    pub fn wake_members(&self) {
+        for client in self.all() {
+            let is_member = client.memberships.lock().is_some();
+            if is_member {
+                client.mailbox.wake_task();
+            }
+        }
+    }
+
     /// The client has its SUBACK or CONNACK. Where it is not subscribed, it has failed to join.
     pub fn confirm_joins(&self, client: &Registered, is_subscribed: impl Fn(&SharedFilter) -> bool) {
         self.change_memberships(client, |one| match one.stage {

@@ -262,7 +262,7 @@ mod tests {
 
     fn mailboxes() -> Vec<Arc<Mailbox>> {
         let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: 1, bytes: 1 },
+            limits: MailboxLimits { messages: 1, bytes: 1 }.into(),
             metrics: Metrics::new().unwrap(),
             may_acknowledge: Box::new(|| true),
         });

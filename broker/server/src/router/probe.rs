@@ -28,7 +28,7 @@ impl RouterProbe {
     pub fn new(router: &Arc<Router>) -> Result<Self, TopicError> {
         let arrivals = Arc::new(Probe::default());
         let context = MailboxContext {
-            limits: MailboxLimits { messages: 16, bytes: 4_096 },
+            limits: MailboxLimits { messages: 16, bytes: 4_096 }.into(),
             metrics: router.metrics().clone(),
             may_acknowledge: Box::new(|| true),
         };

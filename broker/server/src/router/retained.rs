@@ -30,6 +30,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::retained::{Position, RetainedStore, Search, StoreFull, stored};
@@ -48,7 +49,7 @@ const SWEPT_MAX: usize = 1_024;
 
 /// The retained messages of this broker.
 pub(super) struct Retained {
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     store: RwLock<RetainedStore>,
     /// Stores the messages on disk; `None` if they are only in memory.
     log: Option<Arc<dyn RetainedLog>>,
@@ -94,13 +95,18 @@ pub(super) struct Change<'a> {
 impl Retained {
     fn new(bytes_max: usize, store: RetainedStore, log: Option<Arc<dyn RetainedLog>>) -> Self {
         Self {
-            bytes_max,
+            bytes_max: bytes_max.into(),
             store: RwLock::new(store),
             log,
             shared: None,
             hasher: RandomState::new(),
             topics: (0..TOPIC_LOCKS).map(|_| Mutex::new(())).collect(),
         }
+    }
+
+    /// A store above the limit must not grow, but its messages can be replaced.
+    fn bytes_max_of(&self, store: &RetainedStore) -> usize {
+        self.bytes_max.load(Ordering::Relaxed).max(store.bytes())
     }
 
     /// Whether messages survive a restart of the broker.
@@ -122,7 +128,8 @@ impl Retained {
         let mut store = self.store.write();
         let swept = store.sweep(now_ms, SWEPT_WITH_PUBLISH);
         self.forget(&swept);
-        let former = store.set(Arc::clone(&message), self.bytes_max, now_ms);
+        let bytes_max = self.bytes_max_of(&store);
+        let former = store.set(Arc::clone(&message), bytes_max, now_ms);
         let cleared = match &former {
             Ok(_) => {
                 self.hand_over(message.topic.text(), encoded, change.done, metrics);
@@ -194,6 +201,13 @@ impl Retained {
 }
 
 impl Router {
+    /// Changes the memory limit for retained messages. It deletes no message.
+    pub fn set_retained_bytes(&self, bytes_max: u64) {
+        if let Some(retained) = self.retained.get() {
+            retained.bytes_max.store(usize::try_from(bytes_max).unwrap_or(usize::MAX), Ordering::Relaxed);
+        }
+    }
+
     /// What a publish has to wait for before it is passed to [`Router::publish`], if it `retains` or follows one that does: the
     /// log is congested, or its disk is full. `None` if it need not wait.
     #[must_use]

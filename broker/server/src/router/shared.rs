@@ -16,14 +16,14 @@ pub(super) use groups::Groups;
 
 use super::Router;
 use super::tables::Entry;
-use crate::mailbox::{Mailbox, MailboxLimits, WriteBatch, monotonic_us};
+use crate::mailbox::{Mailbox, WriteBatch, monotonic_us};
 use crate::metrics::DropReason;
 use bytestring::ByteString;
 use group::ConnectedMember;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_contract::config::{SharedStrategy, SharedSubscriptions};
+use tidemill_contract::config::{Config, SharedStrategy, SharedSubscriptions};
 use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
@@ -40,8 +40,6 @@ pub(super) type GroupsOfPeers = Vec<(MemberId, Vec<String>)>;
 pub struct SharedSubscription {
     /// ShareName and filter of the group.
     pub target: SharedFilter,
-    /// How the group chooses members, if it is new.
-    pub strategy: Strategy,
     /// Options of this member. No Local is never set: the codec refuses it as a protocol error.
     pub options: SubscriptionOptions,
     pub identifier: Option<u32>,
@@ -63,10 +61,10 @@ impl Router {
     /// Makes a client a member of a group, or replaces its subscription. Call [`Router::drain_shared`] afterwards to deliver the
     /// group's backlog.
     pub fn subscribe_shared(&self, mailbox: &Arc<Mailbox>, subscription: SharedSubscription) {
-        let SharedSubscription { target, strategy, options, identifier } = subscription;
+        let SharedSubscription { target, options, identifier } = subscription;
         let client_id = mailbox.client_id();
         let mut index = self.shared.index.lock();
-        let group = self.find_or_add(&mut index, &target, strategy, mailbox.limits());
+        let group = self.find_or_add(&mut index, &target);
         index.note_return(&client_id, &target);
         group.takes_qos_2.fetch_or(options.qos == QoS::ExactlyOnce, Ordering::AcqRel);
         if group.join(client_id, ConnectedMember::new(mailbox, options, identifier)) {
@@ -77,16 +75,21 @@ impl Router {
         }
     }
 
-    fn find_or_add(
-        &self,
-        index: &mut groups::Index,
-        target: &SharedFilter,
-        strategy: Strategy,
-        limits: MailboxLimits,
-    ) -> Arc<ShareGroup> {
+    /// Sets the strategies and the backlog limits of existing and future groups.
+    pub fn configure_groups(&self, config: &Config) {
+        let settings = groups::Settings::of(config);
+        let mut index = self.shared.index.lock();
+        for group in index.all() {
+            group.configure(strategy_of(&settings.strategies, group.target()), settings.limits);
+        }
+        index.settings = settings;
+    }
+
+    fn find_or_add(&self, index: &mut groups::Index, target: &SharedFilter) -> Arc<ShareGroup> {
         if let Some(group) = index.find(target) {
             return Arc::clone(group);
         }
+        let (strategy, limits) = (strategy_of(&index.settings.strategies, target), index.settings.limits);
         let group = index.add(|id| {
             ShareGroup::new(id, target.clone(), strategy, limits, &self.metrics, &self.shared.backlogs)
         });
@@ -117,10 +120,11 @@ impl Router {
         target: &SharedFilter,
         count: impl FnOnce(usize) -> usize,
     ) {
-        let Some(cluster) = self.cluster.get() else { return };
+        if !self.is_in_cluster() {
+            return;
+        }
         let mut index = self.shared.index.lock();
-        let group =
-            self.find_or_add(&mut index, target, strategy_of(&cluster.strategies, target), cluster.limits);
+        let group = self.find_or_add(&mut index, target);
         group.count_members_of(peer, |known, _| count(known));
         self.remove_if_empty(&mut index, &group);
     }

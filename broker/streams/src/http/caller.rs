@@ -84,7 +84,8 @@ impl Caller {
         messages: usize,
         bytes: usize,
     ) -> Result<(), Failure> {
-        let limits = &services.limits;
+        let settings = services.settings();
+        let limits = &settings.limits;
         let cost_ns = Pace::cost_ns(messages, limits.publishes_per_second)
             .max(Pace::cost_ns(bytes, limits.publish_bytes_per_second));
         if self.pace.pass(cost_ns, monotonic_us()).is_none() {

@@ -32,7 +32,7 @@ impl Subscriber {
         let (_, writer) = accepted.into_split();
         let writer = Arc::new(writer);
         let context = MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX },
+            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: router.metrics().clone(),
             may_acknowledge: Box::new(|| true),
         };

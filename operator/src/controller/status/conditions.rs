@@ -177,7 +177,7 @@ fn blocks_users(trouble: &Trouble) -> bool {
         | Affected::PartitionGroups
         | Affected::Partitions
         | Affected::Streams => true,
-        Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory => false,
+        Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory | Affected::Config => false,
     }
 }
 

@@ -63,6 +63,7 @@ impl<'a> Reader<'a> {
         };
         let troubles = self.signed(TROUBLES, holder.as_ref()).to_owned();
         let streams_revision = self.signed(STREAMS_REVISION, holder.as_ref()).parse().unwrap_or_default();
+        let settings_hash = self.signed(super::SETTINGS_HASH, holder.as_ref()).parse().ok();
         let formats = formats_of(self.signed(STORAGE_FORMAT, holder.as_ref())).unwrap_or_default();
         Ok(MemberLease {
             holder,
@@ -80,6 +81,7 @@ impl<'a> Reader<'a> {
             reaches_store,
             troubles,
             streams_revision,
+            settings_hash,
             formats,
             declared_dead,
         })

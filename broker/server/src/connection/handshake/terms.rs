@@ -1,7 +1,7 @@
 //! What a CONNECT may ask for, and what the broker grants.
 
 use super::{CONNECT_BYTES_MAX, HandshakeError, TOPIC_ALIAS_MAXIMUM};
-use crate::connection::Services;
+use crate::connection::{Services, Settings};
 use bytes::BytesMut;
 use bytestring::ByteString;
 use std::num::NonZeroU16;
@@ -33,7 +33,7 @@ fn check_will(will: &Will, services: &Services) -> Result<(), ReasonCode> {
     if will.topic.is_of_broker() || services.refuses_topic(will.topic.as_str()) {
         return Err(ReasonCode::TOPIC_NAME_INVALID);
     }
-    if !services.payload_format.allows(&will.payload, will.properties.as_deref()) {
+    if !services.settings().payload_format.allows(&will.payload, will.properties.as_deref()) {
         return Err(ReasonCode::PAYLOAD_FORMAT_INVALID);
     }
     Ok(())
@@ -61,8 +61,8 @@ pub(super) fn granted_lifetime(grant: &AttachGrant, asked: SessionLifetime) -> S
     }
 }
 
-pub(super) fn lifetime(services: &Services, connect: &Connect) -> SessionLifetime {
-    let maximum = services.max_expiry_secs;
+pub(super) fn lifetime(settings: &Settings, connect: &Connect) -> SessionLifetime {
+    let maximum = settings.max_expiry_secs;
     let expiry_secs = match connect.version {
         Version::V5 => connect.session_expiry_secs.unwrap_or(0).min(maximum),
         Version::V3_1 | Version::V3_1_1 if connect.clean_start => 0,
@@ -72,29 +72,34 @@ pub(super) fn lifetime(services: &Services, connect: &Connect) -> SessionLifetim
 }
 
 /// The window for unacknowledged deliveries: the client's receive maximum, but not more than a mailbox may hold.
-pub(super) fn window(services: &Services, connect: &Connect) -> NonZeroU16 {
+pub(super) fn window(settings: &Settings, connect: &Connect) -> NonZeroU16 {
     let accepted = match connect.version {
         Version::V5 => connect.receive_maximum.unwrap_or(NonZeroU16::MAX),
         Version::V3_1 | Version::V3_1_1 => {
-            NonZeroU16::new(services.limits.in_flight).unwrap_or(NonZeroU16::MIN)
+            NonZeroU16::new(settings.limits.in_flight).unwrap_or(NonZeroU16::MIN)
         }
     };
-    let most = u16::try_from(services.limits.mailbox_messages).unwrap_or(u16::MAX);
+    let most = u16::try_from(settings.limits.mailbox_messages).unwrap_or(u16::MAX);
     NonZeroU16::new(accepted.get().min(most)).unwrap_or(NonZeroU16::MIN)
 }
 
 /// The CONNACK of an accepted client, without the flag for a present session.
-pub(super) fn acceptance(services: &Services, connect: &Connect, client_id: &ByteString) -> Box<ConnAck> {
+pub(super) fn acceptance(
+    services: &Services,
+    settings: &Settings,
+    connect: &Connect,
+    client_id: &ByteString,
+) -> Box<ConnAck> {
     let asked_secs = connect.session_expiry_secs.unwrap_or(0);
     let properties = ConnAckProperties {
-        session_expiry_secs: (asked_secs > services.max_expiry_secs).then_some(services.max_expiry_secs),
-        receive_maximum: NonZeroU16::new(services.limits.receive_maximum),
+        session_expiry_secs: (asked_secs > settings.max_expiry_secs).then_some(settings.max_expiry_secs),
+        receive_maximum: NonZeroU16::new(settings.limits.receive_maximum),
 
         maximum_packet_bytes: Some(services.packet_bytes_max),
         topic_alias_maximum: TOPIC_ALIAS_MAXIMUM,
 
-        server_keep_alive_secs: server_keep_alive(services.mqtt.maximum_keep_alive_secs, connect),
-        response_information: response_information(services, connect, client_id),
+        server_keep_alive_secs: server_keep_alive(settings.mqtt.maximum_keep_alive_secs, connect),
+        response_information: response_information(settings, connect, client_id),
         ..ConnAckProperties::default()
     };
     Box::new(ConnAck { session_present: false, reason: ReasonCode::SUCCESS, properties })
@@ -109,11 +114,11 @@ fn server_keep_alive(maximum_secs: Option<u16>, connect: &Connect) -> Option<u16
 /// The response information, if the client requests it and the config has one. Left out if it is too long for an MQTT
 /// string.
 fn response_information(
-    services: &Services,
+    settings: &Settings,
     connect: &Connect,
     client_id: &ByteString,
 ) -> Option<ByteString> {
-    let template = services.mqtt.response_information.as_ref();
+    let template = settings.mqtt.response_information.as_ref();
     let template = template.filter(|_| connect.request_response_information)?;
     let text = template.replace("{clientId}", client_id);
     (text.len() <= usize::from(u16::MAX)).then(|| text.into())

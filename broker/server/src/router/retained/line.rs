@@ -104,7 +104,7 @@ impl Router {
         // The copy takes whatever the log has, so it may be beyond the bound.
         let fits = !is_appended || message.payload.is_empty() || {
             let store = retained.store.read();
-            store.bytes_with(message) <= retained.bytes_max.max(store.bytes())
+            store.bytes_with(message) <= retained.bytes_max_of(&store)
         };
         if !fits {
             self.metrics.count_drop(DropReason::RetainedFull);

@@ -95,6 +95,17 @@ impl ShareGroup {
         }
     }
 
+    pub(super) fn configure(&self, strategy: Strategy, limits: MailboxLimits) {
+        self.change(|state| {
+            state.connected.set_strategy(strategy);
+            state.brokers.set_strategy(strategy);
+            let dropped = state.backlog.set_limits(limits.messages, limits.bytes);
+            if dropped > 0 {
+                self.metrics.count_drops(DropReason::SharedBacklogFull, dropped);
+            }
+        });
+    }
+
     pub(in crate::router) fn id(&self) -> ShareId {
         self.id
     }

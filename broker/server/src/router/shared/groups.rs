@@ -1,11 +1,13 @@
 //! Finds the groups of the broker by name and by id, and remembers disconnected members.
 
 use super::group::ShareGroup;
+use crate::mailbox::MailboxLimits;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tidemill_contract::config::{Config, SharedSubscriptions};
 use tidemill_core::shared::ShareId;
 use tidemill_core::topic::SharedFilter;
 
@@ -32,6 +34,27 @@ pub(in crate::router) struct Index {
     next_id: u32,
     /// The groups that have a queue, with or without members.
     pub(super) with_queue: BTreeSet<SharedFilter>,
+    pub(super) settings: Settings,
+}
+
+/// The part of the config that applies to groups.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub(super) strategies: SharedSubscriptions,
+    /// Of the backlog of each group.
+    pub(super) limits: MailboxLimits,
+}
+
+impl Settings {
+    pub(super) fn of(config: &Config) -> Self {
+        Self { strategies: config.shared_subscriptions.clone(), limits: MailboxLimits::of(config) }
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self::of(&Config::default())
+    }
 }
 
 /// A disconnected persistent session.

@@ -1,0 +1,55 @@
+//! The live settings of connections. Each connection refers to an immutable snapshot, so reading a setting takes no lock.
+
+use super::Connection;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
+use tidemill_core::session::inbound::PayloadFormat;
+
+/// One version of the live settings.
+#[derive(Debug)]
+pub struct Settings {
+    pub limits: Limits,
+    pub shared_subscriptions: SharedSubscriptions,
+    pub mqtt: Mqtt,
+    pub payload_format: PayloadFormat,
+    pub max_expiry_secs: u32,
+    /// Set when a newer version exists.
+    pub(super) is_outdated: AtomicBool,
+}
+
+impl Settings {
+    pub(super) fn new(config: &Config) -> Arc<Self> {
+        Arc::new(Self {
+            limits: config.limits.clone(),
+            shared_subscriptions: config.shared_subscriptions.clone(),
+            mqtt: config.mqtt.clone(),
+            payload_format: if config.mqtt.check_payload_format {
+                PayloadFormat::Checked
+            } else {
+                PayloadFormat::Trusted
+            },
+            max_expiry_secs: config.sessions.max_expiry_secs,
+            is_outdated: AtomicBool::new(false),
+        })
+    }
+}
+
+impl Connection {
+    /// Switches to the newest settings. The terms of the CONNACK and the in-flight window stay.
+    #[inline]
+    pub(super) fn follow_settings(&mut self) {
+        // A SUBSCRIBE completes under the limit against which it was checked.
+        if self.settings.is_outdated.load(Ordering::Acquire) && !self.work.is_under_way() {
+            self.replace_settings();
+        }
+    }
+
+    #[cold]
+    fn replace_settings(&mut self) {
+        self.settings = self.services.settings();
+        self.inbound.set_payload_format(self.settings.payload_format);
+        self.subscriptions.set_maximum(self.settings.limits.subscriptions);
+        self.update_memberships();
+    }
+}
