@@ -12,6 +12,7 @@ use tidemill_e2e::kubernetes::{
     apply, broker_pods, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready,
 };
 use tidemill_e2e::mosquitto::{Subscriber, publish};
+use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{Admin, ClientSettings};
 
@@ -52,6 +53,7 @@ async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
     assert_eq!(subscriber.next_message().await.unwrap(), "news/local again");
 
     add_and_remove_a_stream(&kube, &name).await;
+    change_limits(&kube, &name).await.unwrap();
 
     // Story 2: a subscriber that was away gets its message, although the broker that accepted it was killed in between.
     Subscriber::start(&pods[0].mqtt, "orders/#", 1, &PERSISTENT).await.unwrap().kill().await.unwrap();
@@ -107,6 +109,27 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     deleted.await.unwrap();
     publish(&pods[1].mqtt, "chat/lobby", "waits for no topic", 1, &[]).await.unwrap();
     assert_eq!(wait_for_brokers(kube, NAMESPACE, name, 3, None).await.unwrap(), pods, "no pod was replaced");
+}
+
+/// Changed limits restart no broker and disconnect no client, and are in effect when the cluster is ready.
+async fn change_limits(kube: &kube::Client, name: &str) -> anyhow::Result<()> {
+    let pods = wait_for_brokers(kube, NAMESPACE, name, 3, None).await?;
+    let mut clients = Vec::new();
+    for pod in &pods {
+        clients.push(RawClient::log_in(&pod.mqtt, &format!("limits-{}", pod.name), None).await?);
+    }
+
+    let applied = Instant::now();
+    apply(kube, NAMESPACE, &(cluster_yaml() + "  limits: {inFlight: 50, topicLevels: 8}\n")).await?;
+    wait_until_ready(kube, NAMESPACE, name, Duration::from_secs(240)).await?;
+    println!("figure: changed limits to Ready: {:.1} s", applied.elapsed().as_secs_f64());
+
+    // These clients do not reconnect.
+    for client in &mut clients {
+        assert_eq!(client.try_publish("1/2/3/4/5/6/7/8/9").await?, 0x90, "Topic Name invalid");
+    }
+    assert_eq!(wait_for_brokers(kube, NAMESPACE, name, 3, None).await?, pods, "no pod was replaced");
+    Ok(())
 }
 
 async fn audit_one_kill(kube: &kube::Client, cluster: &str, victim: &str) -> anyhow::Result<Verdict> {

@@ -50,10 +50,7 @@ pub fn build(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&ClusterI
         role_binding: has_leases.then(|| access::build_role_binding(cluster)),
         leases: plan.missing_leases.iter().map(|lease| leases::build_lease(cluster, lease)).collect(),
         secrets: identity.map(|identity| secrets::build_secrets(cluster, identity)).unwrap_or_default(),
-        config_map: config_map::build_config_map(
-            cluster,
-            plan.streams.as_ref().map(|streams| &streams.released),
-        ),
+        config_map: config_map::build_config_map(cluster, plan),
         services: services::build_services(cluster),
         disruption_budget: (cluster.replicas >= 2).then(|| disruption::build_disruption_budget(cluster)),
         stateful_set: stateful_set::build_stateful_set(cluster, plan, identity),

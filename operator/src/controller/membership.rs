@@ -34,6 +34,8 @@ pub struct MemberObservation {
     pub troubles: Vec<Trouble>,
     /// Of the streams that the holder captures; 0 if it does not say.
     pub streams_revision: u64,
+    /// Of the live settings that the holder applies; `None` if it reads its config file only at startup.
+    pub settings_hash: Option<u64>,
     pub formats: Formats,
 }
 
@@ -163,6 +165,7 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
         state: holder(spec).map(|_| written.unwrap_or_else(|| STATE_UNKNOWN.to_owned())),
         troubles: signed(lease, spec, names::ANNOTATION_TROUBLES).unwrap_or_default(),
         streams_revision: signed(lease, spec, names::ANNOTATION_STREAMS_REVISION).unwrap_or_default(),
+        settings_hash: signed(lease, spec, names::ANNOTATION_SETTINGS_HASH),
         formats: signed_text(lease, spec, names::ANNOTATION_STORAGE_FORMAT)
             .and_then(Formats::parse)
             .unwrap_or(Formats::FIRST),
@@ -231,6 +234,7 @@ mod tests {
             renewal_gap: None,
             troubles: Vec::new(),
             streams_revision: 0,
+            settings_hash: None,
             formats: Formats::FIRST,
         };
         assert_eq!(membership.members["demo-0"], serving);

@@ -1,6 +1,7 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
 pub mod pods;
+pub(crate) mod config_files;
 mod rollout;
 pub mod step;
 pub mod stop;
@@ -73,6 +74,7 @@ pub struct Plan {
     pub replicas: i32,
     pub image: String,
     pub config_hash: ConfigHash,
+    pub config_files: config_files::ConfigFiles,
     /// The image that the cluster returns to if its spec names none.
     pub ready_image: Option<String>,
     pub pod_defaults: PodDefaults,
@@ -103,8 +105,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
     let ready_image = current.and_then(|set| rollout::ready_image(set, &observed.pods));
     let image =
         cluster.image.as_ref().or(ready_image.as_ref()).map_or(default_image, String::as_str).to_owned();
-    let with_same_image = current.filter(|current| rollout::template_image(current) == Some(&image));
-    let config_hash = ConfigHash::new(&cluster.config, with_same_image.zip(current.and_then(template_hash)));
+    let (config_hash, config_files) = config_files::plan_config(cluster, observed, &image, default_image);
     let pod_defaults = current.map_or(PodDefaults::Applied, |set| {
         rollout::pod_defaults(set, has_config_and_image(set, &config_hash, &image))
     });
@@ -129,6 +130,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         replicas,
         image,
         config_hash,
+        config_files,
         ready_image,
         pod_defaults,
         missing_leases: missing_leases(lease_names, observed, &membership),

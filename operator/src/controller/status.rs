@@ -6,6 +6,7 @@ pub mod events;
 mod kafka;
 mod members;
 mod pods;
+mod live_settings;
 mod storage_format;
 
 use crate::controller::broker_config::access::alike;

@@ -68,6 +68,7 @@ fn digest(lease: &Lease) -> u64 {
     lease.annotations().get(names::ANNOTATION_STATE).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_TROUBLES).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_STREAMS_REVISION).hash(&mut hasher);
+    lease.annotations().get(names::ANNOTATION_SETTINGS_HASH).hash(&mut hasher);
     lease.annotations().get(names::ANNOTATION_STORAGE_FORMAT).hash(&mut hasher);
     lease.metadata.uid.hash(&mut hasher);
     hasher.finish()

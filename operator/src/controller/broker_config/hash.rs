@@ -1,4 +1,5 @@
-//! The hash of the config file in the pod template. A different hash restarts the brokers.
+//! The hash of the config file in the pod template. A different hash restarts the brokers, so it stays when only
+//! live settings change.
 //!
 //! Operators up to commit d4fde9e omitted a packet or mailbox limit of exactly 1 MiB from the file and from its hash
 //! (version 1). Version 2 includes these limits. A StatefulSet keeps a version 1 hash until its config or its image changes,
@@ -31,6 +32,25 @@ impl ConfigHash {
                     && *hash == version_1
             });
         Self { text: if is_version_1 { version_1 } else { text }, is_version_1 }
+    }
+
+    pub(crate) fn is_version_1(&self) -> bool {
+        self.is_version_1
+    }
+
+    /// The hash of a file that stays in use, and whose live settings may have changed since `text` was computed. A version 1
+    /// hash is replaced when the image changes.
+    pub(crate) fn keep(self, text: &str, config: &Config, keeps_image: bool) -> Self {
+        if !keeps_image && text == version_1_hash(config) {
+            self
+        } else {
+            Self { text: text.to_owned(), ..self }
+        }
+    }
+
+    /// Another hash for the same config.
+    pub(crate) fn next(&self) -> Self {
+        Self { text: format!("{:032x}", xxh3_128(self.text.as_bytes())), is_version_1: false }
     }
 
     /// The annotations of the StatefulSet.

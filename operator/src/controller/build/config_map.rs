@@ -1,19 +1,16 @@
-//! The ConfigMaps with the brokers' config file and the catalogs of streams.
+//! The ConfigMaps with the brokers' config files and the catalogs of streams.
 
 use super::metadata;
-use crate::controller::broker_config::config_yaml;
+use crate::controller::plan::Plan;
 use crate::controller::streams::{Catalogs, NEXT_FILE, STREAMS_FILE};
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::ConfigMap;
 use std::collections::BTreeMap;
 use tidemill_contract::streams::Catalog;
 
-/// Key of the config file in the ConfigMap, and its file name in the pod.
-pub(crate) const CONFIG_FILE: &str = "broker.yaml";
-
-pub(crate) fn build_config_map(cluster: &ValidatedCluster, streams: Option<&Catalog>) -> ConfigMap {
-    let mut data = BTreeMap::from([(CONFIG_FILE.to_owned(), config_yaml(&cluster.config))]);
-    data.extend(streams.map(|catalog| file(STREAMS_FILE, catalog)));
+pub(crate) fn build_config_map(cluster: &ValidatedCluster, plan: &Plan) -> ConfigMap {
+    let mut data = plan.config_files.contents.clone();
+    data.extend(plan.streams.as_ref().map(|streams| file(STREAMS_FILE, &streams.released)));
     ConfigMap { metadata: metadata(cluster, cluster.config_map()), data: Some(data), ..ConfigMap::default() }
 }
 

@@ -1,6 +1,5 @@
 //! The StatefulSet of the brokers.
 
-use super::config_map::CONFIG_FILE;
 use super::files::build_file_volumes;
 use super::metadata;
 use super::pod::{add_defaults, add_settings, template_hash};
@@ -119,26 +118,26 @@ fn pod_template(
                 }),
                 ..TopologySpreadConstraint::default()
             }]),
-            containers: vec![container(cluster, &plan.image)],
+            containers: vec![container(cluster, plan)],
             volumes: Some(volumes(cluster)),
             ..PodSpec::default()
         }),
     }
 }
 
-fn container(cluster: &ValidatedCluster, image: &str) -> Container {
+fn container(cluster: &ValidatedCluster, plan: &Plan) -> Container {
     let listeners = cluster.listeners.iter().map(|listener| port(&listener.name, listener.port));
     let own = [port("peers", ports::PEERS), port("admin", ports::ADMIN)];
     // It has no name, because a listener may have any but those two.
     let admin_tls = cluster.admin_port.map(|number| ContainerPort { name: None, ..port("", number) });
     Container {
         name: "broker".to_owned(),
-        image: Some(image.to_owned()),
+        image: Some(plan.image.clone()),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         args: Some(vec![
             "serve".to_owned(),
             "--config".to_owned(),
-            format!("{CONFIG_DIRECTORY}/{CONFIG_FILE}"),
+            format!("{CONFIG_DIRECTORY}/{}", plan.config_files.name),
         ]),
         env: Some(environment(cluster)),
         ports: Some(listeners.chain(own).chain(admin_tls).collect()),

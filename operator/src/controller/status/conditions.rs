@@ -146,6 +146,7 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
         ),
         of_brokers("MemoryHigh", Affected::Memory),
         of_brokers("ClockOff", Affected::Clock),
+        super::live_settings::config_not_applied(facts.membership),
     ]
     .into_iter()
     .flatten()
@@ -276,9 +277,9 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
         {
             finding("Starting", "the brokers are starting")
         }
-        Operation::Steady => {
+        Operation::Steady => super::live_settings::reconfiguring(facts).unwrap_or_else(|| {
             Finding::new(condition::PROGRESSING, ConditionStatus::False, "Steady", "no change is in progress")
-        }
+        }),
     }
 }
 

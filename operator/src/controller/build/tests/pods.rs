@@ -17,10 +17,13 @@ macro_rules! released {
 
 /// The StatefulSet after a pass of an operator that has a newer default image.
 fn pass(resource: &MqttCluster, before: Option<&StatefulSet>) -> StatefulSet {
+    pass_with(resource, &Observed { stateful_set: before.cloned(), ..Observed::default() })
+}
+
+fn pass_with(resource: &MqttCluster, observed: &Observed) -> StatefulSet {
     let mut cluster = validate(resource).unwrap();
-    let observed = Observed { stateful_set: before.cloned(), ..Observed::default() };
-    take_up(&mut cluster, &observed, "newer").unwrap();
-    let plan = plan(&cluster, &observed, "newer", now());
+    take_up(&mut cluster, observed, "newer").unwrap();
+    let plan = plan(&cluster, observed, "newer", now());
     build(&cluster, &plan, cluster.has_leases().then(|| identity(&[])).as_ref()).stateful_set
 }
 
@@ -100,7 +103,9 @@ fn the_grace_period_covers_the_drain_unless_that_alone_would_restart_the_brokers
 fn the_defaults_stay_once_they_are_rolled_out() {
     let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
     let mut changed = pass(&with(kafka_cluster(), json!({"threads": 2})), Some(&upgraded));
-    assert_eq!(pass(&kafka_cluster(), Some(&changed)), upgraded, "reverted before the rollout is complete");
+    let pods = vec![serde_json::from_value(json!(template(&upgraded))).unwrap()];
+    let halfway = Observed { stateful_set: Some(changed.clone()), pods, ..Observed::default() };
+    assert_eq!(pass_with(&kafka_cluster(), &halfway), upgraded, "reverted before the rollout is complete");
 
     changed.status =
         serde_json::from_value(json!({"replicas": 3, "updatedReplicas": 3, "readyReplicas": 3})).unwrap();

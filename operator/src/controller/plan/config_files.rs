@@ -1,0 +1,143 @@
+//! Decides which config file the pod template names, and which files the ConfigMap holds. Pure.
+//!
+//! A change of live settings rewrites the present file and leaves the template alone. Any other change gets a new file, so
+//! that a container which restarts before its pod is replaced reads the config that it ran with.
+
+use crate::controller::broker_config::hash::ConfigHash;
+use crate::controller::broker_config::{CONFIG_DIRECTORY, config_yaml};
+use crate::controller::dereference::Observed;
+use crate::controller::membership::{MemberObservation, Membership};
+use crate::controller::names::ANNOTATION_CONFIG;
+use crate::controller::validate::ValidatedCluster;
+use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
+use std::collections::BTreeMap;
+use tidemill_contract::yaml::parse_config;
+
+/// The file of a new cluster. It always exists: while no pod names it, it is a copy of the template's file.
+const FIRST_FILE: &str = "broker.yaml";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigFiles {
+    /// The file that the pod template names.
+    pub name: String,
+    /// All config files of the ConfigMap, by name.
+    pub contents: BTreeMap<String, String>,
+}
+
+/// The config file and the config hash of a pod or of the pod template.
+struct Reference<'a> {
+    file: &'a str,
+    hash: &'a String,
+}
+
+/// `image` is the image of the pod template after this pass.
+pub(super) fn plan_config(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    image: &str,
+    default_image: &str,
+) -> (ConfigHash, ConfigFiles) {
+    let set = observed.stateful_set.as_ref();
+    let template = set.and_then(|set| Some(&set.spec.as_ref()?.template));
+    let of_template = template.and_then(|one| reference(one.metadata.as_ref()?, one.spec.as_ref()?));
+    let keeps_image = template.and_then(|one| broker(one.spec.as_ref()?)?.image.as_deref()) == Some(image);
+    let current = set.zip(of_template.as_ref().map(|one| one.hash)).filter(|_| keeps_image);
+    let hash = ConfigHash::new(&cluster.config, current);
+    // The files of pods are candidates too, so that reverting a change restarts no pod that still has the earlier file.
+    let of_pods = observed.pods.iter().filter_map(|pod| reference(&pod.metadata, pod.spec.as_ref()?));
+    let references: Vec<_> = of_template.into_iter().chain(of_pods).collect();
+
+    let map = observed.access.config_maps.get(&cluster.config_map());
+    let stored = |file: &str| map?.data.as_ref()?.get(file);
+    let text = config_yaml(&cluster.config);
+    // With a new image the file may have keys that the running brokers reject.
+    let reloads = keeps_image && brokers_reload(cluster, observed, image == default_image);
+    let fits = |one: &&Reference<'_>| match compare(stored(one.file), &text) {
+        Difference::None => true,
+        Difference::LiveSettings => reloads || hash.is_version_1(),
+        // With the same hash, the file was edited or deleted, and is restored.
+        Difference::Other => *one.hash == hash.text,
+    };
+    let (name, hash) = match references.iter().find(fits) {
+        Some(one) => (one.file.to_owned(), hash.keep(one.hash, &cluster.config, keeps_image)),
+        None if references.is_empty() => (FIRST_FILE.to_owned(), hash),
+        None => new_file(hash, &references),
+    };
+
+    let in_use = references.iter().filter_map(|one| Some((one.file.to_owned(), stored(one.file)?.clone())));
+    let mut contents: BTreeMap<_, _> = in_use.collect();
+    contents.entry(FIRST_FILE.to_owned()).or_insert_with(|| text.clone());
+    contents.insert(name.clone(), text);
+    (hash, ConfigFiles { name, contents })
+}
+
+enum Difference {
+    None,
+    LiveSettings,
+    Other,
+}
+
+fn compare(stored: Option<&String>, wanted: &str) -> Difference {
+    let Some(stored) = stored else { return Difference::Other };
+    if stored == wanted {
+        return Difference::None;
+    }
+    match (parse_config(stored), parse_config(wanted)) {
+        (Ok(stored), Ok(wanted)) if stored == wanted => Difference::None,
+        (Ok(stored), Ok(wanted)) if stored.restart_keys(&wanted).is_empty() => Difference::LiveSettings,
+        _ => Difference::Other,
+    }
+}
+
+/// A hash may be in use for other contents, because a rewritten file keeps its hash.
+fn new_file(mut hash: ConfigHash, references: &[Reference<'_>]) -> (String, ConfigHash) {
+    // Each round tries a new hash, and there are few references.
+    while references.iter().any(|one| *one.hash == hash.text) {
+        hash = hash.next();
+    }
+    (format!("broker-{}.yaml", hash.text), hash)
+}
+
+/// Whether the running brokers apply a changed file.
+fn brokers_reload(cluster: &ValidatedCluster, observed: &Observed, has_default_image: bool) -> bool {
+    if !cluster.has_leases() {
+        // This broker announces nothing. The default image is of the operator's own release.
+        return has_default_image;
+    }
+    let mut members = running_members(cluster, observed);
+    // A broker announces the hash shortly after it has joined.
+    members.retain(|_, member| member.settings_hash.is_some() || member.state.as_deref() != Some("Joining"));
+    !members.is_empty() && members.values().all(|member| member.settings_hash.is_some())
+}
+
+/// The members that announce other live settings than the spec has.
+pub(crate) fn members_with_other_settings(cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
+    let wanted = cluster.config.live_hash();
+    let mut members = running_members(cluster, observed);
+    members.retain(|_, member| member.settings_hash.is_some_and(|hash| hash != wanted));
+    members.into_keys().collect()
+}
+
+/// A broker that was killed and then removed by a scale-in still holds its Lease, but has no pod.
+fn running_members(cluster: &ValidatedCluster, observed: &Observed) -> BTreeMap<String, MemberObservation> {
+    let mut members = Membership::from_leases(&cluster.name, &observed.leases).members;
+    members.retain(|name, member| {
+        member.state.is_some() && observed.pods.iter().any(|pod| pod.name_any() == *name)
+    });
+    members
+}
+
+fn reference<'a>(metadata: &'a ObjectMeta, pod: &'a PodSpec) -> Option<Reference<'a>> {
+    let mut arguments = broker(pod)?.args.iter().flatten();
+    let file = arguments.find_map(|argument| argument.strip_prefix(CONFIG_DIRECTORY)?.strip_prefix('/'))?;
+    Some(Reference { file, hash: metadata.annotations.as_ref()?.get(ANNOTATION_CONFIG)? })
+}
+
+fn broker(pod: &PodSpec) -> Option<&Container> {
+    pod.containers.iter().find(|container| container.name == "broker")
+}
+
+#[cfg(test)]
+mod tests;
