@@ -31,7 +31,7 @@ use std::io;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
-use tidemill_cluster_api::{Coordination, LocalParts};
+use tidemill_cluster_api::{Coordination, GroupCommand, LocalParts};
 use tidemill_contract::config::ConfigError;
 use tidemill_owner::stream_state::Home;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
@@ -297,7 +297,8 @@ fn wire(
     counts::register(registry, &node)?;
 
     let stop = data_path.lifecycle.reached(Phase::Stopping);
-    tasks.extend(coordination.take_group_commands().map(|commands| Arc::clone(&owner).run(commands)));
+    let commands = coordination.take_group_commands();
+    tasks.extend(commands.map(|commands| run_owner(Arc::clone(&owner), commands, Arc::clone(&node))));
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
     let observed = Observed {
         logs,
@@ -335,6 +336,14 @@ fn wire(
         leave: Box::pin(leave(Arc::clone(&coordination))),
         failed: failed(coordination, tasks, directory),
     })
+}
+
+/// Runs the groups of this broker, and prepares those that peers intend to hand over to it.
+async fn run_owner(owner: Arc<OwnerService>, commands: mpsc::Receiver<GroupCommand>, node: Arc<ClusterNode>) {
+    tokio::select! {
+        () = Arc::clone(&owner).run(commands) => {}
+        () = node.requests().serve_hand_overs(|group| Arc::clone(&owner).prepare(group)) => {}
+    }
 }
 
 fn serve_streams(

@@ -247,7 +247,7 @@ declare -A TESTS=(
 
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
 WAITING=(
-  api_server_rules processes_admin processes_clock processes_drain released_kafka
+  api_server_rules processes_admin processes_clock processes_drain processes_handover released_kafka
   kafka_losses log_kafka operator_kafka
 )
 # The test files that keep every core busy or have the shortest leases. No other file runs beside them.

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use tidemill_cluster_api::{RequestError, StreamHandler, StreamPeers, StreamResult};
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::member::{Member, MemberId};
+use tidemill_core::partition::PartitionGroup;
 use tidemill_core::stream::call::PeerCall;
 use tokio::sync::{Semaphore, watch};
 
@@ -33,6 +34,8 @@ const OWNER_REQUESTS_MAX: usize = 65_536;
 const ADMIN_REQUESTS_MAX: usize = 256;
 /// The same limit for stream requests.
 const STREAM_REQUESTS_MAX: usize = 65_536;
+/// The same limit for preparations of hand-overs. A cluster has at most 64 partition groups.
+const HAND_OVER_REQUESTS_MAX: usize = 64;
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -41,6 +44,7 @@ pub struct Requests {
     owner_permits: Arc<Semaphore>,
     admin: RequestQueue,
     streams: RequestQueue,
+    hand_overs: RequestQueue,
 }
 
 impl Requests {
@@ -51,6 +55,7 @@ impl Requests {
             owner_permits: Arc::new(Semaphore::new(OWNER_REQUESTS_MAX)),
             admin: RequestQueue::new(ADMIN_REQUESTS_MAX),
             streams: RequestQueue::new(STREAM_REQUESTS_MAX),
+            hand_overs: RequestQueue::new(HAND_OVER_REQUESTS_MAX),
         }
     }
 
@@ -71,6 +76,7 @@ impl Requests {
             Service::Host => self.directory.handle_take_over(incoming)?,
             Service::Admin => self.admin.push(incoming),
             Service::Stream => self.streams.push(incoming),
+            Service::HandOver => self.hand_overs.push(incoming),
         }
         Ok(())
     }
@@ -95,6 +101,38 @@ impl Requests {
             async move { responder.respond(Ok(running.await)).await }
         };
         self.admin.serve(start).await;
+    }
+
+    /// Asks `successor` to prepare for owning `group`. Completes when it is prepared, or cannot be. The caller sets the
+    /// timeout.
+    ///
+    /// # Errors
+    ///
+    /// As [`Call::send`], and [`RequestError::Unreachable`] if there is no link.
+    pub async fn prepare_hand_over(
+        &self,
+        successor: &MemberId,
+        group: PartitionGroup,
+    ) -> Result<(), RequestError> {
+        let link = self.links.get(successor).ok_or(RequestError::Unreachable)?;
+        let mut call = Call::new(Method::PREPARE, Bytes::new());
+        call.group = group;
+        call.send(&link).await.map(drop)
+    }
+
+    /// Serves the requests of [`Self::prepare_hand_over`] until the future is dropped. A second call completes immediately.
+    pub async fn serve_hand_overs<F>(&self, prepare: impl Fn(PartitionGroup) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let start = move |Incoming { group, responder, .. }: Incoming| {
+            let preparing = prepare(group);
+            async move {
+                preparing.await;
+                responder.respond(Ok(Bytes::new())).await;
+            }
+        };
+        self.hand_overs.serve(start).await;
     }
 }
 

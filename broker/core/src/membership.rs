@@ -22,6 +22,7 @@ mod join;
 mod knowledge;
 mod outbox;
 mod ownership;
+mod preparation;
 mod renewal;
 mod trust;
 mod validity;

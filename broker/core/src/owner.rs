@@ -14,6 +14,7 @@ pub mod deliver;
 pub mod effect;
 pub mod numbering;
 pub mod partition;
+pub mod prepared;
 pub mod readmit;
 pub mod reattach;
 pub mod sessions;
@@ -372,10 +373,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
     }
 
     fn announce_routes(&mut self) {
-        let Queues::Loaded(partitions) = &self.queues else { return };
+        let Queues::Loaded(partitions) = &mut self.queues else { return };
         for (partition, queues) in partitions {
             let (partition, epoch) = (*partition, self.numbering.epoch);
-            let filters = queues.queues.routes();
+            let filters = queues.prepared_routes.take().unwrap_or_else(|| queues.queues.routes());
             self.outbox.push(Effect::SetRoutes { partition, epoch, filters });
         }
     }

@@ -62,6 +62,7 @@ pub struct LeaseDriver {
     /// The leases in the initial list of the watch, while that comes in.
     listing: Option<BTreeSet<LeaseKey>>,
     calls: JoinSet<Answer>,
+    preparing: JoinSet<PartitionGroup>,
     stopping: JoinSet<PartitionGroup>,
     joined: Option<(Member, MemberEpoch)>,
     was_ready: bool,
@@ -86,6 +87,7 @@ impl LeaseDriver {
             objects: BTreeMap::new(),
             listing: None,
             calls: JoinSet::new(),
+            preparing: JoinSet::new(),
             stopping: JoinSet::new(),
             joined: None,
             was_ready: false,
@@ -118,6 +120,9 @@ impl LeaseDriver {
                 Some(event) = leases.next() => self.handle_lease_event(event),
                 Some(event) = pods.next() => self.handle_pod_event(event),
                 Some(Ok(answer)) = self.calls.join_next() => self.handle_answer(answer),
+                Some(Ok(group)) = self.preparing.join_next() => {
+                    self.membership.handle_group_prepared(group, now());
+                }
                 Some(Ok(group)) = self.stopping.join_next() => {
                     self.membership.handle_group_stopped(group, now());
                 }
@@ -196,6 +201,12 @@ impl LeaseDriver {
             MembershipEvent::StartGroup { group, epoch } => {
                 tracing::info!(group = group.0, epoch = epoch.0, "claimed a partition group");
                 return self.command(GroupCommand::Start { group, epoch });
+            }
+            MembershipEvent::PrepareGroup { group, successor } => {
+                tracing::info!(group = group.0, %successor, "preparing the handover of a partition group");
+                let (ended, has_ended) = oneshot::channel();
+                self.preparing.spawn(async move { has_ended.await.map_or(group, |()| group) });
+                return self.command(GroupCommand::Prepare { group, successor, ended });
             }
             MembershipEvent::StopGroup { group, urgency } => {
                 tracing::info!(group = group.0, ?urgency, "stopping a partition group");

@@ -180,8 +180,8 @@ impl LeaseCoordination {
             members: BTreeMap::new(),
             owners: vec![None; usize::from(config.group_count)],
         };
-        // At most one stop that the owner has not confirmed and one start after it are under way for each group.
-        let (commands, taken) = mpsc::channel(2 * usize::from(config.group_count) + 1);
+        // At most one preparation, one unconfirmed stop and one start after it are under way for each group.
+        let (commands, taken) = mpsc::channel(3 * usize::from(config.group_count) + 1);
         let timings = config.timings.unwrap_or_else(|| Timings::of(Mode::Disconnect, 1));
         let state = Arc::new(CoordinationState {
             view: watch::Sender::new(Arc::new(view)),

@@ -22,6 +22,7 @@ mod readings;
 mod rebuild;
 mod recent;
 mod rules;
+mod routes;
 mod scan;
 mod trim;
 mod unreadable;
@@ -31,6 +32,8 @@ pub(super) use inbox::{GroupHandle, ReplySender, Request};
 use super::fence_search::FenceSearch;
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
+use crate::metrics::Phase;
+use crate::preparation::Claim;
 use crate::stream_state::StreamWrites;
 use alarm::Alarm;
 use commit::CommitQueue;
@@ -38,6 +41,7 @@ use futures::StreamExt;
 use inbox::Inbox;
 use job::{Job, Jobs};
 use partition_run::PartitionRun;
+use routes::RouteChanges;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::sync::Arc;
@@ -61,6 +65,9 @@ const LAST_COMMIT_WAIT: Duration = Duration::from_secs(1);
 
 /// How long members of shared subscriptions keep their messages without a link to their host.
 const LINK_WAIT: Duration = Duration::from_secs(2);
+
+/// Most sessions that the task of a group frees itself when it ends.
+const INLINE_SESSIONS_MAX: usize = 1_000;
 
 /// Creates the task of a group and the handle to it. Nothing happens before [`Group::run`].
 pub(super) fn prepare(
@@ -94,6 +101,7 @@ pub(super) fn prepare(
         counted: OwnerCounts::default(),
         commits: CommitQueue::default(),
         stream_writes: mpsc::channel(1).1,
+        routes: RouteChanges::default(),
         jobs: Jobs::default(),
         inbox,
         end: None,
@@ -137,6 +145,7 @@ pub(super) struct Group {
     commits: CommitQueue,
     /// Closed until the group is open. Its streams end when it closes again.
     stream_writes: mpsc::Receiver<StreamWrites>,
+    routes: RouteChanges,
     jobs: Jobs,
     inbox: Inbox,
     end: Option<End>,
@@ -146,11 +155,11 @@ pub(super) struct Group {
 
 impl Group {
     /// Serves the group until it is told to stop, is fenced, or this broker may not act any more.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, prepared: Option<Claim>) {
         debug!(group = self.group.0, epoch = self.owner.epoch().0, "owner started");
         self.parts.metrics.groups.inc();
         self.report("the state is loading".to_owned());
-        self.start_loading(Duration::ZERO);
+        self.start_loading(Duration::ZERO, prepared);
         let mut alarm = Alarm::new();
         let mut format = self.parts.format.subscribe();
         while self.end.is_none() {
@@ -268,6 +277,7 @@ impl Group {
             Job::LossAccepted { partition, bounds } => self.handle_loss_accepted(partition, bounds),
             Job::Searched { client_id, found } => self.owner.handle_searched(&client_id, &found, self.now()),
             Job::WillPublished { of, outcome } => self.owner.handle_will_published(&of, outcome, self.now()),
+            Job::RoutesSet => self.handle_routes_set(),
             Job::Nothing => {}
         }
         self.carry_out();
@@ -326,6 +336,7 @@ impl Group {
         self.stream_writes.close();
         self.commits.drop_waiters();
         if matches!(end, Some(End::Stopped(_))) {
+            let started = Instant::now();
             let notices = self.inbox.notices.take_now();
             self.handle_notices(notices);
             // With stored cursors, less is delivered again. The next owner fences this one in any case.
@@ -336,7 +347,9 @@ impl Group {
                     "timed out storing the final cursors; some messages will be redelivered"
                 );
             }
+            self.parts.metrics.hand_over.observe(Phase::Stop, started);
         }
+        self.routes.finish().await;
         for (partition, run) in &self.runs {
             run.forget(&self.parts.metrics);
             self.parts.route_exchange.release_partition(*partition);
@@ -368,6 +381,11 @@ impl Group {
             Some(End::Invalid) | None => {
                 warn!(group = self.group.0, "owner stopped: this broker's cluster membership is not valid");
             }
+        }
+        if self.counted.sessions > INLINE_SESSIONS_MAX {
+            // Freeing many sessions here would delay the task that releases the lease.
+            let owner = self.owner;
+            tokio::task::spawn_blocking(move || drop(owner));
         }
     }
 }

@@ -6,6 +6,7 @@ mod group;
 mod intent_search;
 pub mod metrics;
 pub mod parts;
+mod preparation;
 pub mod refused;
 pub mod service;
 pub mod stream_state;

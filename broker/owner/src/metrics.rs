@@ -1,5 +1,9 @@
 //! What the owner counts.
 
+mod hand_over;
+
+pub use hand_over::{HandOverMetrics, Phase};
+
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
@@ -61,6 +65,7 @@ pub struct OwnerMetrics {
     /// Messages kept outside the log for silent receivers.
     pub parked_messages: IntCounter,
     pub dead_letters: IntCounter,
+    pub hand_over: HandOverMetrics,
     /// Messages that wait in the longest queues, by rank.
     top: IntGaugeVec,
     largest: Arc<Mutex<BTreeMap<Partition, Vec<u64>>>>,
@@ -99,6 +104,7 @@ impl OwnerMetrics {
             dead_letters: plain("tidemill_queue_dead_letters_total", "Dead letters published")?,
             top: register_top(registry)?,
             largest: Arc::default(),
+            hand_over: HandOverMetrics::register(registry)?,
             groups: gauge("groups", "Partition groups being served")?,
             partitions_refused: gauge(
                 "refused_partitions",

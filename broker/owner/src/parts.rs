@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{DeadLetters, HostSide};
-use tidemill_cluster_api::{RouteExchange, Validity};
+use tidemill_cluster_api::{RequestError, RouteExchange, Validity};
 use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
@@ -57,6 +57,13 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn may_get_retained(&self, filter: &TopicFilter) -> bool;
     /// Reports that another owner has opened the group; this one has stopped serving it.
     fn fenced(&self, group: PartitionGroup);
+
+    /// Calls [`OwnerService::prepare`](crate::service::OwnerService::prepare) on `successor`. The caller sets the timeout.
+    fn prepare_successor(
+        &self,
+        successor: MemberId,
+        group: PartitionGroup,
+    ) -> BoxFuture<'static, Result<(), RequestError>>;
 }
 
 /// What queues may hold, and how fast they are served.

@@ -4,6 +4,7 @@ use super::fence_search::FenceSearch;
 use super::group::{self, GroupHandle, ReplySender, Request};
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
+use super::preparation::Preparations;
 use super::refused::{Acceptance, RefusedPartition};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use parking_lot::RwLock;
@@ -13,16 +14,24 @@ use std::time::Duration;
 use tidemill_cluster_api::GroupCommand;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
-use tidemill_core::member::OwnerEpoch;
+use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tracing::info;
 
 /// How long an answer to a host or an administrator may take. Changes of subscriptions also wait until their routes are
 /// known everywhere; that time is added.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// How long a handover waits for the next owner to prepare.
+const PREPARE_WAIT: Duration = Duration::from_secs(10);
+/// Requests to prepare that wait for [`OwnerService::run`]. Further requests wait at their senders.
+const PREPARE_REQUESTS_MAX: usize = 64;
+
+/// Asks to prepare a group. The sender is dropped when the group is prepared, or cannot be.
+type PrepareRequest = (PartitionGroup, oneshot::Sender<()>);
 
 /// Serves the partition groups that this broker owns. Cheap to share.
 pub struct OwnerService {
@@ -30,6 +39,9 @@ pub struct OwnerService {
     intent_search: Arc<IntentSearch>,
     fence_search: Arc<FenceSearch>,
     groups: RwLock<BTreeMap<PartitionGroup, GroupHandle>>,
+    preparations: Preparations,
+    prepare_sender: mpsc::Sender<PrepareRequest>,
+    prepare_requests: tokio::sync::Mutex<mpsc::Receiver<PrepareRequest>>,
 }
 
 impl OwnerService {
@@ -37,8 +49,13 @@ impl OwnerService {
     #[must_use]
     pub fn new(parts: OwnerParts) -> Arc<Self> {
         let intent_search = Arc::new(IntentSearch::new(Arc::clone(&parts.log), parts.partitioning));
+        let parts = Arc::new(parts);
+        let (prepare_sender, prepare_requests) = mpsc::channel(PREPARE_REQUESTS_MAX);
         Arc::new(Self {
-            parts: Arc::new(parts),
+            preparations: Preparations::new(Arc::clone(&parts)),
+            prepare_sender,
+            prepare_requests: prepare_requests.into(),
+            parts,
             intent_search,
             fence_search: Arc::default(),
             groups: RwLock::default(),
@@ -53,16 +70,30 @@ impl OwnerService {
     /// When the task of a group panicked: the process must end.
     pub async fn run(self: Arc<Self>, mut commands: mpsc::Receiver<GroupCommand>) {
         let mut tasks: JoinSet<PartitionGroup> = JoinSet::new();
+        let mut preparing = JoinSet::new();
+        let mut prepare_requests = self.prepare_requests.lock().await;
         let mut searching = std::pin::pin!(self.fence_search.run(&self.parts));
         loop {
             tokio::select! {
                 () = &mut searching => break,
                 command = commands.recv() => match command {
                     Some(GroupCommand::Start { group, epoch }) => self.start(group, epoch, &mut tasks),
+                    Some(GroupCommand::Prepare { group, successor, ended }) => {
+                        preparing.spawn(Arc::clone(&self).prepare_successor(group, successor, ended));
+                    }
                     Some(GroupCommand::Stop { group, stopped }) => self.stop(group, stopped),
                     None => break,
                 },
                 Some(ended) = tasks.join_next() => self.end(ended),
+                Some((group, ready)) = prepare_requests.recv() => {
+                    let service = Arc::clone(&self);
+                    preparing.spawn(async move { service.preparations.run(group, ready).await });
+                }
+                Some(ended) = preparing.join_next() => {
+                    if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                        std::panic::resume_unwind(panic);
+                    }
+                }
             }
         }
         for handle in std::mem::take(&mut *self.groups.write()).into_values() {
@@ -71,6 +102,36 @@ impl OwnerService {
         while let Some(ended) = tasks.join_next().await {
             self.end(ended);
         }
+    }
+
+    /// Reads the state of `group` in advance, because its owner intends to hand it over to this broker. Completes when the
+    /// group is prepared, or cannot be. It has no effect on the present owner.
+    pub async fn prepare(self: Arc<Self>, group: PartitionGroup) {
+        if !self.parts.partitioning.groups().any(|known| known == group) || self.handle(group).is_some() {
+            return;
+        }
+        let (ready, is_ready) = oneshot::channel();
+        if self.prepare_sender.send((group, ready)).await.is_ok() {
+            // The sender is only ever dropped.
+            let _ = is_ready.await;
+        }
+    }
+
+    async fn prepare_successor(
+        self: Arc<Self>,
+        group: PartitionGroup,
+        successor: MemberId,
+        ended: oneshot::Sender<()>,
+    ) {
+        let preparing = self.parts.surroundings.prepare_successor(successor.clone(), group);
+        let responded = timeout(PREPARE_WAIT, preparing).await;
+        drop(ended);
+        let reason = match responded {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {PREPARE_WAIT:?}"),
+        };
+        info!(group = group.0, %successor, reason, "the next owner did not prepare the handover");
     }
 
     fn start(&self, group: PartitionGroup, epoch: OwnerEpoch, tasks: &mut JoinSet<PartitionGroup>) {
@@ -86,8 +147,9 @@ impl OwnerService {
         if let Some(former) = former {
             former.stop(oneshot::channel().0);
         }
+        let prepared = self.preparations.take(group);
         tasks.spawn(async move {
-            runner.run().await;
+            runner.run(prepared).await;
             group
         });
     }

@@ -32,7 +32,8 @@ use tokio::sync::SetOnce;
 /// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
 /// the owner waits for 5 s.
 const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
-const SHARDS: usize = 64;
+/// The least number of shards. Each partition group has the same number of them.
+const SHARDS_MIN: usize = 64;
 
 /// The connections of this broker by client id. Share it behind an `Arc`.
 pub struct Registry {
@@ -40,7 +41,9 @@ pub struct Registry {
     partitioning: Partitioning,
     metrics: Metrics,
     hasher: RandomState,
+    /// Ordered by partition group, so that a re-attach visits only the connections of its group.
     shards: Vec<Mutex<Slots>>,
+    shards_per_group: usize,
     owner: OnceLock<Arc<dyn OwnerSide>>,
     /// Numbers the changes of members of shared subscriptions.
     members_version: AtomicU64,
@@ -64,13 +67,16 @@ pub struct TakenOver;
 impl Registry {
     #[must_use]
     pub fn new(own: Member, partitioning: Partitioning, metrics: Metrics) -> Self {
-        let shards = (0..SHARDS).map(|_| Mutex::new(Slots::default())).collect();
+        let groups = partitioning.groups().count();
+        let shards_per_group = SHARDS_MIN.div_ceil(groups);
+        let shards = (0..groups * shards_per_group).map(|_| Mutex::new(Slots::default())).collect();
         Self {
             own,
             partitioning,
             metrics,
             hasher: RandomState::new(),
             shards,
+            shards_per_group,
             owner: OnceLock::new(),
             members_version: AtomicU64::new(0),
         }
@@ -106,8 +112,7 @@ impl Registry {
     /// Every connection, in no particular order.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Registered>> {
-        let current = |slots: &Slots| slots.values().filter_map(|slot| slot.current.clone()).collect();
-        self.shards.iter().flat_map(|shard| -> Vec<_> { current(&shard.lock()) }).collect()
+        connections_in(&self.shards)
     }
 
     /// Removes a connection that has ended, unless a newer one has taken its place.
@@ -140,15 +145,14 @@ impl Registry {
             let attaching = slots.iter().filter(|(_, slot)| slot.attaching > 0);
             attaching.map(|(client_id, _)| client_id.clone()).collect()
         };
-        let attaching = self.shards.iter().flat_map(of_shard);
-        attaching.filter(|client_id| self.partitioning.group_of_client(client_id) == group).collect()
+        self.shards_of(group).iter().flat_map(of_shard).collect()
     }
 
     /// All attachments of this host in `group`, for its new owner.
     #[must_use]
     pub fn attachments(&self, group: PartitionGroup) -> Vec<Attachment> {
-        let attached = self.all().into_iter().filter(|one| one.group == group);
-        attached
+        connections_in(self.shards_of(group))
+            .into_iter()
             .map(|registered| {
                 let (in_flight, done) = registered.mailbox.offsets();
                 Attachment {
@@ -251,8 +255,13 @@ impl Registry {
     }
 
     fn shard(&self, client_id: &str) -> &Mutex<Slots> {
-        let number = usize::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or(0) % SHARDS;
-        &self.shards[number]
+        let number =
+            usize::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or(0) % self.shards_per_group;
+        &self.shards_of(self.partitioning.group_of_client(client_id))[number]
+    }
+
+    fn shards_of(&self, group: PartitionGroup) -> &[Mutex<Slots>] {
+        self.shards.chunks(self.shards_per_group).nth(group.0.into()).unwrap_or_default()
     }
 
     /// Puts deliveries into the client's mailbox. Returns those that are already finished, to be reported to the owner.
@@ -272,6 +281,11 @@ impl Registry {
             owner.tell(group, notice);
         }
     }
+}
+
+fn connections_in(shards: &[Mutex<Slots>]) -> Vec<Arc<Registered>> {
+    let current = |slots: &Slots| slots.values().filter_map(|slot| slot.current.clone()).collect();
+    shards.iter().flat_map(|shard| -> Vec<_> { current(&shard.lock()) }).collect()
 }
 
 impl Attaching {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::table::LinkTable;
-use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo};
+use tidemill_cluster::requests::Requests;
+use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo, RequestError};
 use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
@@ -28,6 +29,9 @@ use tidemill_server::metrics::Metrics;
 use tidemill_server::registry::Registry;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
+
+/// Pause before an unreachable successor is asked again to prepare a handover.
+const PREPARE_RETRY: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Router and registry, as the cluster uses them.
 pub(super) struct ClusterBridge {
@@ -160,11 +164,18 @@ pub(super) struct BrokerContext {
     data_path: DataPath,
     links: Arc<LinkTable>,
     pub(super) fencings: Arc<Fencings>,
+    requests: Arc<Requests>,
 }
 
 impl BrokerContext {
     pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
-        Self { coordination, data_path, links: Arc::clone(node.links()), fencings: Arc::default() }
+        Self {
+            coordination,
+            data_path,
+            links: Arc::clone(node.links()),
+            fencings: Arc::default(),
+            requests: Arc::clone(node.requests()),
+        }
     }
 }
 
@@ -239,5 +250,24 @@ impl OwnerContext for BrokerContext {
             self.fencings.record(group, Instant::now());
         }
         self.coordination.group_lost(group);
+    }
+
+    fn prepare_successor(
+        &self,
+        successor: MemberId,
+        group: PartitionGroup,
+    ) -> BoxFuture<'static, Result<(), RequestError>> {
+        let (requests, view) = (Arc::clone(&self.requests), self.coordination.view());
+        Box::pin(async move {
+            // A successor without a link may be dead. A group that is released to it has no owner until that is known.
+            loop {
+                let result = requests.prepare_hand_over(&successor, group).await;
+                let is_serving = view.borrow().members.get(&successor).is_some_and(|info| info.serving);
+                if result != Err(RequestError::Unreachable) || !is_serving {
+                    return result;
+                }
+                tokio::time::sleep(PREPARE_RETRY).await;
+            }
+        })
     }
 }

@@ -42,7 +42,7 @@ use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use tidemill_store::queue_index::Index;
 use tidemill_store::retained::CompactedLog;
-use tidemill_store::state::{OpenError, OpenedGroup, State};
+use tidemill_store::state::{OpenError, OpenedGroup, PreparedState, State};
 use tokio::task::JoinSet;
 use topic_check::TopicCheck;
 
@@ -340,6 +340,18 @@ impl State for KafkaStorage {
             return Box::pin(std::future::ready(Err(OpenError::Unavailable { group: group.0, reason })));
         }
         self.state.open(group, partitions)
+    }
+
+    fn prepare(
+        &self,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+    ) -> BoxFuture<'static, Result<Option<Box<dyn PreparedState>>, OpenError>> {
+        if !self.check.has_passed() {
+            return Box::pin(std::future::ready(Ok(None)));
+        }
+        let preparing = state::prepared::prepare(Arc::clone(&self.state), group, partitions);
+        Box::pin(async move { preparing.await.map(Some) })
     }
 
     fn index(&self) -> Option<Arc<dyn Index>> {

@@ -5,6 +5,7 @@ mod group_topic;
 mod load;
 mod marker;
 mod owner;
+pub(super) mod prepared;
 mod stamp;
 mod succession;
 mod tail;
@@ -107,9 +108,14 @@ impl StateTopic {
 }
 
 fn open(topic: GroupTopic) -> Result<OpenedGroup, OpenError> {
-    let group = topic.group().0;
-    let index = Arc::clone(&topic.state().index);
-    let (Loaded { entries, stored_ms, of_other_log, .. }, owner) = take_over(topic)?;
+    let (loaded, owner) = take_over(topic)?;
+    start_writer(loaded, owner)
+}
+
+fn start_writer(loaded: Loaded, owner: Owner) -> Result<OpenedGroup, OpenError> {
+    let group = owner.topic().group().0;
+    let index = Arc::clone(&owner.topic().state().index);
+    let Loaded { entries, stored_ms, of_other_log, .. } = loaded;
     let (commits, taken) = mpsc::channel(1);
     std::thread::Builder::new()
         .name(format!("tidemill-pg-{group}"))

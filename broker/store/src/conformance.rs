@@ -7,6 +7,7 @@ pub mod append;
 pub mod capabilities;
 pub mod logs;
 pub mod owner;
+pub mod prepare;
 pub mod queue_index;
 pub mod read;
 pub mod retained;
@@ -106,6 +107,9 @@ macro_rules! log_conformance {
             owner: an_unknown_outcome_can_be_repeated
             owner: groups_do_not_fence_each_other
             owner: committed_state_survives_a_restart
+            prepare: preparing_does_not_fence_the_owner
+            prepare: a_prepared_open_fences_and_misses_no_change
+            prepare: a_prepared_open_includes_the_commits_of_an_owner_in_between
         );
     };
     (@tests $open:expr; $($part:ident: $promise:ident)*) => {

@@ -20,7 +20,7 @@ pub use store::Offsets;
 use super::intake::{BatchLimit, Intake, PendingAppend, Phase};
 use super::logs::{LogId, Logs, OpenLogError, StreamName};
 use super::queue_index::Index;
-use super::state::{OpenError, OpenedGroup, State};
+use super::state::{OpenError, OpenedGroup, PreparedState, State};
 use super::{AppendDone, AppendError, Bounds, BuildRecord, Log, LogReader, Loss, ReadError};
 use crate::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use crate::{Capabilities, LocalRecovery};
@@ -325,6 +325,14 @@ impl State for MemoryLog {
     ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>> {
         let inner = Arc::clone(&self.inner);
         Box::pin(async move { inner.open_state(group, &partitions) })
+    }
+
+    fn prepare(
+        &self,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+    ) -> BoxFuture<'static, Result<Option<Box<dyn PreparedState>>, OpenError>> {
+        Box::pin(std::future::ready(Ok(Some(Arc::clone(&self.inner).prepare_state(group, partitions)))))
     }
 
     fn index(&self) -> Option<Arc<dyn Index>> {

@@ -92,6 +92,21 @@ pub trait StateWriter: Send {
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome>;
 }
 
+/// The state of a group that another broker may still own. It writes nothing and fences nobody before [`Self::open`].
+///
+/// The caller applies all returned changes in order, starting from an empty state. A change may delete a key that has no
+/// value. The result may contain only a part of a commit until [`Self::open`] has returned. After an error or a canceled
+/// call, the caller drops it and uses [`State::open`].
+pub trait PreparedState: Send {
+    /// Returns committed changes that no earlier call has returned, and does not wait for new commits. The first call
+    /// reads the existing state.
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<StateWrite>, OpenError>>;
+
+    /// Fences as [`State::open`] does, then returns the remaining changes. With them the caller has exactly the entries
+    /// that [`State::open`] would return, so [`OpenedGroup::entries`] is empty.
+    fn open(self: Box<Self>) -> BoxFuture<'static, Result<(Vec<StateWrite>, OpenedGroup), OpenError>>;
+}
+
 /// The state of all groups.
 pub trait State: Send + Sync + 'static {
     /// Fences every former owner of `group`, then loads its state: in this order, so that nothing a former owner could
@@ -101,6 +116,15 @@ pub trait State: Send + Sync + 'static {
         group: PartitionGroup,
         partitions: Vec<Partition>,
     ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>>;
+
+    /// Starts to read `group` before a hand-over, without any effect on its owner. `None` if the store cannot do that.
+    fn prepare(
+        &self,
+        _group: PartitionGroup,
+        _partitions: Vec<Partition>,
+    ) -> BoxFuture<'static, Result<Option<Box<dyn PreparedState>>, OpenError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Largest entry, key and value together. A larger one would have every commit with it fail.
     fn entry_bytes_max(&self) -> usize {

@@ -5,6 +5,7 @@ mod drain;
 mod exactly_once;
 mod gaps;
 mod groups;
+mod handover;
 mod push;
 mod retained;
 mod streams;

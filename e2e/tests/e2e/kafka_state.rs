@@ -1,4 +1,4 @@
-//! The state in Kafka when Kafka stands still for a while, and when it has grown long. Each test starts its own Kafka.
+//! The state in Kafka when Kafka stands still for a while, and when it has grown long. Tests that disturb Kafka start their own.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -67,6 +67,43 @@ async fn an_owner_keeps_its_group_when_kafka_was_frozen() {
     assert_eq!(settle(&mut *opened.writer, number(3)).await, CommitOutcome::Committed);
     let values: Vec<_> = open(&storage).await.entries.into_iter().map(|entry| entry.value).collect();
     assert_eq!(values, ["3", "3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prepared_group_is_opened_from_the_changes_since_its_last_read() {
+    let config = tidemill_contract::config::Kafka {
+        partitions: 8,
+        replication_factor: 1,
+        min_in_sync_replicas: 1,
+        ..tidemill_contract::config::Kafka::at(tidemill_e2e::environment::kafka().unwrap())
+    };
+    let topics = Topics::new(tidemill_e2e::processes::unique("e2e.prepared"));
+    let settings = KafkaSettings::new(&config, None, topics, 1 << 20).unwrap();
+    let storage = KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
+    let mut former = open(&storage).await;
+    let write = |key: u32| StateWrite {
+        partition: Partition(1),
+        key: key.to_string().into(),
+        value: Some("v".into()),
+    };
+    assert_eq!(settle(&mut *former.writer, (0..5_000).map(write).collect()).await, CommitOutcome::Committed);
+    let mut prepared = storage.prepare(GROUP, vec![Partition(1), Partition(5)]).await.unwrap().unwrap();
+    // Kafka shows a transaction to readers shortly after its commit.
+    let read_all = async {
+        let mut values = 0;
+        while values < 5_000 {
+            values += prepared.read().await.unwrap().iter().filter(|change| change.value.is_some()).count();
+        }
+    };
+    timeout(PATIENCE, read_all).await.unwrap();
+    assert_eq!(settle(&mut *former.writer, number(1)).await, CommitOutcome::Committed);
+
+    let (mut changes, mut opened) = prepared.open().await.unwrap();
+
+    changes.retain(|change| change.value.is_some());
+    assert_eq!(changes, number(1));
+    assert_eq!(settle(&mut *former.writer, number(2)).await, CommitOutcome::Fenced);
+    assert_eq!(settle(&mut *opened.writer, number(3)).await, CommitOutcome::Committed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -40,6 +40,7 @@ mod processes_admin;
 mod processes_clock;
 mod processes_crash;
 mod processes_drain;
+mod processes_handover;
 mod processes_interop;
 mod processes_outages;
 mod processes_races;

@@ -77,7 +77,7 @@ impl Responder {
 
     fn crowding(&self) -> Crowding {
         match self.service {
-            Service::Owner | Service::Host | Service::Stream => Crowding::Waits,
+            Service::Owner | Service::Host | Service::Stream | Service::HandOver => Crowding::Waits,
             // No client waits for an admin response.
             Service::Admin => Crowding::Shed,
         }

@@ -12,6 +12,8 @@ pub enum Service {
     /// The admin API and `$SYS`.
     Admin,
     Stream,
+    /// The next owner of a partition group.
+    HandOver,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,7 @@ impl Method {
     pub const ADMIN_QUERY: Self = Self::new("admin.query", Service::Admin, Crowding::Shed);
     pub const STREAM_PARTITION: Self = Self::new("stream.partition", Service::Stream, Crowding::Shed);
     pub const STREAM_CATALOG: Self = Self::new("stream.catalog", Service::Stream, Crowding::Shed);
+    pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, Crowding::Waits);
 
     /// The methods that this release serves.
     pub const ALL: &'static [Self] = &[
@@ -50,6 +53,7 @@ impl Method {
         Self::ADMIN_QUERY,
         Self::STREAM_PARTITION,
         Self::STREAM_CATALOG,
+        Self::PREPARE,
     ];
 
     const fn new(name: &'static str, service: Service, crowding: Crowding) -> Self {

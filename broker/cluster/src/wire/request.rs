@@ -22,7 +22,7 @@ pub struct Request {
     pub id: u64,
     #[prost(string, tag = "2")]
     pub method: String,
-    /// The partition group, for the methods of [`Service::Owner`].
+    /// The partition group, for the methods of [`Service::Owner`] and [`Service::HandOver`].
     #[prost(uint32, tag = "3")]
     pub group: u32,
     #[prost(bytes = "bytes", tag = "4")]
@@ -84,7 +84,7 @@ impl Response {
     /// The frames of this response, in order. Stream responses can be large, so they use the data lane.
     pub(crate) fn into_frames(self, service: Service) -> Vec<Body> {
         match service {
-            Service::Owner | Service::Host | Service::Admin => vec![Body::Response(self)],
+            Service::Owner | Service::Host | Service::Admin | Service::HandOver => vec![Body::Response(self)],
             Service::Stream => self.into_chunks().into_iter().map(Body::Response).collect(),
         }
     }

@@ -136,6 +136,8 @@ pub(crate) fn response_frames(response: Response, service: Service) -> Vec<Body>
             vec![Body::Answer(Answer::new(number, &result))]
         }
         Service::Host => body.into_iter().map(|_| Body::TakenOver(TakenOver { request: number })).collect(),
+        // Protocol 3 has no such request.
+        Service::HandOver => Vec::new(),
         Service::Admin => {
             body.into_iter().map(|content| Body::Report(Document { number, content })).collect()
         }

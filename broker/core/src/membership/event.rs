@@ -1,7 +1,7 @@
 //! What the membership reports to the shell.
 
 use super::lease::MemberLease;
-use crate::member::{Member, MemberEpoch, OwnerEpoch};
+use crate::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
 use crate::partition::PartitionGroup;
 
 /// Events come in the order in which they became true.
@@ -19,6 +19,9 @@ pub enum MembershipEvent {
         /// Above every earlier epoch that this broker knows.
         epoch: OwnerEpoch,
     },
+    /// This broker intends to hand the group over. The shell asks `successor` to prepare, and calls
+    /// [`super::Membership::handle_group_prepared`] within a time limit. The owner keeps running.
+    PrepareGroup { group: PartitionGroup, successor: MemberId },
     /// The shell must stop the owner of the group for good and then call [`super::Membership::handle_group_stopped`].
     /// From that call on nothing may be acknowledged for the group.
     StopGroup { group: PartitionGroup, urgency: StopUrgency },

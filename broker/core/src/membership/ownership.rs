@@ -37,6 +37,7 @@ enum Tenure {
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     tenures: BTreeMap<PartitionGroup, Tenure>,
+    pub(super) preparations: BTreeMap<PartitionGroup, super::preparation::Preparation>,
     given_back_until: BTreeMap<PartitionGroup, BootTime>,
     /// Groups of this broker whose lease was created again, with its version. Nobody else can have owned them since.
     recreated: BTreeMap<PartitionGroup, ResourceVersion>,
@@ -52,6 +53,7 @@ pub(super) struct Ownership {
 impl Ownership {
     pub(super) fn clear(&mut self) {
         self.tenures.clear();
+        self.preparations.clear();
         self.recreated.clear();
     }
 
@@ -169,7 +171,12 @@ impl Membership {
                 is_for_other && can_write && (self.is_known_as_cut_off() || self.may_balance(now))
             }
         };
-        if hands_over {
+        // A broker that leaves has no time to wait, and one that is cut off from the log does not serve the group.
+        let successor = self.ownership.target.get(&group).cloned();
+        let successor = successor.filter(|_| self.desired != Desired::Leave && !self.is_known_as_cut_off());
+        if !hands_over {
+            self.forget_preparation(group);
+        } else if successor.is_none_or(|successor| self.prepare(group, successor)) {
             self.stop(group, StopUrgency::Handover);
             return;
         }

@@ -39,6 +39,8 @@ pub struct OwnedPartition<S> {
     pub fences: Fences,
     pub(super) sessions: Sessions<S>,
     pub(super) retained_dues: RetainedDues,
+    /// The routes of the queues, if a preparation has computed them. Taken when the partition is first served.
+    pub(super) prepared_routes: Option<Vec<TopicFilter>>,
     /// What is stored of the partition, as of the last commit begun.
     pub(super) stored: PartitionOwner,
     /// One past the highest offset that the state named when it was loaded.
@@ -86,6 +88,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             sessions: Sessions::new(hasher),
             fences: Fences::default(),
             retained_dues: RetainedDues::default(),
+            prepared_routes: None,
             stored,
             loaded_end,
             standing: Standing::Served,
@@ -292,6 +295,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         let packet_ids = found.exactly_once.as_ref().map(|all| all.released()).unwrap_or_default();
         if !packet_ids.is_empty() {
             outbox.push(Effect::AwaitCommit(AfterCommit::Release { queue: found.id.clone(), packet_ids }));
+        }
+        // Otherwise the first commit after a hand-over would write every connected session.
+        if found.meta().disconnected_at_ms.is_none() {
+            return true;
         }
         let written = self.sessions.change_meta(client_id, |meta| meta.disconnected_at_ms = None);
         if let Some((key, value)) = written {

@@ -1,6 +1,7 @@
 //! Rebuilds the partitions of a group from what is stored of them.
 
 use super::OwnedPartition;
+use super::prepared::PreparedPartition;
 use super::sessions::Session;
 use super::wills::LeftWill;
 use crate::attach::{ConnectionEpoch, QueueId};
@@ -28,7 +29,7 @@ use std::sync::Arc;
 
 /// What is stored of one queue.
 #[derive(Debug, Default)]
-struct StoredQueue {
+pub(super) struct StoredQueue {
     subscriptions: Vec<(SubscriptionTarget, Subscription)>,
     cursor: Option<StoredCursor>,
     meta: Option<SessionMeta>,
@@ -54,6 +55,8 @@ struct StoredPartition {
     queues: BTreeMap<QueueId, StoredQueue>,
     /// One past the highest offset of this partition that an outgoing QoS 2 exchange names.
     exchanges_end: Offset,
+    /// One past the highest offset that a queue of the [`PreparedPartition`] names.
+    prepared_end: Offset,
     wills: BTreeMap<(QueueId, ConnectionEpoch), WillEntries>,
     groups: Vec<(QueueId, GroupLifetime)>,
     fences: Fences,
@@ -93,6 +96,17 @@ impl StoredGroup {
     /// [`FormatError`]: the state is damaged or from a newer version; the group must not be served.
     pub fn add(&mut self, partition: Partition, key: Bytes, value: Bytes) -> Result<(), FormatError> {
         self.0.entry(partition).or_default().add(partition, StateKey::decode(key)?, value)
+    }
+
+    /// Records that the queues of `partition` are in `prepared`, and not among the added keys.
+    pub fn add_prepared<S: BuildHasher + Clone>(
+        &mut self,
+        partition: Partition,
+        prepared: &PreparedPartition<S>,
+    ) {
+        if let Some(end) = prepared.known_end() {
+            self.0.entry(partition).or_default().prepared_end = end;
+        }
     }
 
     #[must_use]
@@ -142,7 +156,20 @@ impl StoredGroup {
 
     /// Rebuilds the partitions whose logs have these bounds, with [`Self::next_epoch`].
     pub fn build<S: BuildHasher + Clone>(
+        self,
+        logs: &BTreeMap<Partition, Range<Offset>>,
+        deletion: Deletion,
+        lease_epoch: OwnerEpoch,
+        limits: QueueLimits,
+        hasher: &S,
+    ) -> LoadedGroup<S> {
+        self.build_with(&mut BTreeMap::new(), logs, deletion, lease_epoch, limits, hasher)
+    }
+
+    /// As [`Self::build`], and moves the queues out of `prepared`. See [`Self::add_prepared`].
+    pub fn build_with<S: BuildHasher + Clone>(
         mut self,
+        prepared: &mut BTreeMap<Partition, PreparedPartition<S>>,
         logs: &BTreeMap<Partition, Range<Offset>>,
         deletion: Deletion,
         lease_epoch: OwnerEpoch,
@@ -156,6 +183,9 @@ impl StoredGroup {
             group.wills.extend(stored.take_wills());
             group.groups.append(&mut stored.groups);
             let mut queues = stored.build(*partition, log, epoch, limits, hasher);
+            if let Some(prepared) = prepared.get_mut(partition) {
+                prepared.move_into(&mut queues);
+            }
             if deletion == Deletion::ByOthers {
                 queues.queues.handle_log_start(log.start);
             }
@@ -260,7 +290,7 @@ impl StoredPartition {
         let subscriptions = self.queues.values().flat_map(|queue| &queue.subscriptions);
         let subscriptions =
             subscriptions.map(|(_, subscription)| subscription.start.max(subscription.end.unwrap_or(0)));
-        cursors.chain(subscriptions).fold(owner.max(self.exchanges_end), Offset::max)
+        cursors.chain(subscriptions).fold(owner.max(self.exchanges_end).max(self.prepared_end), Offset::max)
     }
 
     /// The wills. A deadline without a will is left over from a deletion.
@@ -344,8 +374,25 @@ impl StoredPartition {
     }
 }
 
+/// Decodes the entries of one queue. Also returns one past the highest offset that they name.
+pub(super) fn decode_queue(
+    partition: Partition,
+    entries: &[(Bytes, Bytes)],
+) -> Result<(StoredQueue, Offset), FormatError> {
+    let mut stored = StoredPartition::default();
+    for (key, value) in entries {
+        stored.add(partition, StateKey::decode(key.clone())?, value.clone())?;
+    }
+    let known_end = stored.known_end();
+    Ok((stored.queues.into_values().next().unwrap_or_default(), known_end))
+}
+
 /// Adds a queue. A client id has one session: a new one is stored in the same commit that deletes the one before.
-fn add_queue<S: BuildHasher + Clone>(partition: &mut OwnedPartition<S>, id: QueueId, stored: StoredQueue) {
+pub(super) fn add_queue<S: BuildHasher + Clone>(
+    partition: &mut OwnedPartition<S>,
+    id: QueueId,
+    stored: StoredQueue,
+) {
     let StoredQueue { subscriptions, cursor, meta, exactly_once, released, parked, retained_dues } = stored;
     // Without a cursor, nothing was ever handed out: this is a remnant of a session that is gone.
     let Some(cursor) = cursor else { return };

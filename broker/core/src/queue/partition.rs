@@ -188,6 +188,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.limits = limits;
     }
 
+    /// Sets the head of queues that were only restored so far.
+    pub(crate) fn start_at(&mut self, head: Offset) {
+        self.head = head;
+    }
+
     /// The log has nothing below this offset, as far as is known.
     #[must_use]
     pub fn log_start(&self) -> Offset {

@@ -69,6 +69,9 @@ impl World {
                     self.processes[index].membership.handle_ready_to_serve(now);
                 }
             }
+            Input::GroupPrepared { group } => {
+                self.processes[index].membership.handle_group_prepared(group, now)
+            }
             Input::GroupStopped { group } => {
                 let serves_on = self.setup.mutation == Some(Mutation::ServesAfterRelease);
                 if !serves_on {

@@ -38,6 +38,7 @@ pub(crate) enum Input {
     Watch { upto: usize },
     Message { from: usize, sender: Member, message: PeerMessage },
     Ready { member: Member },
+    GroupPrepared { group: PartitionGroup },
     GroupStopped { group: PartitionGroup },
     StateOpened { group: PartitionGroup, epoch: OwnerEpoch },
     Closed,

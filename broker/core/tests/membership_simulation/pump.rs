@@ -131,6 +131,12 @@ impl World {
                 let delay = self.random.millis(5, 500);
                 self.after(delay, Happening::Input(index, Input::StateOpened { group, epoch }));
             }
+            MembershipEvent::PrepareGroup { group, .. } => {
+                self.after(
+                    Duration::from_millis(20),
+                    Happening::Input(index, Input::GroupPrepared { group }),
+                );
+            }
             MembershipEvent::StopGroup { group, urgency } => {
                 if urgency == StopUrgency::Lost {
                     self.processes[index].owned.remove(&group);

@@ -2,6 +2,7 @@
 
 use super::commit::CommitWaiter;
 use super::job::Job;
+use super::routes::RouteChange;
 use super::{End, Group};
 use bytestring::ByteString;
 use std::time::Duration;
@@ -70,10 +71,14 @@ impl Group {
             Effect::AwaitCommit(after) => self.commits.wait(CommitWaiter::Owner(after)),
             Effect::StoreSoon => self.commits.store_soon(),
             Effect::FindLogEnd { ticket, partition } => self.find_log_end(ticket, partition),
-            Effect::Announce { ticket, partition, filters } => self.announce(ticket, partition, filters),
-            Effect::Withdraw { partition, filters } => self.withdraw(partition, filters),
+            Effect::Announce { ticket, partition, filters } => {
+                self.change_routes(RouteChange::Announce { ticket, partition, filters });
+            }
+            Effect::Withdraw { partition, filters } => {
+                self.change_routes(RouteChange::Withdraw { partition, filters });
+            }
             Effect::SetRoutes { partition, epoch, filters } => {
-                self.parts.route_exchange.set_partition_routes(partition, epoch, filters);
+                self.change_routes(RouteChange::Set { partition, epoch, filters });
             }
             Effect::FindRetained { ticket, mut filters } => {
                 filters.retain(|filter| self.parts.surroundings.may_get_retained(filter));
@@ -174,7 +179,7 @@ impl Group {
         });
     }
 
-    fn announce(&mut self, ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>) {
+    pub(super) fn announce(&mut self, ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>) {
         let announced = self.parts.route_exchange.announce_durable(partition, filters);
         self.jobs.push(async move {
             // The exchange has its own time limit.
@@ -186,7 +191,7 @@ impl Group {
         });
     }
 
-    fn withdraw(&mut self, partition: Partition, filters: Vec<TopicFilter>) {
+    pub(super) fn withdraw(&mut self, partition: Partition, filters: Vec<TopicFilter>) {
         self.parts.route_exchange.withdraw_durable(partition, filters);
     }
 

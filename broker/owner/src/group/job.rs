@@ -47,6 +47,8 @@ pub(super) enum Job {
     LogEnd { ticket: Ticket, end: Option<Offset> },
     /// All members have the routes of a SUBSCRIBE, or not.
     Routed { ticket: Ticket, is_routed: bool },
+    /// The routes of a large partition are set.
+    RoutesSet,
     /// A commit ended.
     Committed { writer: Box<dyn StateWriter>, commit: Commit, outcome: CommitOutcome },
     /// The log was trimmed, or not.

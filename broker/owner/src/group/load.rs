@@ -7,8 +7,11 @@ use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
 use super::{End, Group};
 use crate::intent_search::IntentSearch;
+use crate::metrics::Phase;
 use crate::parts::OwnerParts;
+use crate::preparation::{Claim, PreparedPartitions};
 use crate::stream_state::{Home, StreamEntries, take_entries};
+use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::RandomState;
 use std::ops::Range;
@@ -24,8 +27,8 @@ use tidemill_runtime::health::{Affected, Trouble};
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use tidemill_store::truncation::{LogEnd, reconcile};
 use tidemill_store::{Loss, ReadError};
-use tokio::time::sleep;
-use tracing::{debug, error};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, error, info};
 
 /// Pause before the next attempt to open a group. It is repeated for as long as this broker owns the group.
 const RETRY: Duration = Duration::from_millis(500);
@@ -57,12 +60,13 @@ pub(super) struct Loaded {
 
 impl Group {
     /// Opens the group after `pause`.
-    pub(super) fn start_loading(&mut self, pause: Duration) {
+    pub(super) fn start_loading(&mut self, pause: Duration, prepared: Option<Claim>) {
         let (parts, search) = (Arc::clone(&self.parts), Arc::clone(&self.intent_search));
         let (group, epoch) = (self.group, self.owner.epoch());
         self.jobs.push(async move {
             sleep(pause).await;
-            let outcome = open(&parts, &search, group, epoch).await.unwrap_or_else(|outcome| outcome);
+            let outcome =
+                open(&parts, &search, group, epoch, prepared).await.unwrap_or_else(|outcome| outcome);
             if !matches!(outcome, LoadOutcome::Unavailable(_)) {
                 search.end(group).await;
             }
@@ -78,7 +82,11 @@ impl Group {
     /// Serves the queues, or tries again.
     pub(super) fn handle_loaded(&mut self, outcome: LoadOutcome) {
         match outcome {
-            LoadOutcome::Loaded(loaded) => self.serve(*loaded),
+            LoadOutcome::Loaded(loaded) => {
+                let started = Instant::now();
+                self.serve(*loaded);
+                self.parts.metrics.hand_over.observe(Phase::Resume, started);
+            }
             LoadOutcome::Fenced => self.end = Some(End::Fenced),
             LoadOutcome::Damaged(reason) => {
                 error!(
@@ -103,7 +111,7 @@ impl Group {
                     reason, "cannot open the partition group yet; clean sessions are served"
                 );
                 self.report(format!("cannot open the partition group yet: {reason}"));
-                self.start_loading(RETRY);
+                self.start_loading(RETRY, None);
             }
         }
     }
@@ -144,29 +152,52 @@ impl Group {
     }
 }
 
+/// Fences first and then loads, so that nothing is missed that a former owner could still commit. With a preparation, only
+/// the last changes are loaded.
+async fn open_state(
+    parts: &OwnerParts,
+    group: PartitionGroup,
+    claim: Option<Claim>,
+) -> Result<(OpenedGroup, PreparedPartitions), LoadOutcome> {
+    if let Some(claim) = claim
+        && let Some(prepared) = claim.wait().await
+    {
+        match prepared.open().await {
+            Ok(opened) => {
+                parts.metrics.hand_over.prepared.inc();
+                return Ok(opened);
+            }
+            Err(error) => info!(group = group.0, %error, "cannot use the prepared state; loading all of it"),
+        }
+    }
+    match parts.state.open(group, parts.partitioning.partitions_of(group).collect()).await {
+        Ok(opened) => Ok((opened, PreparedPartitions::new())),
+        Err(OpenError::Fenced { .. }) => Err(LoadOutcome::Fenced),
+        Err(OpenError::Unavailable { reason, .. }) => Err(LoadOutcome::Unavailable(reason)),
+        Err(OpenError::Damaged { reason, .. }) => Err(LoadOutcome::Damaged(reason)),
+    }
+}
+
 async fn open(
     parts: &Arc<OwnerParts>,
     search: &IntentSearch,
     group: PartitionGroup,
     lease_epoch: OwnerEpoch,
+    claim: Option<Claim>,
 ) -> Result<LoadOutcome, LoadOutcome> {
+    let started = Instant::now();
+    let (opened, prepared) = open_state(parts, group, claim).await?;
+    let OpenedGroup { mut entries, stored_ms, of_other_log, mut writer } = opened;
+    let started = parts.metrics.hand_over.observe(Phase::Open, started);
     let partitions: Vec<Partition> = parts.partitioning.partitions_of(group).collect();
-    // The group is fenced first and then loaded, so that nothing is missed that a former owner could still commit.
-    let opened = parts.state.open(group, partitions.clone()).await;
-    let OpenedGroup { mut entries, stored_ms, of_other_log, mut writer } =
-        opened.map_err(|error| match error {
-            OpenError::Fenced { .. } => LoadOutcome::Fenced,
-            OpenError::Unavailable { reason, .. } => LoadOutcome::Unavailable(reason),
-            OpenError::Damaged { reason, .. } => LoadOutcome::Damaged(reason),
-        })?;
-    let mut logs = BTreeMap::new();
-    for partition in partitions {
-        let bounds = parts.log.bounds(partition).await.map_err(unavailable)?;
-        logs.insert(partition, bounds.start..bounds.end);
-    }
+    let bounds: Vec<_> = partitions.iter().map(|partition| parts.log.bounds(*partition)).collect();
+    let bounds = try_join_all(bounds).await.map_err(unavailable)?;
+    let mut logs: BTreeMap<_, _> =
+        partitions.into_iter().zip(bounds).map(|(partition, log)| (partition, log.start..log.end)).collect();
     let streams = take_entries(&mut entries)
         .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a stream key")))?;
     let mut stored = parse(parts, entries).await?;
+    prepared.iter().for_each(|(partition, prepared)| stored.add_prepared(*partition, prepared));
     of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
     give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
     let mut lost = Vec::new();
@@ -175,7 +206,7 @@ async fn open(
             lost.extend(was_in_use(parts, *partition, log).await.map_err(unavailable)?.then_some(*partition));
         }
     }
-    let mut loaded = build(parts, stored, logs, lease_epoch).await?;
+    let mut loaded = build(parts, stored, prepared, logs, lease_epoch).await?;
     lost.into_iter().for_each(|partition| loaded.refuse(partition, STATE_LOST));
     if parts.state.index().is_some() {
         loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
@@ -193,6 +224,7 @@ async fn open(
     if !parts.has_peers {
         writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
     }
+    let started = parts.metrics.hand_over.observe(Phase::Restore, started);
     let mut backoff = Backoff::up_to(COMMIT_RETRY);
     // Until the outcome is known. Stopping the group drops this future.
     loop {
@@ -205,6 +237,7 @@ async fn open(
             }
         }
     }
+    parts.metrics.hand_over.observe(Phase::Commit, started);
     Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams })))
 }
 

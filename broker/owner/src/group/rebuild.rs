@@ -3,6 +3,7 @@
 use super::load::LoadOutcome;
 use super::unreadable::pass_foreign;
 use crate::parts::OwnerParts;
+use crate::preparation::PreparedPartitions;
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 use std::hash::RandomState;
@@ -53,6 +54,7 @@ fn parse_partition(parts: &OwnerParts, mut entries: Vec<StateEntry>) -> Result<S
 pub(super) async fn build(
     parts: &OwnerParts,
     mut stored: StoredGroup,
+    mut prepared: PreparedPartitions,
     logs: BTreeMap<Partition, Range<Offset>>,
     lease_epoch: OwnerEpoch,
 ) -> Result<LoadedGroup<RandomState>, LoadOutcome> {
@@ -61,8 +63,16 @@ pub(super) async fn build(
         if parts.log.capabilities().external_deletion { Deletion::ByOthers } else { Deletion::ByOwner };
     let building = logs.into_iter().map(|(partition, log)| {
         let stored = stored.split_off(partition);
-        run(stored.queue_count(), move || {
-            stored.build(&[(partition, log)].into(), deletion, epoch, limits, &RandomState::new())
+        let mut prepared: PreparedPartitions = prepared.remove_entry(&partition).into_iter().collect();
+        let items = if prepared.is_empty() { stored.queue_count() } else { usize::MAX };
+        run(items, move || {
+            let logs = [(partition, log)].into();
+            let built = stored.build_with(&mut prepared, &logs, deletion, epoch, limits, &RandomState::new());
+            if !prepared.is_empty() {
+                // Clients do not wait until the stored entries are freed.
+                tokio::task::spawn_blocking(move || drop(prepared));
+            }
+            built
         })
     });
     Ok(try_join_all(building).await?.into_iter().fold(LoadedGroup::empty(epoch), LoadedGroup::join))

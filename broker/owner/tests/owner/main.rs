@@ -7,6 +7,7 @@ mod change;
 mod delivery;
 mod exactly_once;
 mod expiry;
+mod handover;
 mod idle;
 mod in_flight;
 mod limits;

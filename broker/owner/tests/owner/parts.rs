@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tidemill_cluster::wire::{Body, Frame};
-use tidemill_cluster_api::{DeadLetterError, DeadLetters, HostSide};
+use tidemill_cluster_api::{DeadLetterError, DeadLetters, HostSide, RequestError};
 use tidemill_cluster_api::{GateClosed, RouteExchange};
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::attach::group::GroupPath;
@@ -269,6 +269,15 @@ impl OwnerContext for Around {
 
     fn publish_will(&self, _: Message, _: Option<IncomingPublish>) -> BoxFuture<'static, WillPublished> {
         unreachable!("nobody here has a will")
+    }
+
+    fn prepare_successor(
+        &self,
+        _: MemberId,
+        _: PartitionGroup,
+    ) -> BoxFuture<'static, Result<(), RequestError>> {
+        // A successor that never responds.
+        Box::pin(std::future::pending())
     }
 
     fn set_group_path(&self, _: SharedFilter, _: GroupPath) {}

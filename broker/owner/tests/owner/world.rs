@@ -162,6 +162,14 @@ impl World {
         within(is_stopped).await.unwrap();
     }
 
+    /// Tells the owner to ask a successor to prepare. The receiver completes when the owner stops waiting for it.
+    pub(crate) async fn ask_successor(&self) -> oneshot::Receiver<()> {
+        let (ended, has_ended) = oneshot::channel();
+        let command = GroupCommand::Prepare { group: GROUP, successor: host(2).id, ended };
+        self.commands.send(command).await.unwrap();
+        has_ended
+    }
+
     /// The owner dies without storing anything more, and another one starts on the same log. Routes belong to the
     /// partitions and stay.
     pub(crate) async fn crash(mut self, epoch: u32) -> Self {

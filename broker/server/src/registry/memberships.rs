@@ -266,6 +266,10 @@ impl Registry {
     }
 
     fn visit_members(&self, group: PartitionGroup, mut visit: impl FnMut(&Registered, &Membership)) {
+        // No client of this broker has ever joined a shared subscription.
+        if self.members_version.load(Ordering::SeqCst) == 0 {
+            return;
+        }
         for client in self.all() {
             let memberships = client.memberships.lock();
             let all = memberships.iter().flat_map(|memberships| &memberships.all);

@@ -134,6 +134,11 @@ impl GroupTopic {
     /// is before it, and nothing of theirs ever comes behind it. `since` tells where an owner that has the group already
     /// wrote its first one.
     pub(super) fn claim(&self, since: impl Fn(Partition) -> Option<i64>) -> KafkaResult<Claim> {
+        self.claim_with(self.start_producer()?, since)
+    }
+
+    /// Starts a producer. It has no effect on other producers before [`Self::claim_with`].
+    pub(super) fn start_producer(&self) -> KafkaResult<TransactionalProducer> {
         let settings = &self.state.settings;
         let transactional_id = settings.topics.transactional_id(self.group.0);
         let bytes_max = settings.message_bytes_max();
@@ -141,6 +146,15 @@ impl GroupTopic {
         if let Some(partition) = self.partitions.keys().next() {
             producer.meet_leader(&self.name, partition.0.into());
         }
+        Ok(producer)
+    }
+
+    /// As [`Self::claim`], with a producer from [`Self::start_producer`].
+    pub(super) fn claim_with(
+        &self,
+        producer: TransactionalProducer,
+        since: impl Fn(Partition) -> Option<i64>,
+    ) -> KafkaResult<Claim> {
         producer.fence(FENCE_MAX)?;
         let nonce = Nonce::random();
         let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use rdkafka::Offset as KafkaOffset;
 use rdkafka::error::KafkaResult;
 use rdkafka::message::{BorrowedMessage, Message as _};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Consumer, missing_right};
-use tidemill_store::state::StateEntry;
+use tidemill_store::state::{StateEntry, StateWrite};
 
 /// A load may take as long as it needs, but not without a record for so long.
 const STANDSTILL_MAX: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(super) struct Loaded {
 }
 
 /// What was read of one partition.
-struct Part {
+pub(super) struct Part {
     partition: Partition,
     /// Where the next client goes on.
     next: KafkaOffset,
@@ -45,9 +45,13 @@ struct Part {
     /// Clients choose parts of the keys, so the map is seeded. Values are replaced in place: most records change a key that
     /// is there.
     values: HashMap<Vec<u8>, Vec<u8>>,
+    /// The keys that were deleted since [`Self::take_changes`]; `None` before its first call.
+    deleted: Option<HashSet<Vec<u8>>>,
     /// When the newest value was stored.
     stored_ms: u64,
     stamped_key: Bytes,
+    /// Whether that key has a value.
+    is_stamped: bool,
     /// That of the last record with this key.
     stamp: Option<Stamp>,
     /// Where the marker of the new owner was found.
@@ -76,8 +80,14 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
         tracing::debug!(%error, group = topic.group().0, records, "continuing to load the state with a new Kafka client");
         std::thread::sleep(RETRY_PAUSE);
     }
+    let loaded = check_stamps(topic, &parts)?;
+    Ok(Loaded { entries: parts.into_iter().flat_map(Part::into_entries).collect(), ..loaded })
+}
+
+/// Checks what the parts were written for, after they were read to their markers. The result has no entries.
+pub(super) fn check_stamps(topic: &GroupTopic, parts: &[Part]) -> Result<Loaded, String> {
     let mut of_other_log = Vec::new();
-    for part in parts.iter().filter(|part| part.values.contains_key(&part.stamped_key[..])) {
+    for part in parts.iter().filter(|part| part.is_stamped) {
         part.stamp.as_ref().map_or(Ok(()), |stamp| topic.adopt_format(stamp))?;
         topic.check_partitions(part.stamp.as_ref())?;
         if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(&topic.stamp())) {
@@ -88,36 +98,43 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
     let places = parts.iter().filter_map(|part| Some((part.partition, Place::opened_at(part.marker_at?))));
     let places = places.collect();
     let stored_ms = parts.iter().map(|part| (part.partition, part.stored_ms)).collect();
-    let entries = parts.into_iter().flat_map(Part::into_entries).collect();
-    Ok(Loaded { entries, stored_ms, of_other_log, places, records })
+    Ok(Loaded { entries: Vec::new(), stored_ms, of_other_log, places, records })
 }
 
 /// Reads all parts to their ends with one client.
 fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], standstill: Duration) -> KafkaResult<()> {
     let consumer = topic.start_reader()?;
-    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
-    let each = parts.len().div_ceil(threads).max(1);
-    let read = std::thread::scope(|scope| {
-        let read = |parts: &mut [Part]| {
-            parts.iter_mut().try_for_each(|part| part.read(topic, &consumer, claim, standstill))
-        };
-        let running: Vec<_> = parts.chunks_mut(each).map(|parts| scope.spawn(move || read(parts))).collect();
-        let ended =
-            running.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
-        ended.fold(Ok(()), Result::and)
-    });
+    let read = in_parallel(parts, |part| part.read(topic, &consumer, claim, standstill));
     close(consumer);
     read
 }
 
+/// Calls `read` for each part, on several threads.
+pub(super) fn in_parallel<P: Send>(
+    parts: &mut [P],
+    read: impl Fn(&mut P) -> KafkaResult<()> + Sync,
+) -> KafkaResult<()> {
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let each = parts.len().div_ceil(threads).max(1);
+    std::thread::scope(|scope| {
+        let read = |parts: &mut [P]| parts.iter_mut().try_for_each(&read);
+        let running: Vec<_> = parts.chunks_mut(each).map(|parts| scope.spawn(move || read(parts))).collect();
+        let ended =
+            running.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        ended.fold(Ok(()), Result::and)
+    })
+}
+
 impl Part {
-    fn new(partition: Partition) -> Self {
+    pub(super) fn new(partition: Partition) -> Self {
         Self {
             partition,
             next: KafkaOffset::Beginning,
             records: 0,
             values: HashMap::new(),
+            deleted: None,
             stored_ms: 0,
+            is_stamped: false,
             stamped_key: stamped_key(partition),
             stamp: None,
             marker_at: None,
@@ -131,18 +148,40 @@ impl Part {
         claim: &Claim,
         standstill: Duration,
     ) -> KafkaResult<()> {
-        let (None, Some(marker)) = (self.marker_at, claim.marker(self.partition)) else { return Ok(()) };
-        let tail = Tail::attach(consumer, topic.name(), self.partition, self.next, standstill)?;
+        if self.marker_at.is_some() {
+            return Ok(());
+        }
+        self.read_to_marker(
+            &Tail::attach(consumer, topic.name(), self.partition, self.next, standstill)?,
+            claim,
+        )
+    }
+
+    /// Whether all records that were read are before the marker of `claim`. If not, Kafka has lost some of them.
+    pub(super) fn precedes_marker(&self, topic: &GroupTopic, claim: &Claim) -> bool {
+        let KafkaOffset::Offset(next) = self.next else { return true };
+        claim
+            .stored
+            .offsets(topic.name(), self.partition.0.into())
+            .is_some_and(|marker| next <= *marker.start())
+    }
+
+    pub(super) fn read_to_marker(&mut self, tail: &Tail, claim: &Claim) -> KafkaResult<()> {
+        let Some(marker) = claim.marker(self.partition) else { return Ok(()) };
         self.marker_at = Some(tail.read_to_marker(marker, |record| self.take(record))?);
         Ok(())
     }
 
-    fn take(&mut self, record: &BorrowedMessage<'_>) {
+    pub(super) fn take(&mut self, record: &BorrowedMessage<'_>) {
         self.next = KafkaOffset::Offset(record.offset() + 1);
         self.records += 1;
         let key = record.key().unwrap_or_default();
         if key == self.stamped_key {
+            self.is_stamped = record.payload().is_some();
             self.stamp = Stamp::of(record);
+        }
+        if let (None, Some(deleted)) = (record.payload(), &mut self.deleted) {
+            deleted.insert(key.to_vec());
         }
         // Markers of owners have no value.
         let stored_ms = record.payload().and_then(|_| record.timestamp().to_millis());
@@ -161,6 +200,15 @@ impl Part {
             }
             (None, None) => {}
         }
+    }
+
+    /// Takes the changes since the last call. Deletions come first, because a deleted key can have a value again.
+    pub(super) fn take_changes(&mut self) -> impl Iterator<Item = StateWrite> + use<> {
+        let partition = self.partition;
+        let deleted = self.deleted.replace(HashSet::new()).into_iter().flatten().map(|key| (key, None));
+        let written =
+            std::mem::take(&mut self.values).into_iter().map(|(key, value)| (key, Some(value.into())));
+        deleted.chain(written).map(move |(key, value)| StateWrite { partition, key: key.into(), value })
     }
 
     fn into_entries(self) -> impl Iterator<Item = StateEntry> {

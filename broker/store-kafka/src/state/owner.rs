@@ -64,6 +64,10 @@ impl Owner {
         }
     }
 
+    pub(super) fn topic(&self) -> &GroupTopic {
+        &self.topic
+    }
+
     /// Serves commits until the writer is dropped.
     pub(super) fn run(mut self, mut commits: mpsc::Receiver<PendingCommit>) {
         while let Some(PendingCommit { writes, blocks, reply }) = commits.blocking_recv() {

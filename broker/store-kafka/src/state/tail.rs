@@ -12,6 +12,8 @@ use tidemill_kafka::{Consumer, Context, meet_leader, restore_sight};
 
 /// Bound of one wait for a record.
 const POLL_MAX: Duration = Duration::from_millis(100);
+/// Most records of one [`Tail::read_fetched`].
+const FETCHED_MAX: usize = 100_000;
 
 pub(super) struct Tail {
     consumer: Arc<Consumer>,
@@ -63,6 +65,29 @@ impl Tail {
         Ok(())
     }
 
+    /// Reads records that the client has already fetched, without waiting.
+    pub(super) fn read_fetched(&self, mut visit: impl FnMut(&BorrowedMessage<'_>)) -> KafkaResult<()> {
+        self.serve_client();
+        for polled in std::iter::from_fn(|| self.queue.poll(Duration::ZERO)).take(FETCHED_MAX) {
+            match polled {
+                Ok(record) => visit(&record),
+                Err(KafkaError::PartitionEOF(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the events that concern no single partition. Connections come and go.
+    fn serve_client(&self) {
+        restore_sight(&self.consumer);
+        while let Some(event) = self.consumer.poll(Duration::ZERO) {
+            if let Err(error) = event {
+                tracing::debug!(%error, "Kafka consumer error while reading the state");
+            }
+        }
+    }
+
     /// The next record; `None` each time the end is reached. After an error a client may go on behind records that it could
     /// not read, so it must not be used any more.
     fn next(&self) -> KafkaResult<Option<BorrowedMessage<'_>>> {
@@ -74,13 +99,7 @@ impl Tail {
                 Some(Err(error)) => return Err(error),
                 None => {}
             }
-            restore_sight(&self.consumer);
-            // What concerns no single partition. Connections come and go.
-            while let Some(event) = self.consumer.poll(Duration::ZERO) {
-                if let Err(error) = event {
-                    tracing::debug!(%error, "Kafka consumer error while reading the state");
-                }
-            }
+            self.serve_client();
             if waiting.get_or_insert_with(Instant::now).elapsed() + POLL_MAX > self.standstill {
                 return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut));
             }

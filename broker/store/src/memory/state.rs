@@ -5,8 +5,12 @@ use super::faults::UnknownCommit;
 use super::store::now_ms;
 use crate::ReadError;
 use crate::queue_index::{BLOCKS_BYTES_MAX, Index, IndexWrite};
-use crate::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateEntry, StateWrite, StateWriter};
+use crate::state::{
+    Commit, CommitOutcome, OpenError, OpenedGroup, PreparedState, StateEntry, StateWrite, StateWriter,
+};
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::queue::queue_index::Block;
@@ -43,6 +47,63 @@ impl Inner {
         drop(groups);
         let writer = Box::new(MemoryWriter { inner: self, group, generation });
         Ok(OpenedGroup { entries, stored_ms, of_other_log: Vec::new(), writer })
+    }
+
+    pub(super) fn prepare_state(
+        self: Arc<Self>,
+        group: PartitionGroup,
+        partitions: Vec<Partition>,
+    ) -> Box<dyn PreparedState> {
+        Box::new(MemoryPrepared { inner: self, group, partitions, returned: BTreeMap::new() })
+    }
+}
+
+type Entries = BTreeMap<(Partition, Bytes), Bytes>;
+
+struct MemoryPrepared {
+    inner: Arc<Inner>,
+    group: PartitionGroup,
+    partitions: Vec<Partition>,
+    /// The state after all changes that were returned.
+    returned: Entries,
+}
+
+impl MemoryPrepared {
+    fn changes_to(&mut self, entries: Entries) -> Vec<StateWrite> {
+        let deleted = self.returned.keys().filter(|key| !entries.contains_key(key)).map(|key| (key, None));
+        let changed = entries.iter().filter(|(key, value)| self.returned.get(key) != Some(value));
+        let changes = deleted
+            .chain(changed.map(|(key, value)| (key, Some(value.clone()))))
+            .map(|((partition, key), value)| StateWrite { partition: *partition, key: key.clone(), value })
+            .collect();
+        self.returned = entries;
+        changes
+    }
+}
+
+impl PreparedState for MemoryPrepared {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<StateWrite>, OpenError>> {
+        Box::pin(async move {
+            if self.inner.faults.is_unreadable() {
+                return Err(OpenError::Unavailable { group: self.group.0, reason: "injected".to_owned() });
+            }
+            let groups = self.inner.store.groups.lock();
+            let entries = groups.get(&self.group).into_iter().flat_map(|state| &state.entries);
+            let entries = entries
+                .filter(|((partition, _), _)| self.partitions.contains(partition))
+                .map(|(key, value)| (key.clone(), value.clone()))
+                .collect();
+            drop(groups);
+            Ok(self.changes_to(entries))
+        })
+    }
+
+    fn open(mut self: Box<Self>) -> BoxFuture<'static, Result<(Vec<StateWrite>, OpenedGroup), OpenError>> {
+        Box::pin(async move {
+            let mut opened = Arc::clone(&self.inner).open_state(self.group, &self.partitions)?;
+            let entries = opened.entries.drain(..).map(|entry| ((entry.partition, entry.key), entry.value));
+            Ok((self.changes_to(entries.collect()), opened))
+        })
     }
 }
 

@@ -201,6 +201,7 @@ fn keep_books(owned: &watch::Sender<Owned>, command: GroupCommand) {
         GroupCommand::Start { group, epoch } => owned.send_modify(|owned| {
             assert!(owned.insert(group, epoch).is_none(), "started twice");
         }),
+        GroupCommand::Prepare { ended, .. } => drop(ended),
         GroupCommand::Stop { group, stopped } => {
             owned.send_modify(|owned| {
                 assert!(owned.remove(&group).is_some(), "stopped what was not started");

@@ -117,6 +117,11 @@ fn all_requests() -> Vec<Request> {
     [owner_requests(), others, stream_requests()].concat()
 }
 
+/// Protocol 3 cannot express it.
+fn prepare_request() -> Request {
+    Request::new(1, Method::PREPARE, GROUP, Bytes::new())
+}
+
 /// The body of each response.
 fn all_responses() -> Vec<(Service, Bytes)> {
     let owner = answers().into_iter().map(|(result, _)| (Service::Owner, call::encode_response(&result)));
@@ -153,6 +158,7 @@ fn the_frames_of_protocol_4_match_their_recording() {
         frames.push(Body::Response(response));
     }
     frames.push(Body::Response(Response { more: true, data_lane: true, ..Response::new(1, Ok("x".into())) }));
+    frames.push(Body::Request(prepare_request()));
 
     assert_recorded(frames, include_str!("protocol_4.txt"));
 }
@@ -171,7 +177,7 @@ fn the_stream_frames_of_protocol_3_match_their_recording() {
 
 #[test]
 fn every_method_has_a_recorded_request() {
-    let recorded = all_requests();
+    let recorded = [all_requests(), vec![prepare_request()]].concat();
 
     for method in Method::ALL {
         assert!(recorded.iter().any(|request| request.method == method.name), "{method:?}");
@@ -208,6 +214,7 @@ fn requests_and_responses_pass_the_protocol_3_adapter_unchanged() {
         let frame = v3::request_frame(request.clone()).unwrap();
         assert_eq!(v3::upgrade_frame(frame), Ok(Body::Request(request)));
     }
+    assert_eq!(v3::request_frame(prepare_request()), None);
     for (service, body) in all_responses() {
         assert_eq!(through_adapter(Ok(body.clone()), service), body);
     }
