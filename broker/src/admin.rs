@@ -34,7 +34,7 @@ use callers::Proof;
 use connections::{AdminListener, Seat};
 use groups::GroupDirectory;
 use health::Health;
-use partitions::PartitionDirectory;
+use partitions::{ClusterPartitions, PartitionDirectory};
 use readiness::{RetainedWait, RoutesWait};
 use route::Route;
 use sessions::SessionDirectory;
@@ -103,6 +103,7 @@ pub struct ClusterSources {
     pub sessions: Arc<dyn SessionDirectory>,
     pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
+    pub all_partitions: Arc<dyn ClusterPartitions>,
 }
 
 /// The parts of the broker that the admin port reports on.

@@ -13,7 +13,7 @@ mod health;
 mod live_settings;
 pub mod membership;
 mod membership_health;
-mod partitions;
+pub(crate) mod partitions;
 mod queues;
 mod running;
 pub mod storage;
@@ -31,7 +31,7 @@ use std::io;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
-use tidemill_cluster_api::{Coordination, GroupCommand, LocalParts};
+use tidemill_cluster_api::{Coordination, LocalParts};
 use tidemill_contract::config::ConfigError;
 use tidemill_owner::stream_state::Home;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
@@ -297,8 +297,7 @@ fn wire(
     counts::register(registry, &node)?;
 
     let stop = data_path.lifecycle.reached(Phase::Stopping);
-    let commands = coordination.take_group_commands();
-    tasks.extend(commands.map(|commands| run_owner(Arc::clone(&owner), commands, Arc::clone(&node))));
+    start_owner(&owner, &node, &*coordination, &mut tasks);
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
     let observed = Observed {
         logs,
@@ -328,6 +327,7 @@ fn wire(
             sessions: Arc::clone(&survey) as _,
             groups: Arc::clone(&survey) as _,
             partitions: Arc::new(OwnedPartitions(owner)),
+            all_partitions: Arc::clone(&survey) as _,
         },
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
@@ -339,11 +339,16 @@ fn wire(
 }
 
 /// Runs the groups of this broker, and prepares those that peers intend to hand over to it.
-async fn run_owner(owner: Arc<OwnerService>, commands: mpsc::Receiver<GroupCommand>, node: Arc<ClusterNode>) {
-    tokio::select! {
-        () = Arc::clone(&owner).run(commands) => {}
-        () = node.requests().serve_hand_overs(|group| Arc::clone(&owner).prepare(group)) => {}
-    }
+fn start_owner(
+    owner: &Arc<OwnerService>,
+    node: &ClusterNode,
+    coordination: &dyn Coordination,
+    tasks: &mut JoinSet<()>,
+) {
+    let Some(commands) = coordination.take_group_commands() else { return };
+    let (owner, requests) = (Arc::clone(owner), Arc::clone(node.requests()));
+    tasks.spawn(Arc::clone(&owner).run(commands));
+    tasks.spawn(async move { requests.serve_hand_overs(|group| Arc::clone(&owner).prepare(group)).await });
 }
 
 fn serve_streams(

@@ -126,7 +126,7 @@ pub enum GroupCommand {
         /// The epoch that the lease was claimed with.
         epoch: OwnerEpoch,
     },
-    /// Ask `successor` to prepare for a hand-over, and keep serving the group. Drop `ended` when it has responded, or after
+    /// Ask `successor` to prepare for a handover, and keep serving the group. Drop `ended` when it has responded, or after
     /// 10 s. A [`Self::Stop`] may follow at any time, or never.
     Prepare { group: PartitionGroup, successor: MemberId, ended: oneshot::Sender<()> },
     /// Stop serving the group for good, then notify `stopped`. After that, nothing of the group may be acknowledged.

@@ -34,7 +34,7 @@ const OWNER_REQUESTS_MAX: usize = 65_536;
 const ADMIN_REQUESTS_MAX: usize = 256;
 /// The same limit for stream requests.
 const STREAM_REQUESTS_MAX: usize = 65_536;
-/// The same limit for preparations of hand-overs. A cluster has at most 64 partition groups.
+/// The same limit for preparations of handovers. A cluster has at most 64 partition groups.
 const HAND_OVER_REQUESTS_MAX: usize = 64;
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.

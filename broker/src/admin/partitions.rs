@@ -4,18 +4,24 @@ use super::route::{Parameter, Route};
 use super::streams::streams;
 use super::{AdminState, problem};
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures::future::{BoxFuture, join_all};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tidemill_cluster_api::ClusterView;
 use tidemill_contract::admin::partitions::{RefusedPartition, RefusedPartitions};
 use tidemill_core::partition::{Partition, Partitioning};
+use tidemill_streams::service::Streams;
 
 /// Why a loss is not accepted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+///
+/// Brokers send it to each other as JSON, so its names are part of the peer protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
 pub enum AcceptLossError {
     /// The partition cannot be served without what is lost. Answered with 409.
     #[error("partition {partition} cannot be served: {reason}")]
@@ -23,15 +29,41 @@ pub enum AcceptLossError {
     /// Its group is not open at this broker. Answered with 503; a retry can succeed.
     #[error("partition {partition} is not open on this broker; retry later")]
     Unavailable { partition: u16 },
+    /// Some owners did not respond. Answered with 503; a retry can succeed.
+    #[error("the loss was not accepted for {gaps}; retry later")]
+    Incomplete { gaps: String },
 }
 
-/// What became of an accepted loss.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What became of an accepted loss. Its names are part of the peer protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum LossAccepted {
     /// The partition will be served soon.
     Begun,
     /// It is not refused.
     NothingLost,
+}
+
+impl LossAccepted {
+    /// The result for several partitions: the first error, or whether any had a loss.
+    pub(super) fn of_all(results: Vec<Result<Self, AcceptLossError>>) -> Result<Self, AcceptLossError> {
+        let results: Vec<Self> = results.into_iter().collect::<Result<_, _>>()?;
+        Ok(if results.contains(&Self::Begun) { Self::Begun } else { Self::NothingLost })
+    }
+
+    fn status(self) -> StatusCode {
+        match self {
+            Self::Begun => StatusCode::ACCEPTED,
+            Self::NothingLost => StatusCode::NO_CONTENT,
+        }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct AcceptQuery {
+    /// Accepts the loss on every broker of the cluster.
+    #[schemars(extend("default" = false))]
+    cluster: Option<bool>,
 }
 
 /// The partitions that this broker owns.
@@ -40,6 +72,12 @@ pub trait PartitionDirectory: Send + Sync + 'static {
 
     /// Serves a refused partition again, without what it lost.
     fn accept_loss(&self, partition: Partition) -> BoxFuture<'static, Result<LossAccepted, AcceptLossError>>;
+}
+
+/// The partitions of all brokers.
+pub trait ClusterPartitions: Send + Sync + 'static {
+    /// Has the owner of every partition accept its loss.
+    fn accept_losses(&self) -> BoxFuture<'static, Result<LossAccepted, AcceptLossError>>;
 }
 
 /// Why a request is refused.
@@ -66,8 +104,10 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/partitions/accept-loss",
             accept_all_losses,
             "acceptAllLosses",
-            "Accept the data loss in all rejected partitions of this broker",
+            "Accept the data loss in all rejected partitions of this broker, or of the cluster",
         )
+        .query::<AcceptQuery>()
+        .problem(400, "The query is invalid.")
         .empty(202, "The loss is accepted. The broker serves the partitions as soon as they are ready.")
         .empty(204, "No partition is rejected.")
         .problem(409, "The state of a partition is corrupt. The loss is accepted for the other partitions.")
@@ -112,32 +152,40 @@ async fn accept_loss(
             "partition {number} is served by broker {owner}; send the request to that broker"
         )));
     }
-    accept(&state, partition).await
+    let accepted = accept(&*parts.cluster.partitions, streams(&state), partition).await;
+    accepted.map(LossAccepted::status).map_err(Refusal::Loss)
 }
 
-async fn accept_all_losses(State(state): State<Arc<AdminState>>) -> Result<StatusCode, Refusal> {
+async fn accept_all_losses(
+    State(state): State<Arc<AdminState>>,
+    query: Result<Query<AcceptQuery>, QueryRejection>,
+) -> Result<StatusCode, Refusal> {
+    let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
+    if query.cluster == Some(true) {
+        let accepted = state.parts.cluster.all_partitions.accept_losses().await;
+        return accepted.map(LossAccepted::status).map_err(Refusal::Loss);
+    }
     let (partitioning, view) = (state.parts.partitioning, &state.parts.cluster.view);
     let is_own = |partition: &Partition| owner_elsewhere(partitioning, &view.borrow(), *partition).is_none();
     let own = partitioning.partitions().filter(is_own);
-    let answers = join_all(own.map(|partition| accept(&state, partition))).await;
-    let answers: Vec<_> = answers.into_iter().collect::<Result<_, _>>()?;
-    Ok(if answers.contains(&StatusCode::ACCEPTED) { StatusCode::ACCEPTED } else { StatusCode::NO_CONTENT })
+    let accepting = own.map(|partition| accept(&*state.parts.cluster.partitions, streams(&state), partition));
+    LossAccepted::of_all(join_all(accepting).await).map(LossAccepted::status).map_err(Refusal::Loss)
 }
 
-async fn accept(state: &AdminState, partition: Partition) -> Result<StatusCode, Refusal> {
-    let of_sessions = state.parts.cluster.partitions.accept_loss(partition).await.map_err(Refusal::Loss)?;
-    let impossible = |reason| Refusal::Loss(AcceptLossError::Impossible { partition: partition.0, reason });
-    let of_streams = streams(state).accept_log_losses(partition).await.map_err(impossible)?;
-    match if of_streams { LossAccepted::Begun } else { of_sessions } {
-        LossAccepted::Begun => {
-            tracing::warn!(
-                partition = partition.0,
-                "an administrator accepted the data loss in the partition"
-            );
-            Ok(StatusCode::ACCEPTED)
-        }
-        LossAccepted::NothingLost => Ok(StatusCode::NO_CONTENT),
+/// Accepts the loss of the sessions and streams of a partition that this broker owns.
+pub(super) async fn accept(
+    partitions: &dyn PartitionDirectory,
+    streams: &Streams,
+    partition: Partition,
+) -> Result<LossAccepted, AcceptLossError> {
+    let of_sessions = partitions.accept_loss(partition).await?;
+    let impossible = |reason| AcceptLossError::Impossible { partition: partition.0, reason };
+    let of_streams = streams.accept_log_losses(partition).await.map_err(impossible)?;
+    let accepted = if of_streams { LossAccepted::Begun } else { of_sessions };
+    if accepted == LossAccepted::Begun {
+        tracing::warn!(partition = partition.0, "an administrator accepted the data loss in the partition");
     }
+    Ok(accepted)
 }
 
 /// The owner of a partition, if it is another broker than this one.
@@ -157,9 +205,9 @@ impl IntoResponse for Refusal {
             Self::Loss(error @ AcceptLossError::Impossible { .. }) => {
                 problem(StatusCode::CONFLICT, "loss not accepted", error.to_string())
             }
-            Self::Loss(error @ AcceptLossError::Unavailable { .. }) => {
-                problem(StatusCode::SERVICE_UNAVAILABLE, "partition unavailable", error.to_string())
-            }
+            Self::Loss(
+                error @ (AcceptLossError::Unavailable { .. } | AcceptLossError::Incomplete { .. }),
+            ) => problem(StatusCode::SERVICE_UNAVAILABLE, "partition unavailable", error.to_string()),
         }
     }
 }

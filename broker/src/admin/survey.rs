@@ -8,6 +8,7 @@ mod standing;
 
 use crate::admin::groups::GroupDirectory;
 use crate::admin::paging::Span;
+use crate::admin::partitions::{AcceptLossError, ClusterPartitions, LossAccepted};
 use crate::admin::refusal::Refusal;
 use crate::admin::sessions::SessionDirectory;
 use crate::assembly::DataPath;
@@ -189,6 +190,19 @@ impl GroupDirectory for Survey {
     fn show(&self, target: SharedFilter) -> BoxFuture<'static, Result<Group, Refusal>> {
         let survey = self.clone();
         Box::pin(async move { survey.show_group(target).await })
+    }
+}
+
+impl ClusterPartitions for Survey {
+    fn accept_losses(&self) -> BoxFuture<'static, Result<LossAccepted, AcceptLossError>> {
+        let survey = self.clone();
+        Box::pin(async move {
+            let groups = Vec::from_iter(survey.partitioning.groups());
+            let results = survey.ask_owners(&groups, Inquiry::AcceptLosses).await;
+            LossAccepted::of_all(
+                results.map_err(|gaps| AcceptLossError::Incomplete { gaps: gaps.to_string() })?,
+            )
+        })
     }
 }
 

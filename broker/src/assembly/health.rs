@@ -166,10 +166,20 @@ fn for_lease(told: &[Told]) -> String {
     }
     let mut told: Vec<_> = told.iter().take(LEASE_TROUBLES_MAX).cloned().collect();
     for trouble in &mut told {
-        let end = trouble.reason.floor_char_boundary(LEASE_REASON_MAX);
-        trouble.reason.truncate(end);
+        shorten(&mut trouble.reason);
     }
     serde_json::to_string(&told).unwrap_or_default()
+}
+
+/// Shortens a reason for the lease. It leaves the commands out, because a part of a command could be run.
+fn shorten(reason: &mut String) {
+    const SEE_STATUS: &str = "... (see GET /v1/status)";
+    if reason.len() > LEASE_REASON_MAX {
+        let command = reason.find(".sh ").and_then(|end| reason[..end].rfind("kafka-"));
+        let end = reason.floor_char_boundary(LEASE_REASON_MAX - SEE_STATUS.len());
+        reason.truncate(command.map_or(end, |command| command.min(end)));
+        reason.push_str(SEE_STATUS);
+    }
 }
 
 /// What was told, so that it does not change while nothing has changed.
@@ -310,6 +320,16 @@ mod tests {
 
         assert!(told.len() <= 4, "{told:?}");
         assert!(memory.tell(&[], start, NOON_MS).is_empty() && memory.0.is_empty());
+    }
+
+    #[test]
+    fn a_lease_gets_a_whole_command_or_none() {
+        let whole = "t does not exist; run: kafka-topics.sh --create --topic t";
+        let mut reasons = [whole.to_owned(), format!("{whole}{}", " --config a=b".repeat(20))];
+
+        reasons.iter_mut().for_each(shorten);
+
+        assert_eq!(reasons, [whole, "t does not exist; run: ... (see GET /v1/status)"]);
     }
 
     #[test]

@@ -124,7 +124,8 @@ impl Reloader {
 
     fn apply(&self, current: &Config, next: Config) {
         if next.limits.connections != current.limits.connections {
-            self.connections.set_connections_max(descriptors::make_room_for_clients(next.limits.connections));
+            let reserved = descriptors::reserved(&next, next.group_count());
+            self.connections.set_connections_max(descriptors::make_room_for_clients(next.limits.connections, reserved));
         }
         self.live.queue_rules.send_replace(queues::rules(&next));
         self.services.configure(&next);

@@ -117,7 +117,7 @@ pub trait State: Send + Sync + 'static {
         partitions: Vec<Partition>,
     ) -> BoxFuture<'static, Result<OpenedGroup, OpenError>>;
 
-    /// Starts to read `group` before a hand-over, without any effect on its owner. `None` if the store cannot do that.
+    /// Starts to read `group` before a handover, without any effect on its owner. `None` if the store cannot do that.
     fn prepare(
         &self,
         _group: PartitionGroup,

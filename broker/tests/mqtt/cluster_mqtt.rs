@@ -6,6 +6,7 @@ mod exactly_once;
 mod gaps;
 mod groups;
 mod handover;
+mod losses;
 mod push;
 mod retained;
 mod streams;

@@ -54,7 +54,7 @@ pub enum Affected {
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 10] = [
+    pub const NAMES: [(Self, &str); 11] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),

@@ -296,7 +296,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if !packet_ids.is_empty() {
             outbox.push(Effect::AwaitCommit(AfterCommit::Release { queue: found.id.clone(), packet_ids }));
         }
-        // Otherwise the first commit after a hand-over would write every connected session.
+        // Otherwise the first commit after a handover would write every connected session.
         if found.meta().disconnected_at_ms.is_none() {
             return true;
         }

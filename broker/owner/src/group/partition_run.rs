@@ -90,8 +90,10 @@ impl PartitionRun {
     pub(super) fn note_refused(&mut self, reason: &str, parts: &OwnerParts) {
         self.refusal = Some(Refusal { reason: reason.to_owned(), is_accepted: false });
         parts.metrics.partitions_refused.inc();
-        let trouble =
-            format!("the partition is rejected until an administrator accepts the data loss: {reason}");
+        let trouble = format!(
+            "the partition is rejected until an administrator accepts the data loss \
+             (POST /v1/partitions/accept-loss?cluster=true on any broker): {reason}"
+        );
         parts.troubles.report(Trouble::new(Affected::Partition(self.partition), trouble));
         parts.log.reject(self.partition, reason);
         error!(

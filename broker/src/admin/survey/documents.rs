@@ -19,6 +19,8 @@ pub(super) enum Inquiry {
     Groups(Span),
     /// The `Figures` that the broker published last, if any.
     Figures,
+    /// A `Result<LossAccepted, AcceptLossError>`. The broker accepts the loss in all partitions that it owns.
+    AcceptLosses,
 }
 
 /// The answer to an inquiry. It travels as `Result<Report<T>, Failure>`.

@@ -3,8 +3,11 @@
 use super::documents::{Failure, Inquiry, Report};
 use super::standing::{build_group, build_session, build_summary};
 use crate::admin::paging::Span;
+use crate::admin::partitions::{LossAccepted, accept};
 use crate::assembly::DataPath;
+use crate::assembly::partitions::OwnedPartitions;
 use bytes::Bytes;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -77,6 +80,15 @@ impl Reporter {
             Inquiry::Groups(span) => {
                 let groups = self.owner.list_groups(query(span)).await?;
                 groups.iter().map(|group| json!(build_group(group))).collect()
+            }
+            Inquiry::AcceptLosses => {
+                let DataPath { partitioning, streams, .. } = &self.data_path;
+                let (owned, groups) = (OwnedPartitions(Arc::clone(&self.owner)), self.owner.started_groups());
+                let own: Vec<_> =
+                    groups.into_iter().flat_map(|group| partitioning.partitions_of(group)).collect();
+                let accepting: Vec<_> =
+                    own.into_iter().map(|partition| accept(&owned, streams, partition)).collect();
+                json!(LossAccepted::of_all(join_all(accepting).await))
             }
             Inquiry::Figures => json!(*self.figures.lock()),
         })

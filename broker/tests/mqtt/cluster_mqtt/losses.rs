@@ -1,0 +1,50 @@
+//! One request accepts the data loss on all brokers.
+
+use super::{Cluster, until_counted};
+use crate::{http, worlds};
+use tidemill_core::partition::Partition;
+use tidemill_store::Log;
+
+const REJECTED: &str = "tidemill_owner_refused_partitions";
+
+async fn accept(cluster: &Cluster, query: &str) -> http::Answer {
+    let path = format!("/v1/partitions/accept-loss{query}");
+    http::request(cluster.nodes[2].running.admin_address(), "POST", &path).await
+}
+
+/// Three brokers, of which the first two reject their partition.
+async fn with_two_rejected_partitions() -> Cluster {
+    let cluster = Cluster::start("").await;
+    for number in [0, 1] {
+        cluster.nodes[2].log.append(Partition(number), &mut |_| "not a record".into(), Box::new(drop));
+        until_counted(&cluster, number.into(), REJECTED).await;
+    }
+    cluster
+}
+
+fn rejected(cluster: &Cluster, node: usize) -> u64 {
+    worlds::counted(cluster.nodes[node].running.data_path(), REJECTED)
+}
+
+#[tokio::test]
+async fn one_request_accepts_the_loss_on_every_broker() {
+    let cluster = with_two_rejected_partitions().await;
+    assert_eq!(accept(&cluster, "").await.status, 204, "this broker has no rejected partition");
+    assert_eq!(accept(&cluster, "?cluster=perhaps").await.status, 400);
+
+    assert_eq!(accept(&cluster, "?cluster=true").await.status, 202);
+
+    worlds::until(|| rejected(&cluster, 0) + rejected(&cluster, 1) == 0).await;
+}
+
+#[tokio::test]
+async fn the_response_names_a_partition_group_for_which_the_loss_was_not_accepted() {
+    let cluster = with_two_rejected_partitions().await;
+    cluster.take(1).await;
+
+    let answer = accept(&cluster, "?cluster=true").await;
+
+    assert_eq!(answer.status, 503);
+    assert!(answer.body.contains("partition groups 1: broker-1"), "{answer:?}");
+    worlds::until(|| rejected(&cluster, 0) == 0).await;
+}
