@@ -332,7 +332,7 @@ fn wire(
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
-        drainer: has_peers.then(|| Drainer::new(config, data_path, &coordination, &node)).transpose()?,
+        drainer: has_peers.then(|| Drainer::new(data_path, &coordination, &node)).transpose()?,
         leave: Box::pin(leave(Arc::clone(&coordination))),
         failed: failed(coordination, tasks, directory),
     })

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::ClientLoad;
 use tidemill_cluster_api::{ClusterView, Coordination};
-use tidemill_contract::config::{Config, Drain};
+use tidemill_contract::config::Drain;
 use tidemill_core::drain::ClosePace;
 use tidemill_core::member::Member;
 use tidemill_core::packet::ReasonCode;
@@ -29,7 +29,6 @@ const UNLINKED_WAIT: Duration = Duration::from_secs(3);
 
 /// Drains and rebalances the connections of a broker that has peers.
 pub struct Drainer {
-    settings: Drain,
     data_path: DataPath,
     coordination: Arc<dyn Coordination>,
     node: Arc<ClusterNode>,
@@ -39,7 +38,6 @@ pub struct Drainer {
 
 impl Drainer {
     pub(super) fn new(
-        config: &Config,
         data_path: &DataPath,
         coordination: &Arc<dyn Coordination>,
         node: &Arc<ClusterNode>,
@@ -48,7 +46,6 @@ impl Drainer {
         let closed = IntCounterVec::new(Opts::new("connections_drained_total", help), &["cause"])?;
         data_path.metrics.registry().register(Box::new(closed.clone()))?;
         Ok(Arc::new(Self {
-            settings: config.drain,
             data_path: data_path.clone(),
             coordination: Arc::clone(coordination),
             node: Arc::clone(node),
@@ -68,7 +65,7 @@ impl Drainer {
         self.data_path.lifecycle.advance(Phase::Unready);
         self.coordination.drain();
         self.report_load();
-        let (started, delay, limit) = (Instant::now(), self.settings.delay(), self.settings.timeout());
+        let (started, delay, limit) = (Instant::now(), self.settings().delay(), self.settings().timeout());
         let connections = || self.data_path.metrics.connections();
         tracing::info!(
             connections = connections(),
@@ -96,9 +93,13 @@ impl Drainer {
         );
     }
 
+    fn settings(&self) -> Drain {
+        self.data_path.config.subscribe().borrow().drain
+    }
+
     /// Reads the rate, once for each drain and each rebalancing round.
     fn pace(&self) -> ClosePace {
-        ClosePace::new(self.settings.rate())
+        ClosePace::new(self.settings().rate())
     }
 
     /// Closes the last connection by `deadline`. Clients that were still logging in get a further pass.

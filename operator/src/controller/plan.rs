@@ -1,7 +1,7 @@
 //! Decides what this pass does, from the spec and what was read. Pure.
 
-pub mod pods;
 pub(crate) mod config_files;
+pub mod pods;
 mod rollout;
 pub mod step;
 pub mod stop;

@@ -2,8 +2,8 @@
 
 pub(crate) mod access;
 mod adoption;
-mod network_policy;
 mod events;
+mod network_policy;
 mod rollout;
 mod streams;
 mod volume;

@@ -4,9 +4,9 @@
 mod conditions;
 pub mod events;
 mod kafka;
+mod live_settings;
 mod members;
 mod pods;
-mod live_settings;
 mod storage_format;
 
 use crate::controller::broker_config::access::alike;

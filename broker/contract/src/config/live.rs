@@ -1,6 +1,6 @@
 //! Live settings: the keys that a running broker applies when its config file changes. All other keys need a restart.
 
-use super::{Config, Limits};
+use super::{Config, Drain, Limits};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,6 +15,12 @@ impl Config {
             sessions: other.sessions.clone(),
             mqtt: other.mqtt.clone(),
             shared_subscriptions: other.shared_subscriptions.clone(),
+            // The grace period of the pod depends on the other keys.
+            drain: Drain {
+                delay_secs: self.drain.delay_secs,
+                timeout_secs: self.drain.timeout_secs,
+                ..other.drain
+            },
             ..self.clone()
         }
     }
@@ -76,15 +82,20 @@ mod tests {
     fn only_keys_that_are_not_live_need_a_restart() {
         let changed = config(
             "{threads: 2, limits: {inFlight: 7, maximumPacketBytes: 4096}, sessions: {queue: {messages: 5}}, \
-             mqtt: {sysIntervalSecs: 1}, sharedSubscriptions: {strategy: sticky}}",
+             mqtt: {sysIntervalSecs: 1}, sharedSubscriptions: {strategy: sticky}, \
+             drain: {connectionsPerSecond: 9, timeoutSecs: 9}}",
         );
 
         let applied = Config::default().with_live_settings_of(&changed);
 
-        assert_eq!(Config::default().restart_keys(&changed), ["limits.maximumPacketBytes", "threads"]);
+        assert_eq!(
+            Config::default().restart_keys(&changed),
+            ["drain.timeoutSecs", "limits.maximumPacketBytes", "threads"]
+        );
         assert_eq!(
             Config::default().changed_keys(&applied),
             [
+                "drain.connectionsPerSecond",
                 "limits.inFlight",
                 "mqtt.sysIntervalSecs",
                 "sessions.queue.messages",

@@ -31,12 +31,13 @@ impl Drainer {
 
     async fn run_rounds(&self) {
         let (mut schedule, mut ticks) = (RebalanceSchedule::default(), every(COUNT_EVERY));
-        while self.settings.rebalances() {
+        loop {
             ticks.tick().await;
             let (members, now) = (self.serving_members(), BootTime(boot_time_nanos()));
             schedule.handle_members(&members, now);
             if let Some(peers) = self.peer_connections()
                 && schedule.poll_round(now)
+                && self.settings().rebalances()
                 && let Some(target) = rebalance_target(self.data_path.metrics.connections(), &peers)
             {
                 let before = self.closed_by_rebalance.get();
@@ -47,7 +48,7 @@ impl Drainer {
                 );
                 tokio::select! {
                     () = self.reduce_to(target) => {}
-                    () = until(|| self.is_draining() || self.serving_members() != members) => {}
+                    () = until(|| self.is_draining() || !self.settings().rebalances() || self.serving_members() != members) => {}
                 }
                 tracing::info!(
                     closed = self.closed_by_rebalance.get() - before,

@@ -226,7 +226,7 @@ fn ready_waits_until_every_broker_announces_the_new_settings() {
         observed.leases.retain(|lease| !lease.name_any().contains(".member."));
         observed.leases.extend(world.observed.leases.clone());
         let plan = plan(&world.cluster, &observed, IMAGE, now());
-        let conditions = build_status(None, &world.cluster, &plan, &observed, now()).conditions;
+        let conditions = build_status(None, &world.cluster, &plan, &observed, now()).0.conditions;
         conditions.into_iter().find(|condition| condition.type_ == "Ready").unwrap()
     };
     let hash = Some(world.cluster.config.live_hash());
