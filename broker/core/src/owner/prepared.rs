@@ -36,6 +36,8 @@ struct QueueEntries {
     entries: Vec<(Bytes, Bytes)>,
     /// One past the highest offset that the entries name.
     known_end: Offset,
+    /// Other entries than its cursor affect its progress.
+    has_more_progress: bool,
 }
 
 impl<S: BuildHasher + Clone> PreparedPartition<S> {
@@ -52,7 +54,7 @@ impl<S: BuildHasher + Clone> PreparedPartition<S> {
         }
     }
 
-    /// Applies changes of the state in order. `None` deletes a key. A new trim floor restores all queues again.
+    /// Applies changes of the state in order. `None` deletes a key.
     ///
     /// # Errors
     ///
@@ -77,8 +79,14 @@ impl<S: BuildHasher + Clone> PreparedPartition<S> {
                 (None, None) => drop(self.others.remove(&key)),
             }
         }
-        if trim_floor != self.restored.stored().trim_floor {
+        if trim_floor < self.restored.stored.trim_floor {
             return self.restore_all(trim_floor);
+        }
+        if trim_floor > self.restored.stored.trim_floor {
+            self.restored.stored.trim_floor = trim_floor;
+            self.restored.queues.raise_restored_floor(trim_floor);
+            let affected = self.queues.iter().filter(|(_, queue)| queue.has_more_progress);
+            changed.extend(affected.map(|(id, _)| id.clone()));
         }
         changed.iter().try_for_each(|id| self.restore(id))
     }
@@ -123,7 +131,7 @@ impl<S: BuildHasher + Clone> PreparedPartition<S> {
             self.queues.remove(id);
         } else {
             let (stored, known_end) = decode_queue(self.restored.number(), &queue.entries)?;
-            queue.known_end = known_end;
+            (queue.known_end, queue.has_more_progress) = (known_end, !stored.has_only_cursor_progress());
             // Between the records of one commit, a client ID can have its old and its new session.
             let other = self.restored.sessions.remove(&id.name);
             add_queue(&mut self.restored, id.clone(), stored);

@@ -40,6 +40,13 @@ pub(super) struct StoredQueue {
     retained_dues: Vec<TopicFilter>,
 }
 
+impl StoredQueue {
+    /// Whether its cursor alone determines its progress.
+    pub(super) fn has_only_cursor_progress(&self) -> bool {
+        self.parked.is_empty() && self.released.is_empty()
+    }
+}
+
 /// What is stored of one will.
 #[derive(Debug, Default)]
 struct WillEntries {

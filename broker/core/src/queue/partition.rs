@@ -188,6 +188,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.limits = limits;
     }
 
+    /// Applies a higher trim floor to queues that were only restored so far. It forgets their parked messages, so the caller
+    /// restores such queues again. Looks at all queues.
+    pub(crate) fn raise_restored_floor(&mut self, trim_floor: Offset) {
+        for slot in (0..).take(self.queues.len()) {
+            if let Some(queue) = self.queue_mut(slot) {
+                queue.progress = Progress::restore(&queue.progress.stored(), trim_floor);
+                self.note_lag(slot);
+            }
+        }
+    }
+
     /// Sets the head of queues that were only restored so far.
     pub(crate) fn start_at(&mut self, head: Offset) {
         self.head = head;

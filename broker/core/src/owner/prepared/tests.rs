@@ -1,10 +1,11 @@
 use super::*;
 use crate::attach::{ConnectionEpoch, SessionNumber};
+use crate::cursor::Cursor;
 use crate::member::OwnerEpoch;
 use crate::owner::stored::{Deletion, StoredGroup};
 use crate::packet::Version;
 use crate::queue::partition::fixture::{filter, id, subscription};
-use crate::queue::progress::Progress;
+use crate::state::cursor::StoredCursor;
 use crate::state::meta::SessionMeta;
 use crate::topic::SubscriptionTarget;
 use proptest::prelude::*;
@@ -41,7 +42,11 @@ fn change() -> impl Strategy<Value = Change> {
                     PartitionOwner { trim_floor: offset / 8, processed: offset, ..Default::default() };
                 (StateKey::Owner { partition: PARTITION }, owner.encode())
             }
-            1 | 2 => (StateKey::Cursor { queue }, Progress::new(offset).stored().encode()),
+            1 | 2 => {
+                let cursor = Cursor::restore(offset, (0..offset).step_by(7));
+                let stored = StoredCursor::plain(cursor, kind == 1);
+                (StateKey::Cursor { queue }, stored.encode())
+            }
             3 => (StateKey::Meta { queue }, meta(offset).encode()),
             _ => {
                 let target = SubscriptionTarget::Filter(filter(&format!("t/{}", offset % 3)));
@@ -76,15 +81,14 @@ fn build(
 fn describe(mut owned: OwnedPartition<Hasher>) -> Vec<String> {
     let routes = owned.prepared_routes.take().unwrap_or_else(|| owned.queues.routes());
     let (queues, sessions) = (&owned.queues, &owned.sessions);
-    let mut lines = vec![format!(
-        "{routes:?} {:?} {} {} {:?}",
-        owned.stored(),
-        queues.head(),
-        owned.known_end(),
-        owned.next_expiry_ms()
-    )];
+    // No committed state has two queues of one client ID. A load would keep the expiry of both.
+    let has_both = |first| [first, first + 1].iter().all(|number| queues.slot(&queue(*number)).is_some());
+    let expiry = owned.next_expiry_ms().filter(|_| !has_both(0) && !has_both(2));
+    let mut lines =
+        vec![format!("{routes:?} {:?} {} {} {:?}", owned.stored(), queues.head(), owned.known_end(), expiry)];
     for slot in (0..4).map(|number| queues.slot(&queue(number))) {
-        let restored = slot.map(|slot| (queues.progress(slot), queues.subscriptions(slot)));
+        let restored =
+            slot.map(|slot| (queues.progress(slot), queues.wanted_from(slot), queues.subscriptions(slot)));
         lines.push(format!("{restored:?}"));
     }
     for session in ["a", "b"].map(|client_id| sessions.get(client_id)) {
