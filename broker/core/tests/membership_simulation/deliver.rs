@@ -119,7 +119,13 @@ impl World {
             );
             return;
         }
-        self.processes[index].membership.handle_message(sender, message, now);
+        let mut message = message.clone();
+        if self.setup.mutation == Some(Mutation::GrantsToEverybody)
+            && let PeerMessage::GrantAsk { progress, .. } = &mut message
+        {
+            *progress = u64::MAX;
+        }
+        self.processes[index].membership.handle_message(sender, &message, now);
     }
 
     pub(crate) fn write_arrives(&mut self, process: usize, id: WriteId, write: &LeaseWrite, answer: Answer) {

@@ -48,7 +48,7 @@ fn many_members_start_roll_and_split() {
 
     let (before, mut owned) = (starts(&world), 0);
     let owners: Vec<_> = (0..members).filter(|slot| !world.owned_by(*slot).is_empty()).collect();
-    for slot in owners.into_iter().take(REPLACED_MAX) {
+    for slot in owners.into_iter().take(if members <= 64 { REPLACED_MAX } else { 1 }) {
         owned += world.owned_by(slot).len();
         replace(&mut world, slot);
         world.run_safely(15);

@@ -51,6 +51,23 @@ fn a_broker_that_consents_and_grants_all_the_same_is_found() {
 }
 
 #[test]
+fn a_broker_that_holds_although_it_has_missed_an_owner_is_found() {
+    let mut setup = Setup { timings: None, ..Setup::new(3, Mode::Hold) };
+    let schedule = |world: &mut World| {
+        world.act(Action::Path(2, ApiPath::RequestsLost));
+        world.act(Action::Drain(1));
+        world.run(std::time::Duration::from_secs(20));
+    };
+    assert_eq!(violations(&setup, schedule), Vec::<String>::new());
+
+    setup.mutation = Some(Mutation::GrantsToEverybody);
+
+    let found = violations(&setup, schedule);
+    assert_eq!(found.len(), 10);
+    assert!(found.iter().all(|violation| violation.contains("missed the owner")), "{found:?}");
+}
+
+#[test]
 fn an_owner_that_serves_after_its_release_is_found_as_a_second_owner() {
     let mut setup = Setup::new(3, Mode::Disconnect);
     let schedule = |world: &mut World| {

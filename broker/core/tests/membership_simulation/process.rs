@@ -43,6 +43,8 @@ pub(crate) enum Mutation {
     RenewsAfterItsEnd,
     /// It consents to every expiry and grants all the same.
     ConsentsToEverything,
+    /// It grants whatever the asking member has missed.
+    GrantsToEverybody,
     /// It keeps owning a group after it has sent the release.
     ServesAfterRelease,
 }
