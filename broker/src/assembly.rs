@@ -59,13 +59,14 @@ use queues::RouterDeadLetters;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Storage, StorageError};
+use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_owner::metrics::OwnerMetrics;
 use tidemill_owner::parts::OwnerParts;
 use tidemill_owner::service::OwnerService;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -212,13 +213,7 @@ pub async fn start_with(
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
     let sys = SysPublisher::new(Arc::clone(&data_path.router), wiring.peer_figures);
     tasks.spawn(sys.run(data_path.config.subscribe()));
-    let connections = ConnectionLimiter::new(
-        Arc::clone(&services),
-        descriptors::make_room_for_clients(
-            config.limits.connections,
-            descriptors::reserved(config, data_path.partitioning.group_count()),
-        ),
-    );
+    let connections = ConnectionLimiter::new(Arc::clone(&services), descriptors::connections_max(config));
     let dispatcher = Dispatcher::new(
         &listeners,
         Arc::clone(&services),
@@ -310,8 +305,7 @@ fn wire(
     tasks.spawn(health.run(stop.clone()));
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
-    let links = Arc::clone(node.links());
-    let survey = Survey::new(data_path, &owner, &node, view.clone());
+    let survey = Survey::new(data_path, &owner, &node, view);
     tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
@@ -319,16 +313,7 @@ fn wire(
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
-        admin: ClusterSources {
-            view,
-            waiting_for: waiting_for(&coordination, &node, Arc::clone(&data_path.streams)),
-            is_reachable: Arc::new(move |member| links.to(member).is_some()),
-            troubles: Arc::new(move || troubles.borrow().clone()),
-            sessions: Arc::clone(&survey) as _,
-            groups: Arc::clone(&survey) as _,
-            partitions: Arc::new(OwnedPartitions(owner)),
-            all_partitions: Arc::clone(&survey) as _,
-        },
+        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles),
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
@@ -336,6 +321,27 @@ fn wire(
         leave: Box::pin(leave(Arc::clone(&coordination))),
         failed: failed(coordination, tasks, directory),
     })
+}
+
+fn cluster_sources(
+    data_path: &DataPath,
+    coordination: &Arc<dyn Coordination>,
+    node: &ClusterNode,
+    owner: Arc<OwnerService>,
+    survey: &Arc<Survey>,
+    troubles: watch::Receiver<Vec<Trouble>>,
+) -> ClusterSources {
+    let links = Arc::clone(node.links());
+    ClusterSources {
+        view: coordination.view(),
+        waiting_for: waiting_for(coordination, node, Arc::clone(&data_path.streams)),
+        is_reachable: Arc::new(move |member| links.to(member).is_some()),
+        troubles: Arc::new(move || troubles.borrow().clone()),
+        sessions: Arc::clone(survey) as _,
+        groups: Arc::clone(survey) as _,
+        partitions: Arc::new(OwnedPartitions(owner)),
+        all_partitions: Arc::clone(survey) as _,
+    }
 }
 
 /// Runs the groups of this broker, and prepares those that peers intend to hand over to it.

@@ -86,8 +86,9 @@ impl Preparations {
         let started = Instant::now();
         let numbers: Vec<Partition> = self.parts.partitioning.partitions_of(group).collect();
         let Some(state) = self.parts.state.prepare(group, numbers.clone()).await? else { return Ok(()) };
-        let empty =
-            |number| (number, PreparedPartition::new(number, self.parts.queues.borrow().limits, RandomState::new()));
+        let empty = |number| {
+            (number, PreparedPartition::new(number, self.parts.queues.borrow().limits, RandomState::new()))
+        };
         let mut prepared = Prepared { state, partitions: numbers.into_iter().map(empty).collect() };
         // The second read has the changes that were committed during the first.
         prepared.read().await?;

@@ -10,16 +10,21 @@ const RESERVED_FOR_PEERS: u64 = 64 * 4;
 /// The Kafka producer and consumer of a partition group. Each has a socket and a pipe for every Kafka broker that it uses.
 const RESERVED_PER_GROUP: u64 = 32;
 
+/// Raises the open file limit for `limits.connections`, and returns the number of clients that fit.
+pub(super) fn connections_max(config: &Config) -> u32 {
+    make_room_for_clients(config.limits.connections, reserved(config, config.group_count()))
+}
+
 /// The descriptors that clients must not use. Members join and partition groups move while clients are connected, so
 /// this covers all peers and all partition groups.
-pub(super) fn reserved(config: &Config, groups: u16) -> u64 {
+fn reserved(config: &Config, groups: u16) -> u64 {
     let peers = config.peers.as_ref().map_or(0, |_| RESERVED_FOR_PEERS);
     RESERVED + peers + config.kafka.as_ref().map_or(0, |_| u64::from(groups) * RESERVED_PER_GROUP)
 }
 
 /// Raises this process's limit of open files as far as the system lets it, and answers how many clients fit: at most
 /// `wanted`, and at least one.
-pub(super) fn make_room_for_clients(wanted: u32, reserved: u64) -> u32 {
+fn make_room_for_clients(wanted: u32, reserved: u64) -> u32 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let current = match setrlimit(Resource::Nofile, raised) {

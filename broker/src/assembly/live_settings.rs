@@ -124,9 +124,7 @@ impl Reloader {
 
     fn apply(&self, current: &Config, next: Config) {
         if next.limits.connections != current.limits.connections {
-            let reserved = descriptors::reserved(&next, next.group_count());
-            self.connections
-                .set_connections_max(descriptors::make_room_for_clients(next.limits.connections, reserved));
+            self.connections.set_connections_max(descriptors::connections_max(&next));
         }
         self.live.queue_rules.send_replace(queues::rules(&next));
         self.services.configure(&next);
