@@ -20,7 +20,7 @@ use crate::controller::plan::{Operation, Plan, awaits_former_pods, current_repli
 use crate::controller::platform::Platform;
 use crate::controller::status::events::Notice;
 use crate::controller::status::{
-    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_status, failed_status, refused_status,
+    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, refused_status,
 };
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
@@ -193,7 +193,7 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     if !validated.paused && !is_waiting {
         Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
     }
-    let (status, notices) = build_status(status, &validated, &plan, &observed, now);
+    let (status, notices) = build_report(status, &validated, &plan, &observed, now);
     context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
     let is_asking_kafka = observed.kafka_access.as_ref().is_some_and(|it| context.kafka.is_pending(it));
     let sooner = [is_waiting.then_some(RECHECK_FORMER_PODS), is_asking_kafka.then_some(RECHECK_KAFKA)];

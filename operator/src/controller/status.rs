@@ -38,7 +38,7 @@ const STATE_ABSENT: &str = "Absent";
 
 /// The status after a complete pass, and the Events to publish once it is stored.
 #[must_use]
-pub fn build_status(
+pub fn build_report(
     old: Option<&MqttClusterStatus>,
     cluster: &ValidatedCluster,
     plan: &Plan,
@@ -90,6 +90,18 @@ pub fn build_status(
     };
     let notices = events::record_events(&facts, &mut status);
     (status, notices)
+}
+
+/// The status without its Events.
+#[cfg(test)]
+pub(crate) fn build_status(
+    old: Option<&MqttClusterStatus>,
+    cluster: &ValidatedCluster,
+    plan: &Plan,
+    observed: &Observed,
+    now: Timestamp,
+) -> MqttClusterStatus {
+    build_report(old, cluster, plan, observed, now).0
 }
 
 /// A cluster with a stream that is not ready does not run its spec yet.

@@ -7,16 +7,6 @@ use crate::controller::topics::KafkaObservation;
 use crate::controller::validate::validate;
 use k8s_openapi::jiff::SignedDuration;
 
-fn build_status(
-    old: Option<&MqttClusterStatus>,
-    cluster: &ValidatedCluster,
-    plan: &Plan,
-    observed: &Observed,
-    now: Timestamp,
-) -> MqttClusterStatus {
-    super::build_status(old, cluster, plan, observed, now).0
-}
-
 fn reached(cluster: &MqttCluster) -> KafkaObservation {
     KafkaObservation::Reached { topics: all_topics(&validate(cluster).unwrap()) }
 }
