@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -111,8 +111,10 @@ async fn scale(client: &Client, namespace: &str, wanted: &StatefulSet) -> Result
 pub async fn delete_surplus(client: &Client, namespace: &str, surplus: &[Surplus]) -> Result<(), ApplyError> {
     for object in surplus {
         match object {
-            Surplus::Service(name) => delete::<Service>(client, namespace, name).await?,
-            Surplus::DisruptionBudget(name) => delete::<PodDisruptionBudget>(client, namespace, name).await?,
+            Surplus::Service(name) => delete::<Service>(client, namespace, name, None).await?,
+            Surplus::DisruptionBudget(name) => {
+                delete::<PodDisruptionBudget>(client, namespace, name, None).await?
+            }
         }
     }
     Ok(())
@@ -148,16 +150,23 @@ where
         .map_err(|source| failed("apply", object, source))
 }
 
-pub(super) async fn delete<K>(client: &Client, namespace: &str, name: &str) -> Result<(), ApplyError>
+/// With `uid`, a newer object of the same name is kept.
+pub(super) async fn delete<K>(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    uid: Option<String>,
+) -> Result<(), ApplyError>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
         + Clone
         + Debug
         + DeserializeOwned,
 {
-    match Api::<K>::namespaced(client.clone(), namespace).delete(name, &DeleteParams::background()).await {
+    let params = DeleteParams::background().preconditions(Preconditions { uid, resource_version: None });
+    match Api::<K>::namespaced(client.clone(), namespace).delete(name, &params).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.code == 409 => Ok(()),
         Err(source) => Err(ApplyError {
             verb: "deletion",
             kind: K::kind(&()).into_owned(),

@@ -13,7 +13,7 @@ pub(super) async fn write(client: &Client, cluster: &ValidatedCluster) -> Result
     }
     match Api::<NetworkPolicy>::namespaced(client.clone(), namespace).get_metadata_opt(name).await {
         Ok(Some(found)) if cluster.owns(&found.metadata) => {
-            delete::<NetworkPolicy>(client, namespace, name).await
+            delete::<NetworkPolicy>(client, namespace, name, found.metadata.uid).await
         }
         Ok(_) => Ok(()),
         // RBAC rules that an administrator maintains need not include a feature that no cluster uses.
