@@ -168,6 +168,8 @@ spec:
             - message: passwordFrom is not allowed for an external user
               rule: "!(self.external && has(self.passwordFrom))"
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a user.
             properties:
               conditions:

@@ -618,6 +618,28 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+              drain:
+                description: Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus `timeoutSecs` plus 30 s. It has no effect with `embedded`.
+                properties:
+                  connectionsPerSecond:
+                    description: "Number of connections that a broker closes per second, 1 to 1,000,000. A drain is faster if `timeoutSecs` requires it. Default: 500."
+                    maximum: 1000000
+                    minimum: 1
+                    type: integer
+                  delaySecs:
+                    description: "Time in seconds after SIGTERM in which a broker still accepts clients, 0 to 300. It must cover the time that Services and load balancers need to remove the pod. Default: 5."
+                    maximum: 300
+                    minimum: 0
+                    type: integer
+                  rebalance:
+                    description: "Closes connections of a broker that has far more than the mean, 2 minutes after the set of brokers has changed. Default: `true`."
+                    type: boolean
+                  timeoutSecs:
+                    description: "Time in seconds after the delay in which a broker closes all its connections, 1 to 3,600. Default: 60."
+                    maximum: 3600
+                    minimum: 1
+                    type: integer
+                type: object
               embedded:
                 description: Stores messages and state on the persistent volume of a single broker. Set exactly one of `kafka` and `embedded`.
                 properties:
@@ -697,7 +719,7 @@ spec:
                     minimum: 1
                     type: integer
                   partitionGroups:
-                    description: "Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot change. Default: 16, or `partitions` if that is less."
+                    description: "Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot decrease. An increase stops all brokers and starts them again. Default: 16, or `partitions` if that is less."
                     maximum: 64
                     minimum: 1
                     type: integer
@@ -819,8 +841,8 @@ spec:
                   message: partitionGroups must not exceed partitions
                   rule: "!has(self.partitionGroups) || self.partitionGroups <= self.partitions"
                 - fieldPath: .partitionGroups
-                  message: partitionGroups cannot change
-                  rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
+                  message: partitionGroups cannot decrease because the owners of the removed groups would not be fenced in Kafka
+                  rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) >= (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
               limits:
                 description: Connection, rate and memory limits. They apply to each broker separately.
                 properties:
@@ -934,13 +956,13 @@ spec:
                       pattern: ^/
                       type: string
                     port:
-                      description: Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883 (peers) and 8080 (admin) are reserved. Required.
+                      description: Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883 (peers), 8080 and 8081 (admin) are reserved. Required.
                       maximum: 65535
                       minimum: 1024
                       type: integer
                       x-kubernetes-validations:
-                      - message: ports 7883 and 8080 are reserved by the broker; choose another port
-                        rule: "!(self in [7883, 8080])"
+                      - message: ports 7883, 8080 and 8081 are reserved by the broker; choose another port
+                        rule: "!(self in [7883, 8080, 8081])"
                     protocol:
                       default: mqtt
                       description: "Protocol of the listener. `mqtt` is MQTT over TCP, `ws` is MQTT over WebSocket, and `http` is the streams API. `mqtts`, `wss` and `https` add TLS. Default: `mqtt`."
@@ -1132,18 +1154,29 @@ spec:
               membership:
                 description: Lease timeouts, which determine how soon failover starts. Set all three durations or none.
                 properties:
+                  holdLimitSecs:
+                    description: "The longest outage of the Kubernetes API that brokers tolerate with `hold`, in seconds. Default: 300."
+                    maximum: 3600
+                    minimum: 30
+                    type: integer
                   leaseDurationSecs:
-                    description: "Time in seconds without a lease renewal after which a broker's partition groups fail over to other brokers. Must be at least `stopAfterSecs` + 3. Default: 30."
+                    description: "Time in seconds without a lease renewal after which a broker's partition groups fail over to other brokers. Must be at least `stopAfterSecs` + 3. Default: 9, or 20 with 17 or more brokers, or 30 with `disconnect`."
                     maximum: 300
                     minimum: 6
                     type: integer
+                  onCoordinationLoss:
+                    description: What a broker does when it cannot renew its Lease.
+                    enum:
+                    - hold
+                    - disconnect
+                    type: string
                   renewIntervalSecs:
                     description: "Interval between lease renewals in seconds. Default: 2, or 5 with 17 or more brokers."
                     maximum: 60
                     minimum: 1
                     type: integer
                   stopAfterSecs:
-                    description: "Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits. Must be more than twice `renewIntervalSecs`. Default: 25."
+                    description: "Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits, unless other brokers confirm its membership. Must be more than twice `renewIntervalSecs`. Default: 6, or 15 with 17 or more brokers, or 25 with `disconnect`."
                     maximum: 240
                     minimum: 3
                     type: integer
@@ -1156,6 +1189,8 @@ spec:
                   rule: has(self.leaseDurationSecs) == has(self.renewIntervalSecs) && has(self.renewIntervalSecs) == has(self.stopAfterSecs)
                 - message: stopAfterSecs must exceed twice renewIntervalSecs, and leaseDurationSecs must exceed stopAfterSecs by 3 or more
                   rule: "!has(self.leaseDurationSecs) || !has(self.renewIntervalSecs) || !has(self.stopAfterSecs) || (self.stopAfterSecs > 2 * self.renewIntervalSecs && self.leaseDurationSecs >= self.stopAfterSecs + 3)"
+                - message: holdLimitSecs must be at least leaseDurationSecs
+                  rule: "!has(self.holdLimitSecs) || !has(self.leaseDurationSecs) || self.holdLimitSecs >= self.leaseDurationSecs"
               mqtt:
                 description: Protocol options that the MQTT specification leaves to the server.
                 properties:
@@ -1177,6 +1212,31 @@ spec:
                     maximum: 86400
                     minimum: 0
                     type: integer
+                type: object
+              networkPolicy:
+                description: "Creates a NetworkPolicy for the broker pods. `{}` restricts only the peer port. A change restarts no broker. Default: no NetworkPolicy."
+                properties:
+                  admin:
+                    description: "Sources that may connect to the metrics port 8080 and to `admin.tls.port`, as in `ingress[].from` of a NetworkPolicy. An empty list allows none. Default: all."
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  clients:
+                    description: "Sources that may connect to the listeners, as in `ingress[].from` of a NetworkPolicy. An empty list allows none. Default: all."
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  egress:
+                    description: "Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
                 type: object
               paused:
                 description: "Pauses reconciliation. The operator still updates the status, but changes nothing else. Default: `false`."
@@ -1273,10 +1333,10 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: "Number of brokers, 1 to 64. Must be 1 with `embedded`. Default: 3."
+                description: "Number of brokers, 0 to 64. 0 stops the cluster and keeps its data. At most 1 with `embedded`. Default: 3."
                 format: int32
                 maximum: 64
-                minimum: 1
+                minimum: 0
                 type: integer
               resources:
                 description: "CPU and memory requests and limits of the broker container. `{}` sets neither. Default: requests of 100m CPU and 256Mi memory, no limits."
@@ -1298,13 +1358,15 @@ spec:
                     type: array
                   limits:
                     additionalProperties:
-                      description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      description: A Kubernetes quantity, such as `500m` or `1Gi`.
+                      pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                       x-kubernetes-int-or-string: true
                     description: "Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
                     type: object
                   requests:
                     additionalProperties:
-                      description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      description: A Kubernetes quantity, such as `500m` or `1Gi`.
+                      pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                       x-kubernetes-int-or-string: true
                     description: "Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
                     type: object
@@ -1425,7 +1487,7 @@ spec:
                     type: string
                 type: object
               storage:
-                description: Data volume of each broker. With `embedded` it is a PersistentVolumeClaim and cannot change. With `kafka` it is an emptyDir.
+                description: Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. With `kafka` it is an emptyDir.
                 properties:
                   size:
                     description: "Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, `1Gi` with `kafka`."
@@ -1434,7 +1496,7 @@ spec:
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     type: string
                   storageClassName:
-                    description: "StorageClass of the PersistentVolumeClaim. Requires `embedded`. Default: the default StorageClass."
+                    description: "StorageClass of the PersistentVolumeClaim. Requires `embedded`. Cannot change. Default: the default StorageClass."
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -1606,15 +1668,17 @@ spec:
               rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
             - message: a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent
               rule: "!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))"
-            - message: replicas must be 1 with embedded; use kafka to run more brokers
-              rule: "!has(self.embedded) || self.replicas == 1"
+            - message: replicas must be 1 with embedded, or 0 to stop the broker; use kafka to run more brokers
+              rule: "!has(self.embedded) || self.replicas <= 1"
             - fieldPath: .storage.storageClassName
               message: storageClassName requires embedded; with kafka the volume is an emptyDir
               rule: has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)
             - fieldPath: .storage
-              message: storage of an embedded cluster cannot change because the volume claim template is immutable
-              rule: "!has(self.embedded) || (has(self.storage) == has(oldSelf.storage) && (!has(self.storage) || self.storage == oldSelf.storage))"
+              message: storageClassName cannot change because the volume exists; create a new MqttCluster
+              rule: "(has(self.storage) && has(self.storage.storageClassName) ? self.storage.storageClassName : '') == (has(oldSelf.storage) && has(oldSelf.storage.storageClassName) ? oldSelf.storage.storageClassName : '')"
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a cluster.
             properties:
               conditions:
@@ -1684,6 +1748,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              kafkaRecoveredAt:
+                description: Time since which Kafka responds again after an outage. Absent once `KafkaReady` is true.
+                format: date-time
+                type: string
               members:
                 description: State of each broker, read from its Lease. Absent with `embedded`.
                 items:
@@ -1739,7 +1807,7 @@ spec:
                 type: object
               readyReplicas:
                 default: 0
-                description: Number of ready broker pods.
+                description: Number of broker pods that are ready and not terminating.
                 format: int32
                 type: integer
               replicas:
@@ -1747,6 +1815,23 @@ spec:
                 description: Number of broker pods.
                 format: int32
                 type: integer
+              reported:
+                description: Incidents for which the operator has published an Event. It prevents duplicate Events.
+                properties:
+                  apiOutageEndedAt:
+                    description: End of the last outage of the Kubernetes API.
+                    format: date-time
+                    type: string
+                  lostBrokers:
+                    description: Lost brokers whose failover is not complete.
+                    items:
+                      type: string
+                    type: array
+                  splitView:
+                    description: Number of the membership view that resolved the last network split.
+                    format: int64
+                    type: integer
+                type: object
               selector:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string

@@ -144,7 +144,8 @@ spec:
   loadBalancerSourceRanges:
   - 192.0.2.0/24
   ports:
-  - name: web
+  - appProtocol: tcp
+    name: web
     nodePort: 30443
     port: 443
     protocol: TCP
@@ -161,6 +162,7 @@ metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "16"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -309,7 +311,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -388,4 +390,4 @@ spec:
           sizeLimit: 1Gi
         name: data
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

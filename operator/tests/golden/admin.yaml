@@ -157,7 +157,8 @@ metadata:
 spec:
   clusterIP: None
   ports:
-  - name: peers
+  - appProtocol: tcp
+    name: peers
     port: 7883
     protocol: TCP
     targetPort: peers
@@ -191,7 +192,8 @@ metadata:
     uid: 11111111-2222-3333-4444-555555555555
 spec:
   ports:
-  - name: mqtt
+  - appProtocol: tcp
+    name: mqtt
     port: 1883
     protocol: TCP
     targetPort: mqtt
@@ -378,7 +380,7 @@ spec:
           defaultMode: 288
           secretName: solo-admin-tls
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim

@@ -75,7 +75,8 @@ metadata:
 spec:
   clusterIP: None
   ports:
-  - name: peers
+  - appProtocol: tcp
+    name: peers
     port: 7883
     protocol: TCP
     targetPort: peers
@@ -109,7 +110,8 @@ metadata:
     uid: 11111111-2222-3333-4444-555555555555
 spec:
   ports:
-  - name: mqtt
+  - appProtocol: tcp
+    name: mqtt
     port: 1883
     protocol: TCP
     targetPort: mqtt
@@ -257,7 +259,7 @@ spec:
           name: solo-config
         name: config
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim

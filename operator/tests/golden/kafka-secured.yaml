@@ -94,6 +94,7 @@ metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "8"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -230,7 +231,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -276,4 +277,4 @@ spec:
           sizeLimit: 1Gi
         name: data
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

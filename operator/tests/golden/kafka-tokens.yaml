@@ -60,6 +60,7 @@ metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "16"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -200,7 +201,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -236,4 +237,4 @@ spec:
           sizeLimit: 1Gi
         name: data
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

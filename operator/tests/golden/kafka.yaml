@@ -671,7 +671,8 @@ metadata:
 spec:
   clusterIP: None
   ports:
-  - name: peers
+  - appProtocol: tcp
+    name: peers
     port: 7883
     protocol: TCP
     targetPort: peers
@@ -705,7 +706,8 @@ metadata:
     uid: 11111111-2222-3333-4444-555555555555
 spec:
   ports:
-  - name: mqtt
+  - appProtocol: tcp
+    name: mqtt
     port: 1883
     protocol: TCP
     targetPort: mqtt
@@ -748,6 +750,7 @@ metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "16"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -881,7 +884,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -903,4 +906,4 @@ spec:
           sizeLimit: 1Gi
         name: data
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

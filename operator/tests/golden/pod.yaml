@@ -27,6 +27,7 @@ metadata:
   annotations:
     tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "16"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -189,7 +190,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       tolerations:
       - effect: NoSchedule
         key: dedicated
@@ -221,4 +222,4 @@ spec:
       - emptyDir: {}
         name: scratch
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

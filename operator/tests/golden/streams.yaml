@@ -55,7 +55,6 @@
     metadata:
       labels:
         app.kubernetes.io/component: broker
-        app.kubernetes.io/instance: demo
         app.kubernetes.io/managed-by: tidemill-operator
         app.kubernetes.io/name: tidemill
         tidemill.dev/cluster: demo
@@ -89,6 +88,7 @@
     annotations:
       tidemill.dev/config-hash-version: "2"
       tidemill.dev/last-ready-image: ""
+      tidemill.dev/partition-groups: "16"
     labels:
       app.kubernetes.io/component: broker
       app.kubernetes.io/instance: demo
@@ -224,7 +224,7 @@
           seccompProfile:
             type: RuntimeDefault
         serviceAccountName: demo
-        terminationGracePeriodSeconds: 60
+        terminationGracePeriodSeconds: 95
         topologySpreadConstraints:
         - labelSelector:
             matchLabels:
@@ -251,4 +251,4 @@
             sizeLimit: 1Gi
           name: data
     updateStrategy:
-      type: RollingUpdate
+      type: OnDelete

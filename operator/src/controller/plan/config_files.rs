@@ -11,7 +11,6 @@ use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::ResourceExt;
 use std::collections::BTreeMap;
 use tidemill_contract::yaml::parse_config;
 
@@ -124,7 +123,7 @@ pub(crate) fn members_with_other_settings(cluster: &ValidatedCluster, observed: 
 fn running_members(cluster: &ValidatedCluster, observed: &Observed) -> BTreeMap<String, MemberObservation> {
     let mut members = Membership::from_leases(&cluster.name, &observed.leases).members;
     members.retain(|name, member| {
-        member.state.is_some() && observed.pods.iter().any(|pod| pod.name_any() == *name)
+        member.state.is_some() && observed.pods.iter().any(|pod| pod.metadata.name.as_ref() == Some(name))
     });
     members
 }

@@ -1,11 +1,11 @@
 use crate::controller::build::build;
 use crate::controller::dereference::Observed;
 use crate::controller::fixtures::{embedded_cluster, identity, kafka_cluster, lease, now, ready_pod, with};
+use crate::controller::plan::name as name_of;
 use crate::controller::plan::plan;
 use crate::controller::status::build_status;
 use crate::controller::validate::{ValidatedCluster, validate};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use kube::ResourceExt;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidemill_contract::names::{ANNOTATION_SETTINGS_HASH, member_lease};
@@ -50,7 +50,7 @@ impl World {
     fn replace_pod(&mut self, name: &str) {
         let (template, mut pod) = (self.template(), ready_pod(name));
         (pod.metadata.annotations, pod.spec) = (template.metadata.unwrap().annotations, template.spec);
-        self.observed.pods.retain(|pod| pod.name_any() != name);
+        self.observed.pods.retain(|pod| name_of(&pod.metadata) != name);
         self.observed.pods.push(pod);
         self.announce(name, "Serving", Some(self.cluster.config.live_hash()));
     }
@@ -59,9 +59,11 @@ impl World {
         let name = member_lease(&self.cluster.name, pod);
         let mut lease = lease(&name, &format!("{pod}_u_c"), 1, Some(state));
         lease
-            .annotations_mut()
+            .metadata
+            .annotations
+            .get_or_insert_default()
             .extend(hash.map(|hash| (ANNOTATION_SETTINGS_HASH.into(), format!("c {hash}"))));
-        self.observed.leases.retain(|lease| lease.name_any() != name);
+        self.observed.leases.retain(|lease| name_of(&lease.metadata) != name);
         self.observed.leases.extend(self.cluster.has_leases().then_some(lease));
     }
 
@@ -223,10 +225,10 @@ fn ready_waits_until_every_broker_announces_the_new_settings() {
         // Everything else is as in a healthy cluster.
         let mut observed = crate::controller::fixtures::healthy(3);
         observed.access = world.observed.access.clone();
-        observed.leases.retain(|lease| !lease.name_any().contains(".member."));
+        observed.leases.retain(|lease| !name_of(&lease.metadata).contains(".member."));
         observed.leases.extend(world.observed.leases.clone());
         let plan = plan(&world.cluster, &observed, IMAGE, now());
-        let conditions = build_status(None, &world.cluster, &plan, &observed, now()).0.conditions;
+        let conditions = build_status(None, &world.cluster, &plan, &observed, now()).conditions;
         conditions.into_iter().find(|condition| condition.type_ == "Ready").unwrap()
     };
     let hash = Some(world.cluster.config.live_hash());
