@@ -31,7 +31,7 @@ use std::io;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
-use tidemill_cluster_api::{Coordination, LocalParts};
+use tidemill_cluster_api::{Coordination, LocalParts, MemberInfo};
 use tidemill_contract::config::ConfigError;
 use tidemill_owner::stream_state::Home;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
@@ -68,12 +68,14 @@ use tidemill_owner::parts::OwnerParts;
 use tidemill_owner::service::OwnerService;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 /// The log target that 0.1.0 has for the start of the listeners.
 const RELEASED_TARGET: &str = "tidemill_broker::app";
 /// How often an owner checks whether the log can be trimmed, when little is read.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How often a joining broker checks whether the serving members list it.
+const LISTED_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The broker does not start.
 #[derive(Debug, thiserror::Error)]
@@ -261,6 +263,9 @@ fn wire(
     let has_peers = peers.is_some();
     let node =
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
+    if !has_peers {
+        node.exchange().set_standalone();
+    }
     let view = coordination.view();
     let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));
     let (reported, fencings) = (Arc::clone(&data_path.troubles), Arc::clone(&surroundings.fencings));
@@ -302,9 +307,9 @@ fn wire(
         node: Arc::clone(&node),
     };
     let (health, troubles) = HealthWatch::new(observed, registry)?;
-    tasks.spawn(health.run(stop.clone()));
+    tasks.spawn(health.run(stop));
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
-    tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), stop.clone()));
+    tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node)));
     let survey = Survey::new(data_path, &owner, &node, view);
     tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
@@ -388,23 +393,22 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
     }
 }
 
-/// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known.
-async fn serve_when_ready(
-    coordination: Arc<dyn Coordination>,
-    node: Arc<ClusterNode>,
-    stop: CancellationToken,
-) {
-    let view = coordination.view().borrow().clone();
-    node.clocks().known(&view).await;
-    let mut has_all_routes = node.exchange().has_all_routes();
-    tokio::select! {
-        known = has_all_routes.wait_for(|known| *known) => if known.is_ok() {
-            coordination.ready_to_serve();
-        },
-        () = stop.cancelled() => {}
+/// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known, and those members
+/// list this broker as reachable. Until they do, their SUBACKs do not wait for it.
+async fn serve_when_ready(coordination: Arc<dyn Coordination>, node: Arc<ClusterNode>) {
+    let view = coordination.view();
+    let first = view.borrow().clone();
+    node.clocks().known(&first).await;
+    if node.exchange().has_all_routes().wait_for(|known| *known).await.is_ok() {
+        let is_omitted = |info: &MemberInfo| info.serving && coordination.is_omitted_by(&info.member);
+        let members = || Arc::clone(&view.borrow());
+        while members().members.values().any(is_omitted) {
+            tokio::time::sleep(LISTED_CHECK_EVERY).await;
+        }
+        coordination.ready_to_serve();
     }
     // Tasks of the broker end only with it.
-    stop.cancelled().await;
+    std::future::pending().await
 }
 
 fn waiting_for(

@@ -180,6 +180,12 @@ pub trait Coordination: Send + Sync + 'static {
         None
     }
 
+    /// Whether `peer` has served and its Lease does not list this broker as reachable.
+    fn is_omitted_by(&self, peer: &Member) -> bool {
+        let _ = peer;
+        false
+    }
+
     /// If the incarnation of `peer` with this epoch was expired while its Lease listed this broker: its
     /// [`Self::forward_wait`]. Known before the view omits the peer.
     fn forward_wait_of_expired(&self, peer: &MemberId, epoch: MemberEpoch) -> Option<Duration> {

@@ -26,6 +26,7 @@ use super::peer::link::Link;
 use super::wire::WireError;
 use super::wire::routes::{RouteAck, RouteDelta, RouteSnapshot};
 use apply::DurableRoutes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use gates::{GateKey, Gates};
 use own::{Change, Delta, OwnRoutes, Replacement};
@@ -102,6 +103,7 @@ struct Inner {
     durable_gate: DurableGate,
     /// Whether an acknowledgement may wait for a data frame. Lets the message path skip the lock.
     acks_wait: AtomicBool,
+    is_standalone: AtomicBool,
     counts: GateCounts,
 }
 
@@ -123,6 +125,7 @@ impl Exchange {
             ready: watch::Sender::new(false),
             durable_gate,
             acks_wait: AtomicBool::new(false),
+            is_standalone: AtomicBool::new(false),
             counts: GateCounts::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -131,6 +134,13 @@ impl Exchange {
     /// Sets the broker that applies the routes. Must come before every other call.
     pub fn start(&self, broker: Arc<dyn LocalBroker>) {
         self.inner.broker.get_or_init(|| broker);
+    }
+
+    /// Applies this broker's durable routes before the announcing call returns. A standalone broker needs that, because
+    /// a shared subscription switches from memory to its queue directly after the announcement. Only for a broker that
+    /// never has a link, and before the first announcement.
+    pub fn set_standalone(&self) {
+        self.inner.is_standalone.store(true, Ordering::Release);
     }
 
     /// Sends and applies routes until `stop`.
@@ -162,20 +172,23 @@ impl Exchange {
         self.inner.state.lock().peers.over(link).is_some_and(|peer| peer.has_routes_on_link())
     }
 
-    /// Whether all routes of this incarnation have arrived once.
+    /// Whether this incarnation and this broker have each had all routes of the other once.
     #[must_use]
-    pub fn has_routes_of(&self, member: &Member) -> bool {
-        self.inner.state.lock().peers.is_complete(member)
+    pub fn has_exchanged_with(&self, member: &Member) -> bool {
+        self.inner.state.lock().peers.has_exchanged(member)
     }
 
-    /// For each peer that `view` omits: the live routes of this broker that it has not acknowledged, if there are any.
+    /// For each peer that `view` omits and that may have had clients: the live routes of this broker that it has not
+    /// acknowledged.
     #[must_use]
     pub fn routes_unknown_to_former_members(&self, view: &ClusterView) -> BTreeMap<Member, Vec<LiveRoute>> {
         let gone = self.inner.state.lock().peers.gone(view);
         let unknown = |member: Member| {
-            let acknowledged = self.inner.state.lock().peers.acknowledged(&member);
-            let routes = self.inner.live_since(acknowledged);
-            (!routes.is_empty()).then_some((member, routes))
+            let state = self.inner.state.lock();
+            let acknowledged =
+                state.peers.may_have_clients(&member).then(|| state.peers.acknowledged(&member));
+            drop(state);
+            Some((member, self.inner.live_since(acknowledged?)))
         };
         gone.into_iter().filter_map(unknown).collect()
     }
@@ -200,7 +213,7 @@ impl Exchange {
     /// A link is up: the peer gets a snapshot.
     pub fn link_up(&self, link: &Arc<Link>) {
         let mut state = self.inner.state.lock();
-        let sender = state.peers.start(link);
+        let sender = state.peers.start(link, &self.inner.view.borrow());
         state.new_senders.push(sender);
         self.inner.has_new_tasks.notify_one();
     }
@@ -296,7 +309,12 @@ impl Exchange {
         }
         let change = Arc::new(state.own.stamp(delta));
         state.peers.send(&change);
-        if !change.delta.partitions.is_empty() {
+        if self.inner.is_standalone.load(Ordering::Acquire) {
+            let (inner, slices) = (&self.inner, &mut Slices::unlimited());
+            let applying = inner.durable.apply(&change.delta.partitions, inner.broker(), slices);
+            let replaced = tokio::task::unconstrained(applying).now_or_never();
+            inner.mark_known(&replaced.expect("no other task locks a partition of a standalone broker"));
+        } else if !change.delta.partitions.is_empty() {
             state.unapplied.push_back(change);
             self.inner.has_unapplied.notify_one();
         }
@@ -311,11 +329,11 @@ impl State {
         }
     }
 
-    /// The peers that durable gates wait for, each with the sequence that it has acknowledged. A member that was never
-    /// linked and does not serve appends to every partition of this broker, so no gate waits for it.
+    /// The peers that durable gates wait for, each with the sequence that it has acknowledged. A member that does not
+    /// serve is left out until it has this broker's routes, so a broker that cannot join delays no SUBACK.
     fn awaited<'a>(&'a self, view: &'a ClusterView) -> impl Iterator<Item = (&'a MemberId, u64)> {
         let peers = view.members.values().filter(|info| info.member.id != view.own.id);
-        let awaited = peers.filter(|info| info.serving || self.peers.was_linked(&info.member));
+        let awaited = peers.filter(|info| info.serving || self.peers.may_have_clients(&info.member));
         awaited.map(|info| (&info.member.id, self.peers.acknowledged(&info.member)))
     }
 }

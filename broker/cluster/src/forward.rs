@@ -102,6 +102,11 @@ impl Forwards {
         self.give_up(released);
     }
 
+    /// Notes the peers without a link whose Leases omit this broker. They acknowledge what they cannot forward.
+    pub fn note_omissions(&self, is_omitted_by: impl Fn(&Member) -> bool) {
+        self.incoming.lock().values().for_each(|entry| entry.lock().note_omission(&is_omitted_by));
+    }
+
     /// Called every 250 ms: breaks a link whose peer has not taken a forward for 2 s.
     pub fn tick(&self, link: &Arc<Link>) {
         let entry = self.outgoing.read().get(&link.peer().id).cloned();
@@ -174,7 +179,6 @@ impl Forwards {
         &self,
         member: &Member,
         forward_wait: impl Fn(MemberEpoch) -> Option<Duration>,
-        broker: &dyn LocalBroker,
     ) -> Ending {
         let mut outgoing = self.outgoing.write();
         if outgoing.get(&member.id).is_some_and(|entry| entry.lock().is_to(member)) {
@@ -188,14 +192,11 @@ impl Forwards {
         let is_known = incoming.get(&member.id).is_some_and(|entry| entry.lock().is_from(member));
         let entry = if is_known { incoming.remove(&member.id) } else { None };
         drop(incoming);
-        let ending = entry.map_or(Ending::Clean, |entry| entry.lock().ending(forward_wait));
-        if ending == Ending::Gap {
-            self.report_gap(member, broker);
-        }
-        ending
+        entry.map_or(Ending::Clean, |entry| entry.lock().ending(forward_wait))
     }
 
-    fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {
+    /// Closes the clean sessions that may have missed messages of `sender`.
+    pub fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {
         self.counts.gaps.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(
             member = %sender.id,

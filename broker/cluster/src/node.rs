@@ -204,8 +204,9 @@ impl ClusterNode {
         loop {
             every.tick().await;
             let (links, now) = (self.links.all(), Instant::now());
-            let working =
-                links.iter().filter(|link| link.is_confirmed() && self.exchange.has_routes_of(link.peer()));
+            let working = links
+                .iter()
+                .filter(|link| link.is_confirmed() && self.exchange.has_exchanged_with(link.peer()));
             let reachable = reachability.update(working.map(|link| (link.peer(), link.number())), now);
             let view = view.borrow().clone();
             reachability.retain(|peer| view.members.get(&peer.id).is_some_and(|info| info.member == *peer));
@@ -213,6 +214,7 @@ impl ClusterNode {
                 self.coordination.set_reachable(reachable.clone());
                 reported = reachable;
             }
+            self.forwards.note_omissions(|peer| self.coordination.is_omitted_by(peer));
             self.forwards.release_deferred(|peer| self.coordination.forward_wait(peer), now);
         }
     }
@@ -227,10 +229,15 @@ impl ClusterNode {
             for gone in self.exchange.follow(&current) {
                 let Some(local) = self.local.get() else { continue };
                 let forward_wait = |epoch| self.coordination.forward_wait_of_expired(&gone.id, epoch);
-                if self.forwards.drop_member(&gone, forward_wait, &*local.broker) == Ending::SilentWithoutGap
-                    && let Some(routes) = unknown_routes.remove(&gone)
-                {
-                    local.broker.handle_late_routes(&gone.id, &routes);
+                let ending = self.forwards.drop_member(&gone, forward_wait);
+                // A peer without clients has acknowledged no publish.
+                let Some(routes) = unknown_routes.remove(&gone) else { continue };
+                match ending {
+                    Ending::Gap => self.forwards.report_gap(&gone, &*local.broker),
+                    Ending::SilentWithoutGap if !routes.is_empty() => {
+                        local.broker.handle_late_routes(&gone.id, &routes);
+                    }
+                    Ending::SilentWithoutGap | Ending::Clean => {}
                 }
             }
             tokio::select! {

@@ -172,6 +172,7 @@ impl LeaseDriver {
         let mut findings = Findings {
             listed: self.membership.listed_peers(),
             expired_listers: self.membership.expired_listers(),
+            omitting: self.membership.omitting_members(),
             hold: self.membership.hold_status(now()),
         };
         let requests = self.state.requests.lock();

@@ -151,6 +151,7 @@ struct CoordinationState {
 struct Findings {
     listed: ListedPeers,
     expired_listers: BTreeMap<MemberId, ExpiredLister>,
+    omitting: BTreeSet<Member>,
     hold: HoldStatus,
 }
 
@@ -287,6 +288,10 @@ impl Coordination for LeaseCoordination {
     fn forward_wait(&self, peer: &MemberId) -> Option<Duration> {
         let listed = &self.state.findings.lock().listed;
         listed.peers.contains(peer).then_some(listed.forward_wait)
+    }
+
+    fn is_omitted_by(&self, peer: &Member) -> bool {
+        self.state.findings.lock().omitting.contains(peer)
     }
 
     fn forward_wait_of_expired(&self, peer: &MemberId, epoch: MemberEpoch) -> Option<Duration> {

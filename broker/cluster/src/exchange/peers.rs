@@ -3,6 +3,7 @@
 use super::own::Change;
 use super::sender::{Outbox, Sender};
 use crate::peer::link::Link;
+use crate::peer::protocol::HOLD;
 use crate::wire::routes::RouteAck;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,6 +24,11 @@ pub(super) struct Peer {
     linked: Option<Linked>,
     /// A snapshot from this link or an earlier one has been applied.
     is_complete: bool,
+    /// It has acknowledged a snapshot of this broker.
+    has_acknowledged: bool,
+    /// A peer with the capability `hold` serves only after this broker has listed it as reachable, which needs its
+    /// acknowledgement. Until then no route is late for it, and no gate waits for it.
+    may_have_clients: bool,
     /// It has this broker's routes up to this sequence.
     acknowledged: u64,
     /// Acknowledgements that name a data frame which has not been handled yet, in order.
@@ -45,6 +51,7 @@ impl Peer {
         if let Some(linked) = &self.linked {
             linked.outbox.acknowledge(ack.sequence);
         }
+        (self.has_acknowledged, self.may_have_clients) = (true, true);
         self.waiting.push_back(ack);
         self.count_acks(data_received)
     }
@@ -72,15 +79,19 @@ pub(super) struct Peers {
 
 impl Peers {
     /// Returns the sender of the new link, which the caller runs.
-    pub(super) fn start(&mut self, link: &Arc<Link>) -> Sender {
+    pub(super) fn start(&mut self, link: &Arc<Link>, view: &ClusterView) -> Sender {
         let member = link.peer().clone();
         let former = self.get(&member);
-        let acknowledged_before = former.map(|peer| peer.acknowledged);
+        let acknowledged_before = former.filter(|peer| peer.may_have_clients).map(|peer| peer.acknowledged);
         let outbox = Arc::<Outbox>::default();
         let peer = Peer {
             member: member.clone(),
             linked: Some(Linked { link: Arc::clone(link), outbox: Arc::clone(&outbox), has_routes: false }),
             is_complete: former.is_some_and(|peer| peer.is_complete),
+            has_acknowledged: former.is_some_and(|peer| peer.has_acknowledged),
+            may_have_clients: acknowledged_before.is_some()
+                || !link.protocol().has(HOLD)
+                || serves(view, &member),
             acknowledged: acknowledged_before.unwrap_or(0),
             waiting: VecDeque::new(),
         };
@@ -137,9 +148,14 @@ impl Peers {
         self.get(member).map_or(0, |peer| peer.acknowledged)
     }
 
-    /// Whether this incarnation was ever linked.
-    pub(super) fn was_linked(&self, member: &Member) -> bool {
-        self.get(member).is_some()
+    /// Whether this incarnation was ever linked, and may have served clients since.
+    pub(super) fn may_have_clients(&self, member: &Member) -> bool {
+        self.get(member).is_some_and(|peer| peer.may_have_clients)
+    }
+
+    /// Whether this incarnation and this broker have each had all routes of the other once.
+    pub(super) fn has_exchanged(&self, member: &Member) -> bool {
+        self.get(member).is_some_and(|peer| peer.is_complete && peer.has_acknowledged)
     }
 
     /// Whether all routes of this incarnation have arrived once.
@@ -158,6 +174,11 @@ impl Peers {
     pub(super) fn retain(&mut self, view: &ClusterView) -> Vec<Member> {
         let gone = self.gone(view);
         self.peers.retain(|_, peer| !gone.contains(&peer.member));
+        self.peers.values_mut().for_each(|peer| peer.may_have_clients |= serves(view, &peer.member));
         gone
     }
+}
+
+fn serves(view: &ClusterView, member: &Member) -> bool {
+    view.members.get(&member.id).is_some_and(|info| info.member == *member && info.serving)
 }

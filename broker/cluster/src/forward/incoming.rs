@@ -91,6 +91,13 @@ impl Incoming {
             };
     }
 
+    /// A link that was reset looks like the end of the peer's process. Only a living peer can omit this broker afterwards.
+    pub(super) fn note_omission(&mut self, is_omitted_by: impl Fn(&Member) -> bool) {
+        if self.link.is_none() && self.peer.as_ref().is_some_and(is_omitted_by) {
+            self.suspect = true;
+        }
+    }
+
     pub(super) fn is_from(&self, member: &Member) -> bool {
         self.peer.as_ref() == Some(member)
     }

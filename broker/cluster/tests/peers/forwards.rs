@@ -175,6 +175,21 @@ async fn an_expired_sender_that_listed_the_receiver_is_a_gap_only_if_its_wait_ma
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_omits_the_receiver_after_a_reset_link_and_then_leaves_is_a_gap() {
+    let [a, b, _c] = three(LONG).await;
+    b.proxy.set(Wire::Cut);
+    b.linked_to(&["c"]).await;
+    b.coordination.is_omitted.send_replace((true, 0));
+    let mut asked = b.coordination.is_omitted.subscribe();
+    timeout(LONG, asked.wait_for(|(_, count)| *count > 1)).await.unwrap().unwrap();
+
+    b.see(|view| drop(view.members.remove(&MemberId::new("a"))));
+
+    let seen = b.until("gap", |seen| !seen.gaps.is_empty()).await;
+    assert_eq!(seen.gaps, vec![a.member.id.clone()]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_membership_message_passes_a_stalled_data_lane_and_names_its_sender() {
     let [a, b, _c] = three(LONG).await;
     let message = PeerMessage::Grant { asked_at: BootTime(7) };

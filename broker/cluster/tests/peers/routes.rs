@@ -5,7 +5,11 @@ use super::node::{TestNode, acquaint, added, filter, info, live, member, three};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_cluster::peer::link::{FrameBounds, Link};
+use tidemill_cluster::peer::protocol::{HOLD, LinkProtocol};
+use tidemill_cluster_api::MemberInfo;
 use tidemill_cluster_api::{DurableGate, GroupOwner, RouteExchange};
+use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;
@@ -160,6 +164,47 @@ async fn a_joiner_is_ready_only_with_the_routes_of_all_serving_members() {
     assert_eq!(b.seen().live[&MemberId::new("a")], BTreeSet::from([live("x")]));
     a.stop().await;
     b.stop().await;
+}
+
+#[tokio::test]
+async fn a_standalone_broker_has_its_durable_routes_when_the_announcement_returns() {
+    let node = TestNode::start(&Authority::new(), member("a", 1), LONG).await;
+    let exchange = node.node.exchange();
+    exchange.set_standalone();
+    let many: Vec<_> = (0..2_000).map(|number| filter(&number.to_string())).collect();
+
+    exchange.set_partition_routes(Partition(0), OwnerEpoch(1), many);
+    drop(exchange.announce_durable(Partition(0), vec![filter("new")]));
+
+    assert_eq!(node.seen().durable[&Partition(0)].len(), 2_001);
+}
+
+#[tokio::test]
+async fn a_joiner_whose_links_end_before_it_has_the_routes_delays_and_disconnects_nobody() {
+    let authority = Authority::new();
+    let a = TestNode::start(&authority, member("a", 1), LONG).await;
+    let joiner = TestNode::start(&authority, member("b", 1), LONG).await;
+    a.node.exchange().announce_live(added("x")).await;
+    a.node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
+    let members = [info(&a), MemberInfo { serving: false, ..info(&joiner) }];
+    a.see(|view| view.members = members.clone().map(|info| (info.member.id.clone(), info)).into());
+
+    // These links never run, so the joiner acknowledges nothing.
+    for _ in 0..2 {
+        let bounds = FrameBounds { receives: 1 << 20, sends: 1 << 20 };
+        let protocol = LinkProtocol { version: 4, capabilities: vec![HOLD] };
+        let link =
+            Arc::new(Link::new(joiner.member.clone(), MemberEpoch(1), MemberEpoch(1), bounds, protocol));
+        a.node.exchange().link_up(&link);
+        // All tasks run on this thread, so this lets the sender of the link queue its snapshot.
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        a.node.exchange().link_down(&link);
+    }
+
+    a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    assert_eq!(a.seen().late, []);
 }
 
 /// Two linked nodes, and a third that has joined and does not serve.

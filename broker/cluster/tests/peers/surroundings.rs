@@ -31,6 +31,8 @@ pub(crate) struct FakeCoordination {
     pub(crate) reachable: watch::Sender<BTreeSet<MemberId>>,
     /// What [`Coordination::forward_wait`] and [`Coordination::forward_wait_of_expired`] return for every peer.
     pub(crate) forward_wait: Mutex<Option<Duration>>,
+    /// What [`Coordination::is_omitted_by`] returns for every peer, and how often it has returned true.
+    pub(crate) is_omitted: watch::Sender<(bool, usize)>,
     pub(crate) send: mpsc::Sender<(MemberId, PeerMessage)>,
     sent: Mutex<Option<mpsc::Receiver<(MemberId, PeerMessage)>>>,
     pub(crate) received: watch::Sender<Vec<(Member, PeerMessage)>>,
@@ -43,6 +45,7 @@ impl FakeCoordination {
             view: watch::Sender::new(Arc::new(view)),
             reachable: watch::Sender::default(),
             forward_wait: Mutex::default(),
+            is_omitted: watch::Sender::default(),
             send,
             sent: Mutex::new(Some(sent)),
             received: watch::Sender::default(),
@@ -74,6 +77,10 @@ impl Coordination for FakeCoordination {
     }
     fn forward_wait(&self, _: &MemberId) -> Option<Duration> {
         *self.forward_wait.lock()
+    }
+    fn is_omitted_by(&self, _: &Member) -> bool {
+        self.is_omitted.send_modify(|(is_omitted, count)| *count += usize::from(*is_omitted));
+        self.is_omitted.borrow().0
     }
     fn forward_wait_of_expired(&self, _: &MemberId, _: MemberEpoch) -> Option<Duration> {
         *self.forward_wait.lock()

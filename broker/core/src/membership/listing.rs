@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::lease::MemberLease;
+use super::lease::{MemberLease, MemberState};
 use super::timings::Timings;
 use super::{Membership, Phase};
-use crate::member::{MemberEpoch, MemberId};
+use crate::member::{Member, MemberEpoch, MemberId};
 
 /// How long a member waits for its Lease to omit a peer. A member that is lost is expired within this time.
 fn forward_wait(timings: Timings) -> Duration {
@@ -44,6 +44,18 @@ impl Membership {
             }
         }
         listed
+    }
+
+    /// The other members that are not joining and do not list this broker.
+    #[must_use]
+    pub fn omitting_members(&self) -> BTreeSet<Member> {
+        let own = &self.config.member;
+        let others = self.knowledge.members.iter().filter(|(member, _)| *member != own);
+        others
+            .map(|(_, known)| &known.content)
+            .filter(|lease| lease.state != MemberState::Joining && !lease.reachable.contains(own))
+            .filter_map(|lease| Some(lease.holder.as_ref()?.member.clone()))
+            .collect()
     }
 
     #[must_use]
