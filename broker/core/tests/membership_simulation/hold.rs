@@ -197,6 +197,20 @@ fn the_smaller_side_of_a_split_ends_within_20_s_and_joins_when_the_links_are_bac
 }
 
 #[test]
+fn a_member_that_renews_again_during_a_split_counts_for_its_side() {
+    each_seed(&brokers(3), |world| {
+        world.act(Action::Path(2, ApiPath::RequestsLost));
+        world.expect_nothing_moves(12);
+        cut_between(world, &[0], &[1, 2]);
+        world.expect_nothing_moves(4);
+
+        world.act(Action::Path(2, ApiPath::Works));
+
+        expect_verdict(world, &[0]);
+    });
+}
+
+#[test]
 fn the_larger_side_of_a_split_loses_if_only_the_smaller_reaches_the_store() {
     for (without_store, losers) in [(&[1, 2][..], &[1, 2][..]), (&[0, 1, 2], &[0]), (&[1], &[0])] {
         each_seed(&brokers(3), |world| {

@@ -126,6 +126,9 @@ impl Membership {
         let is_unchanged = |(member, said): (&MemberId, &Published)| {
             published.get(member).is_none_or(|latest| latest.unreached == said.unreached)
         };
+        // A member that renews again must be judged too. Otherwise the verdict would count only a part of its side.
+        let former =
+            former.filter(|former| published.keys().all(|member| former.published.contains_key(member)));
         let same = former
             .filter(|former| former.view_number == view_number && former.published.iter().all(is_unchanged));
         Some(same.unwrap_or(Suspicion { noticed_at: now, confirmed_at: None, view_number, published }))
