@@ -160,7 +160,13 @@ async fn fetch<'a>(
     }
     drop(share);
     let draining = api.services.lifecycle.reached(Phase::Draining);
-    Ok((streams.receive_until(stream, Receive { last: Some(there.last), ..receive }, &draining).await?, None))
+    let received =
+        streams.receive_until(stream, Receive { last: Some(there.last), ..receive }, &draining).await?;
+    if received.messages.is_empty() && api.services.is_stopping() {
+        // A broker that stops without a drain closes the connection, and responds with 503.
+        return std::future::pending().await;
+    }
+    Ok((received, None))
 }
 
 impl ReceiveRequest {
