@@ -43,7 +43,7 @@ impl Drainer {
         node: &Arc<ClusterNode>,
     ) -> Result<Arc<Self>, prometheus::Error> {
         let help = "Connections that the broker closed to move their clients to other brokers.";
-        let closed = IntCounterVec::new(Opts::new("connections_drained_total", help), &["cause"])?;
+        let closed = IntCounterVec::new(Opts::new("tidemill_connections_drained_total", help), &["cause"])?;
         data_path.metrics.registry().register(Box::new(closed.clone()))?;
         Ok(Arc::new(Self {
             data_path: data_path.clone(),
