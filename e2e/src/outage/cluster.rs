@@ -30,6 +30,8 @@ pub enum Fault {
     ApiHanging(Brokers),
     /// The links between the two sets lose all bytes.
     LinksCut(Brokers, Brokers),
+    /// The connections between the two sets are closed, and so are new ones.
+    LinksReset(Brokers, Brokers),
     /// The links between the two sets lose every write of more than 1,000 bytes.
     LinksLoseLargePackets(Brokers, Brokers),
     /// The links between the two sets have a delay of 100 ms.
@@ -111,6 +113,7 @@ impl Cluster {
             Fault::ApiUnavailable(affected) => network.set_api(affected, LinkState::Closed),
             Fault::ApiHanging(affected) => network.set_api(affected, LinkState::Cut),
             Fault::LinksCut(one, other) => network.set_links(one, other, LinkState::Cut),
+            Fault::LinksReset(one, other) => network.set_links(one, other, LinkState::Closed),
             Fault::LinksLoseLargePackets(one, other) => {
                 network.set_links(one, other, LinkState::WritesUpTo(1_000));
             }

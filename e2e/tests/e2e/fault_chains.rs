@@ -51,6 +51,7 @@ fn choose_chain(numbers: &mut Numbers) -> Vec<(Fault, Duration)> {
         Fault::LinksCut(victim, others),
         Fault::LinksCut(victim, &[0]),
         Fault::LinksLoseLargePackets(victim, others),
+        Fault::LinksReset(victim, others),
         Fault::LinksSlow(victim, others),
         Fault::KafkaCut(victim),
         Fault::Frozen(victim[0]),

@@ -53,6 +53,7 @@ async fn a_lost_broker_or_a_split_disconnects_only_the_affected_clients() {
     run.play(async |cluster, load| api::outage_until_brokers_exit(cluster, load, setting).await).await;
     if is_soak() {
         run.play(losses::a_broker_is_terminated).await;
+        run.play(splits::one_link_is_reset).await;
         run.play(splits::one_link_loses_large_packets).await;
         run.switch_to(Setup { brokers: 5, has_own_kafka: true, ..Setup::default() }).await;
         run.play(splits::two_brokers_are_cut_from_three).await;

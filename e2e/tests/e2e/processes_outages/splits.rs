@@ -21,6 +21,12 @@ pub(super) async fn one_link_is_cut(cluster: &mut Cluster, load: Load) -> Result
     Split { name, faults: &[Fault::LinksCut(&[0], &[1])], losers: &[1] }.play(cluster, load).await
 }
 
+/// Each end sees what it would see if the other had been killed.
+pub(super) async fn one_link_is_reset(cluster: &mut Cluster, load: Load) -> Result<()> {
+    let name = "The link between brokers 0 and 1 is reset, and new connections are closed";
+    Split { name, faults: &[Fault::LinksReset(&[0], &[1])], losers: &[1] }.play(cluster, load).await
+}
+
 /// The link can be established, and fails when it carries a message.
 pub(super) async fn one_link_loses_large_packets(cluster: &mut Cluster, load: Load) -> Result<()> {
     let name = "The link between brokers 0 and 1 loses packets above 1,000 bytes";
@@ -59,7 +65,7 @@ impl Split {
         let during = connect_twin(&cluster.processes.brokers[winner]).await?;
         expect_closed(before).await.context("the connection to the losing side")?;
         // A broker can rejoin over a link that passes small packets.
-        if self.faults.iter().any(|fault| matches!(fault, Fault::LinksCut(..))) {
+        if self.faults.iter().any(|fault| matches!(fault, Fault::LinksCut(..) | Fault::LinksReset(..))) {
             for loser in self.losers {
                 expect_rejection(&cluster.processes.brokers[*loser]).await?;
             }
