@@ -123,6 +123,14 @@ impl Membership {
         self.state_of(member) == Some("Serving")
     }
 
+    /// The serving members to which `member` has no link. Empty if `member` does not announce its links.
+    pub fn unlinked_peers<'a>(&'a self, member: &'a str) -> impl Iterator<Item = &'a str> {
+        let reachable = self.members.get(member).and_then(|it| it.reachable.as_ref());
+        self.members.keys().map(String::as_str).filter(move |peer| {
+            *peer != member && self.is_serving(peer) && reachable.is_some_and(|linked| !linked.contains(*peer))
+        })
+    }
+
     #[must_use]
     pub fn owns_any(&self, member: &str) -> bool {
         self.groups.values().any(|owner| owner.as_deref() == Some(member))

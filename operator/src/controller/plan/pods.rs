@@ -63,6 +63,14 @@ impl BrokerPod<'_> {
         is_ready(self.pod) && !self.is_terminating()
     }
 
+    /// Whether the broker container runs or has run.
+    #[must_use]
+    pub fn has_started(&self) -> bool {
+        let broker = self.containers().filter(|container| container.name == "broker");
+        let mut states = broker.flat_map(|container| [&container.state, &container.last_state]).flatten();
+        is_ready(self.pod) || states.any(|state| state.running.is_some() || state.terminated.is_some())
+    }
+
     /// When the pod last became ready or not ready.
     #[must_use]
     pub fn readiness_changed_at(&self) -> Option<Timestamp> {

@@ -7,6 +7,7 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use tidemill_contract::admin::trouble::Affected;
 
 /// How long all other brokers must have been ready before a ready broker restarts.
 const READY_MIN: SignedDuration = SignedDuration::from_secs(15);
@@ -46,12 +47,16 @@ pub fn next_step(cluster: &ValidatedCluster, plan: &Plan, observed: &Observed, n
     let outdated = || pods.iter().filter(|pod| pod.is_outdated && !pod.is_terminating());
 
     // A template that does not start would also break the brokers that are only restarting.
-    if let Some(failing) = pods.iter().find(|pod| !pod.is_outdated && pod.start_failure(now).is_some()) {
+    if let Some(failing) = updated(&pods).find(|pod| pod.start_failure(now).is_some()) {
         return wait(format!("{} to become ready", failing.name));
     }
     let unready: Vec<_> = outdated().filter(|pod| !pod.is_available()).map(to_evict).collect();
     if !unready.is_empty() {
-        return Step::Evict(unready);
+        // Kubernetes reports no error in the status of a pod that waits for a volume.
+        return match updated(&pods).find(|pod| !pod.has_started()) {
+            Some(pending) => wait(format!("{} to start its broker container", pending.name)),
+            None => Step::Evict(unready),
+        };
     }
     if let Some(ProtocolGap::Older { pod }) = protocol_gap(&pods, &membership) {
         return Step::Incompatible { pod };
@@ -67,6 +72,16 @@ pub fn next_step(cluster: &ValidatedCluster, plan: &Plan, observed: &Observed, n
     if let Some(other) = others().find(|pod| !serves(pod)) {
         return wait(format!("{} to serve clients", other.name));
     }
+    if let Some(name) = updated_without_kafka(&pods, &membership) {
+        return wait(format!("{name} to reach Kafka, which brokers with the previous pod template reach"));
+    }
+    let unlinked = |pod: &BrokerPod<'_>| {
+        let peer = membership.unlinked_peers(pod.name).find(|peer| others().any(|other| other.name == *peer))?;
+        Some(format!("{} to link to {peer}", pod.name))
+    };
+    if let Some(obstacle) = others().find_map(unlinked) {
+        return wait(obstacle);
+    }
     if others().next().is_some() && !(0..cluster.group_count()).all(|group| membership.is_owned(group)) {
         return wait("every partition group to have an owner".to_owned());
     }
@@ -77,6 +92,21 @@ pub fn next_step(cluster: &ValidatedCluster, plan: &Plan, observed: &Observed, n
         },
         Some(_) | None => Step::Evict(vec![to_evict(next)]),
     }
+}
+
+fn updated<'a, 'b>(pods: &'a [BrokerPod<'b>]) -> impl Iterator<Item = &'a BrokerPod<'b>> {
+    pods.iter().filter(|pod| !pod.is_outdated && !pod.is_terminating())
+}
+
+/// An updated broker that does not reach Kafka although an outdated one does. A broker becomes ready without Kafka, so
+/// readiness does not reveal a wrong Kafka setting.
+fn updated_without_kafka<'a>(pods: &[BrokerPod<'a>], membership: &Membership) -> Option<&'a str> {
+    let lacks_kafka = |pod: &BrokerPod<'_>| {
+        let member = membership.members.get(pod.name);
+        member.is_some_and(|it| it.troubles.iter().any(|trouble| trouble.affected == Affected::Storage))
+    };
+    let is_reached = pods.iter().any(|pod| pod.is_outdated && membership.is_serving(pod.name) && !lacks_kafka(pod));
+    updated(pods).find(|pod| is_reached && lacks_kafka(pod)).map(|pod| pod.name)
 }
 
 fn absent_broker(cluster: &ValidatedCluster, pods: &[BrokerPod<'_>]) -> Option<String> {

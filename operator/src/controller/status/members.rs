@@ -16,10 +16,8 @@ pub(super) fn missing_links(membership: &Membership, now: Timestamp) -> Vec<Stri
     let describe = |(name, member): (&String, &MemberObservation)| {
         let counts =
             matches!(member.state.as_deref(), Some("Serving" | "Joining")) && !is_overdue(member, now);
-        let reachable = member.reachable.as_ref().filter(|_| counts)?;
-        let peers = membership.members.keys().filter(|peer| *peer != name && membership.is_serving(peer));
-        let missing: Vec<_> = peers.filter(|peer| !reachable.contains(*peer)).map(String::as_str).collect();
-        (!missing.is_empty()).then(|| format!("{name} is not linked to {}", missing.join(", ")))
+        let missing: Vec<_> = membership.unlinked_peers(name).collect();
+        (counts && !missing.is_empty()).then(|| format!("{name} is not linked to {}", missing.join(", ")))
     };
     membership.members.iter().filter_map(describe).take(MEMBERS_NAMED_MAX).collect()
 }

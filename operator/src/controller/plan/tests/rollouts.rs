@@ -90,6 +90,78 @@ fn crashing_pods_are_replaced_first_and_a_template_that_fails_spreads_no_further
     assert_eq!(step(&observed), "wait for demo-0 to become ready");
 }
 
+fn broker_container(state: &serde_json::Value) -> serde_json::Value {
+    json!({"containerStatuses": [{"name": "broker", "state": state}]})
+}
+
+/// The first updated pod waits for a volume.
+fn with_pending_pod() -> Observed {
+    let mut observed = rolling(3);
+    observed.pods[2] = owned_pod("demo-2", "b");
+    set_status(&mut observed.pods[2], broker_container(&json!({"waiting": {"reason": "ContainerCreating"}})));
+    observed
+}
+
+#[test]
+fn unready_pods_are_replaced_only_after_the_updated_pods_have_started() {
+    let mut observed = with_pending_pod();
+    set_status(&mut observed.pods[0], waiting("CrashLoopBackOff"));
+    set_status(&mut observed.pods[1], waiting("CrashLoopBackOff"));
+    assert_eq!(step(&observed), "wait for demo-2 to start its broker container");
+
+    let mut deleted = observed.clone();
+    terminate(&mut deleted.pods[2]);
+    set_status(&mut observed.pods[2], broker_container(&json!({"running": {}})));
+
+    assert_eq!(step(&observed), "evict demo-0 demo-1");
+    assert_eq!(step(&deleted), "evict demo-0 demo-1");
+}
+
+#[test]
+fn reverting_or_correcting_the_spec_replaces_a_pod_that_never_started() {
+    for revision in ["a", "c"] {
+        let mut observed = with_pending_pod();
+        let status = observed.stateful_set.as_mut().unwrap().status.as_mut().unwrap();
+        status.update_revision = Some(revision.to_owned());
+
+        assert_eq!(step(&observed), "evict demo-2", "{revision}");
+    }
+}
+
+#[test]
+fn a_rollout_waits_only_if_the_updated_brokers_alone_lack_kafka() {
+    let without_kafka = |ordinals: &[usize]| {
+        let mut observed = rolling(3);
+        observed.pods[2] = owned_pod("demo-2", "b");
+        let troubles = json!([{"affected": "storage", "since": now().to_string(), "reason": "no response"}]);
+        for ordinal in ordinals {
+            announce(&mut observed, *ordinal, names::ANNOTATION_TROUBLES, &format!("c {troubles}"));
+        }
+        observed
+    };
+    let reverted = Observed { stateful_set: healthy(3).stateful_set, ..without_kafka(&[2]) };
+
+    assert!(step(&without_kafka(&[2])).starts_with("wait for demo-2 to reach Kafka"));
+    assert!(step(&without_kafka(&[1, 2])).starts_with("wait for demo-2 to reach Kafka"));
+    assert_eq!(step(&without_kafka(&[0, 1, 2])), "evict demo-1", "Kafka is down for all brokers");
+    assert_eq!(step(&without_kafka(&[0, 1])), "evict demo-1", "the change repairs the connection");
+    assert_eq!(step(&reverted), "evict demo-2");
+}
+
+#[test]
+fn a_ready_pod_stays_until_the_others_are_linked_to_each_other() {
+    let linked = |links: [&str; 3]| {
+        let mut observed = rolling(3);
+        for (ordinal, peers) in links.into_iter().enumerate() {
+            announce(&mut observed, ordinal, names::ANNOTATION_REACHABLE, peers);
+        }
+        step(&observed)
+    };
+
+    assert_eq!(linked(["demo-1,demo-2", "demo-2", "demo-0,demo-1"]), "wait for demo-1 to link to demo-0");
+    assert_eq!(linked(["demo-1", "demo-0", ""]), "evict demo-2", "its own links do not matter");
+}
+
 #[test]
 fn reverting_a_wrong_image_replaces_only_the_broken_pod() {
     let mut observed = healthy(3);
