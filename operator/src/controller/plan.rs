@@ -41,7 +41,7 @@ pub enum Operation {
     Shrink,
     /// The brokers restart one by one with a new pod template.
     Roll,
-    /// The StatefulSet is scaled to 0 until all brokers have stopped.
+    /// The StatefulSet is scaled to 0 until all brokers have stopped. It keeps its replicas while the stop must not begin.
     Stop(StopCause),
 }
 
@@ -234,7 +234,7 @@ fn operation(
 ) -> (Operation, i32) {
     let present = current_replicas(set);
     if let Some(cause) = stop::stop_cause(cluster, set, pods, membership, is_unchanged) {
-        (Operation::Stop(cause), 0)
+        (Operation::Stop(cause), stop::replicas(cluster, cause, present, pods))
     } else if cluster.replicas > present {
         (Operation::Expand, cluster.replicas)
     } else if cluster.replicas < present {

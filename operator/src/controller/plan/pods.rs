@@ -63,6 +63,16 @@ impl BrokerPod<'_> {
         is_ready(self.pod) && !self.is_terminating()
     }
 
+    /// Whether the pod's node has stopped reporting. The node controller then sets `Ready` to false, and leaves
+    /// `ContainersReady` unchanged. The kubelet does the same only for a readiness gate.
+    #[must_use]
+    pub fn is_on_lost_node(&self) -> bool {
+        let is_reset =
+            |ready: &PodCondition| ready.status != "True" && ready.reason.as_deref() != Some("ReadinessGatesNotReady");
+        self.condition("Ready").is_some_and(is_reset)
+            && self.condition("ContainersReady").is_some_and(|containers| containers.status == "True")
+    }
+
     /// Whether the broker container runs or has run.
     #[must_use]
     pub fn has_started(&self) -> bool {

@@ -51,6 +51,26 @@ pub(super) fn stop_cause(
         .then_some(StopCause::NewerProtocol)
 }
 
+/// The replicas of the StatefulSet for a stop. They are above 0 while the stop must not begin.
+///
+/// A stop for more partition groups cannot be reverted, and lasts until the last pod is gone.
+pub(super) fn replicas(cluster: &ValidatedCluster, cause: StopCause, present: i32, pods: &[BrokerPod<'_>]) -> i32 {
+    let is_optional = cause == StopCause::MoreGroups && present > 0 && cluster.replicas > 0;
+    if is_optional && lingering_pod(pods).is_some() { present.max(cluster.replicas) } else { 0 }
+}
+
+/// A pod that may never terminate. The text completes the sentence "waiting for ...".
+#[must_use]
+pub fn lingering_pod(pods: &[BrokerPod<'_>]) -> Option<String> {
+    pods.iter().find_map(|pod| {
+        if pod.is_terminating() {
+            Some(format!("{} to terminate", pod.name))
+        } else {
+            pod.is_on_lost_node().then(|| format!("the node of {} to report its status", pod.name))
+        }
+    })
+}
+
 /// The number of partition groups that the brokers were given, if the spec has more.
 pub(super) fn groups_before(
     cluster: &ValidatedCluster,

@@ -5,7 +5,7 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
 use crate::controller::plan::step::Step;
-use crate::controller::plan::stop::{StopCause, unproven_holders};
+use crate::controller::plan::stop::{StopCause, lingering_pod, unproven_holders};
 use crate::controller::plan::{Operation, Plan};
 use crate::controller::topics::{self, KafkaObservation};
 use crate::controller::validate::{Store, ValidatedCluster};
@@ -258,6 +258,12 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
         Operation::Create => finding("Creating", "creating the brokers"),
         Operation::Expand => finding("Expanding", &format!("scaling up to {} brokers", cluster.replicas)),
         Operation::Shrink => finding("Shrinking", &format!("scaling down to {} brokers", cluster.replicas)),
+        Operation::Stop(_) if plan.replicas > 0 => {
+            let (obstacle, groups) = (lingering_pod(facts.pods).unwrap_or_default(), cluster.group_count());
+            let message =
+                format!("waiting for {obstacle} before all brokers stop to increase partitionGroups to {groups}");
+            finding("Settling", &message)
+        }
         Operation::Stop(cause) => finding("Stopping", &stopping(facts, cause)),
         Operation::Roll if plan.holds_brokers => Finding::new(
             condition::PROGRESSING,

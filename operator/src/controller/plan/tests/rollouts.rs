@@ -271,6 +271,32 @@ fn more_partition_groups_get_their_config_and_leases_only_when_no_broker_runs() 
 }
 
 #[test]
+fn the_stop_for_more_groups_does_not_begin_while_a_pod_may_never_terminate() {
+    let unready = |reason: Option<&str>, containers: &str| {
+        let mut observed = healthy(3);
+        let conditions = json!([
+            {"type": "Ready", "status": "False", "reason": reason},
+            {"type": "ContainersReady", "status": containers},
+        ]);
+        set_status(&mut observed.pods[1], json!({"conditions": conditions}));
+        observed
+    };
+    let mut terminating = healthy(3);
+    terminate(&mut terminating.pods[1]);
+
+    for mut observed in [terminating, unready(None, "True")] {
+        let plan = decided(&with_groups(32), &observed);
+        assert_eq!((plan.replicas, plan.holds_brokers, plan.missing_leases.len()), (3, true, 0));
+        assert_eq!(decided(&with(with_groups(32), json!({"replicas": 0})), &observed).replicas, 0);
+        scale_to_zero(&mut observed);
+        assert_eq!(decided(&with_groups(32), &observed).replicas, 0, "a stop that has begun continues");
+    }
+    for observed in [unready(Some("ContainersNotReady"), "False"), unready(Some("ReadinessGatesNotReady"), "True")] {
+        assert_eq!(decided(&with_groups(32), &observed).replicas, 0, "the kubelet reports");
+    }
+}
+
+#[test]
 fn with_strict_identity_more_groups_wait_until_every_lease_is_released_or_declared_dead() {
     let strict = with(with_groups(32), json!({"membership": {"strictIdentity": true}}));
     let mut observed = Observed { pods: Vec::new(), ..healthy(1) };

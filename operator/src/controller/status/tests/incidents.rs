@@ -276,3 +276,16 @@ fn a_long_note_loses_whole_clauses() {
 
     assert_eq!(note, "a topic is missing");
 }
+
+#[test]
+fn a_delayed_stop_names_the_pod_and_publishes_no_event() {
+    let mut history = History::new();
+    history.resource.spec.kafka.as_mut().unwrap().partition_groups = Some(32);
+    terminate(&mut history.observed.pods[1]);
+
+    history.pass(1);
+
+    assert_eq!(history.state(condition::PROGRESSING), ("True", "Settling"));
+    assert!(history.message(condition::PROGRESSING).starts_with("waiting for demo-1 to terminate before"));
+    assert_eq!(history.events, []);
+}
