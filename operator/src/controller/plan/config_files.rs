@@ -52,7 +52,7 @@ pub(super) fn plan_config(
     let stored = |file: &str| map?.data.as_ref()?.get(file);
     let text = config_yaml(&cluster.config);
     // With a new image the file may have keys that the running brokers reject.
-    let reloads = keeps_image && brokers_reload(cluster, observed, image == default_image);
+    let reloads = keeps_image && brokers_reload(cluster, observed, image == default_image && has_own_tag(image));
     let fits = |one: &&Reference<'_>| match compare(stored(one.file), &text) {
         Difference::None => true,
         Difference::LiveSettings => reloads || hash.is_version_1(),
@@ -99,11 +99,17 @@ fn new_file(mut hash: ConfigHash, references: &[Reference<'_>]) -> (String, Conf
     (format!("broker-{}.yaml", hash.text), hash)
 }
 
+/// Whether the tag is the operator's version. `--broker-image` may name an earlier release.
+fn has_own_tag(image: &str) -> bool {
+    let tagged = image.split_once('@').map_or(image, |(tagged, _digest)| tagged);
+    tagged.ends_with(concat!(":", env!("CARGO_PKG_VERSION")))
+}
+
 /// Whether the running brokers apply a changed file.
-fn brokers_reload(cluster: &ValidatedCluster, observed: &Observed, has_default_image: bool) -> bool {
+fn brokers_reload(cluster: &ValidatedCluster, observed: &Observed, is_own_release: bool) -> bool {
     if !cluster.has_leases() {
-        // This broker announces nothing. The default image is of the operator's own release.
-        return has_default_image;
+        // This broker announces nothing.
+        return is_own_release;
     }
     let mut members = running_members(cluster, observed);
     // A broker announces the hash shortly after it has joined.

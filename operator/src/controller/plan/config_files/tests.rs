@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use tidemill_contract::names::{ANNOTATION_SETTINGS_HASH, member_lease};
 use tidemill_crds::MqttCluster;
 
-const IMAGE: &str = "tidemill/broker:0.2.0";
+const IMAGE: &str = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION"));
 
 /// A cluster whose objects persist between passes.
 struct World {
     base: MqttCluster,
+    default_image: String,
     cluster: ValidatedCluster,
     observed: Observed,
 }
@@ -23,7 +24,11 @@ struct World {
 impl World {
     /// All pods run the first template, and their brokers announce their settings.
     fn running(base: MqttCluster) -> Self {
-        let mut world = Self { cluster: validate(&base).unwrap(), base, observed: Observed::default() };
+        Self::with_default_image(base, IMAGE.to_owned())
+    }
+
+    fn with_default_image(base: MqttCluster, default_image: String) -> Self {
+        let mut world = Self { cluster: validate(&base).unwrap(), base, default_image, observed: Observed::default() };
         world.pass(json!({}));
         world.replace_pods();
         world
@@ -33,7 +38,7 @@ impl World {
     fn pass(&mut self, change: Value) {
         self.cluster = validate(&with(self.base.clone(), change)).unwrap();
         let templates = [(); 2].map(|()| {
-            let plan = plan(&self.cluster, &self.observed, IMAGE, now());
+            let plan = plan(&self.cluster, &self.observed, &self.default_image, now());
             let objects =
                 build(&self.cluster, &plan, self.cluster.has_leases().then(|| identity(&[])).as_ref());
             self.observed.stateful_set = Some(objects.stateful_set);
@@ -176,6 +181,22 @@ fn live_settings_restart_brokers_that_do_not_reload() {
         world.pass(in_flight(7));
 
         assert_ne!(world.file(), "broker.yaml");
+    }
+}
+
+#[test]
+fn an_embedded_broker_reloads_only_if_the_default_image_has_the_version_of_the_operator() {
+    for (image, reloads) in [
+        (format!("registry:5000/{IMAGE}@sha256:00ff"), true),
+        ("tidemill/broker:0.1.0".to_owned(), false),
+        ("tidemill/broker".to_owned(), false),
+    ] {
+        let mut world = World::with_default_image(embedded_cluster(), image.clone());
+        let before = world.template();
+
+        world.pass(in_flight(7));
+
+        assert_eq!(world.template() == before, reloads, "{image}");
     }
 }
 
