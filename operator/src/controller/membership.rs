@@ -26,6 +26,8 @@ pub struct MemberObservation {
     /// Whether the holder keeps serving while the Kubernetes API is unavailable.
     pub holds: bool,
     pub is_declared_dead: bool,
+    /// The UID of the pod that was declared dead. It stays after the Lease has expired.
+    pub dead_pod_uid: Option<String>,
     /// One lease duration after the last renewal, by the broker's clock.
     pub expires_at: Option<Timestamp>,
     /// The last period in which a holder missed its renewals.
@@ -165,6 +167,7 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
             .map(|list| list.split_terminator(',').map(str::to_owned).collect()),
         holds: of_holder(names::ANNOTATION_MODE) == Some("hold"),
         is_declared_dead: pod_uid.is_some() && of_holder(names::ANNOTATION_DECLARED_DEAD) == pod_uid,
+        dead_pod_uid: lease.annotations().get(names::ANNOTATION_DECLARED_DEAD).cloned(),
         expires_at: spec.renew_time.as_ref().zip(duration).and_then(|(at, span)| at.0.checked_add(span).ok()),
         renewal_gap: of_holder(names::ANNOTATION_RENEWAL_GAP)
             .and_then(pair)
@@ -238,6 +241,7 @@ mod tests {
             reachable: None,
             holds: false,
             is_declared_dead: false,
+            dead_pod_uid: None,
             expires_at: None,
             renewal_gap: None,
             troubles: Vec::new(),

@@ -46,7 +46,7 @@ pub fn build_report(
     now: Timestamp,
 ) -> (MqttClusterStatus, Vec<Notice>) {
     let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-    let membership = Membership::from_leases(&cluster.name, &observed.leases);
+    let membership = members::reported_membership(cluster, observed);
     let pods = broker_pods(cluster, observed);
     let replicas = Replicas::of(observed.stateful_set.as_ref(), &pods);
     let facts = Facts { cluster, plan, observed, membership: &membership, pods: &pods, replicas, old, now };

@@ -308,7 +308,9 @@ fn rolling(facts: &Facts<'_>) -> String {
     format!("rolling restart with a new pod template: {step}")
 }
 
-fn stopping(Facts { cluster, membership, pods, .. }: &Facts<'_>, cause: StopCause) -> String {
+fn stopping(Facts { cluster, observed, pods, .. }: &Facts<'_>, cause: StopCause) -> String {
+    // The stop also waits for the holders that the status of a stopped cluster ignores.
+    let membership = &Membership::from_leases(&cluster.name, &observed.leases);
     let purpose = match cause {
         StopCause::MoreGroups => format!("to increase partitionGroups to {}", cluster.group_count()),
         StopCause::NewerProtocol => "because the new image shares no peer protocol with them".to_owned(),

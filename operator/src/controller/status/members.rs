@@ -1,7 +1,9 @@
 //! Missing peer links, and brokers that vanished without proof. Pure.
 
 use super::conditions::Facts;
+use crate::controller::dereference::Observed;
 use crate::controller::membership::{MemberObservation, Membership};
+use crate::controller::plan::pods::broker_pods;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use tidemill_contract::names;
@@ -10,6 +12,18 @@ pub(super) const MAJORITY_LOST: &str = "MajorityLost";
 /// Leaves the other brokers time to expire a Lease by themselves.
 const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 const MEMBERS_NAMED_MAX: usize = 8;
+
+/// The membership that the status shows. In a stopped cluster, no broker expires the Leases of one that was killed.
+pub(super) fn reported_membership(cluster: &ValidatedCluster, observed: &Observed) -> Membership {
+    if cluster.replicas > 0 || !broker_pods(cluster, observed).is_empty() {
+        return Membership::from_leases(&cluster.name, &observed.leases);
+    }
+    let mut released = observed.leases.clone();
+    for spec in released.iter_mut().filter_map(|lease| lease.spec.as_mut()) {
+        spec.holder_identity = None;
+    }
+    Membership::from_leases(&cluster.name, &released)
+}
 
 /// For each serving or joining broker, the serving brokers to which it has no link.
 pub(super) fn missing_links(membership: &Membership, now: Timestamp) -> Vec<String> {

@@ -16,7 +16,7 @@ const PODS_NAMED_MAX: usize = 4;
 /// Reason and message if pods cannot start or terminate.
 pub(super) fn failing_pods(facts: &Facts<'_>) -> Option<(&'static str, String)> {
     let of_pod = |pod: &BrokerPod<'_>| {
-        let failure = pod.start_failure(facts.now).or_else(|| stall(pod, facts.now))?;
+        let failure = declared_dead(facts, pod).or_else(|| pod.start_failure(facts.now)).or_else(|| stall(pod, facts.now))?;
         Some(format!("pod {} {failure}", pod.name))
     };
     let mut failures: Vec<_> = facts.pods.iter().filter_map(of_pod).chain(not_created(facts)).collect();
@@ -33,6 +33,16 @@ pub(super) fn incompatible_image(facts: &Facts<'_>) -> Option<(&'static str, Str
          running brokers; set spec.image back"
     );
     Some(("IncompatibleImage", message))
+}
+
+fn declared_dead(facts: &Facts<'_>, pod: &BrokerPod<'_>) -> Option<String> {
+    let uid = facts.membership.members.get(pod.name)?.dead_pod_uid.as_ref()?;
+    (pod.pod.metadata.uid.as_ref() == Some(uid) && !pod.is_terminating()).then(|| {
+        format!(
+            "was declared dead and cannot join again, so it must be deleted: kubectl delete pod {} --namespace {}",
+            pod.name, facts.cluster.namespace
+        )
+    })
 }
 
 fn stall(pod: &BrokerPod<'_>, now: Timestamp) -> Option<String> {

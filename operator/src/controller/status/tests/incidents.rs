@@ -289,3 +289,41 @@ fn a_delayed_stop_names_the_pod_and_publishes_no_event() {
     assert!(history.message(condition::PROGRESSING).starts_with("waiting for demo-1 to terminate before"));
     assert_eq!(history.events, []);
 }
+
+#[test]
+fn a_stopped_cluster_ignores_the_leases_of_killed_brokers() {
+    let mut history = History::new();
+    history.report(0, "memory");
+    history.resource.spec.replicas = 0;
+    history.observed.stateful_set.as_mut().unwrap().spec.as_mut().unwrap().replicas = Some(0);
+    history.observed.pods.truncate(1);
+    history.pass(1);
+    assert_eq!(history.state(condition::DEGRADED), ("True", "MemoryHigh"));
+
+    history.observed.pods.clear();
+    history.pass(1);
+
+    assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
+    assert_eq!(history.state(condition::READY), ("True", "Stopped"));
+    assert!(history.resource.status.as_ref().unwrap().members.is_empty());
+    assert_eq!(history.events, []);
+}
+
+#[test]
+fn a_pod_that_was_declared_dead_is_named_until_it_is_replaced() {
+    let mut history = History::new();
+    announce(&mut history.observed, 1, names::ANNOTATION_DECLARED_DEAD, "u");
+    lease_mut(&mut history.observed, "demo.member.demo-1").spec = None;
+    history.observed.pods[1].status = None;
+    history.pass(1);
+    assert_eq!(
+        history.message(condition::DEGRADED),
+        "pod demo-1 was declared dead and cannot join again, so it must be deleted: kubectl delete pod demo-1 \
+         --namespace messaging"
+    );
+
+    history.observed.pods[1].metadata.uid = Some("new".to_owned());
+    history.pass(1);
+
+    assert_eq!(history.state(condition::DEGRADED), ("True", "BrokersNotReady"));
+}
