@@ -124,28 +124,43 @@ impl Scene {
     /// Waits until all three brokers own partition groups, and starts a load.
     async fn start_load(&self) -> Result<(Vec<BrokerPod>, Load)> {
         let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
-        self.wait_for_owners(&[&pods[0], &pods[1], &pods[2]]).await?;
+        self.wait_for_equal_shares(&pods).await?;
         // A restarted kubelet may have replaced a sandbox, and with it the pod's address.
         let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
         let load = Load::start(pods.iter().map(|pod| pod.mqtt.clone()).collect()).await?;
         Ok((pods, load))
     }
 
-    /// Waits until `owners` hold equal shares of all partition groups.
+    /// Waits until `owners` hold all partition groups. After a loss, their shares may stay unequal for two minutes.
     async fn wait_for_owners(&self, owners: &[&BrokerPod]) -> Result<()> {
-        let leases = Api::<Lease>::namespaced(self.kube.clone(), NAMESPACE);
-        let groups = ListParams::default()
-            .labels(&format!("{LABEL_CLUSTER}={},{LABEL_LEASE}={LEASE_GROUP}", self.name));
         until("the owners of the partition groups", READY_LIMIT, || async {
-            let leases = leases.list(&groups).await?.items;
-            let holders: Vec<_> =
-                leases.iter().filter_map(|lease| lease.spec.as_ref()?.holder_identity.as_ref()).collect();
-            let share =
-                |pod: &BrokerPod| holders.iter().filter(|holder| holder.starts_with(&pod.name)).count();
-            ensure!(owners.iter().all(|pod| share(pod) * owners.len() == leases.len()), "{holders:?}");
+            let holders = self.group_holders().await?;
+            let remains = |holder: &String| owners.iter().any(|pod| holder.starts_with(&pod.name));
+            ensure!(holders.iter().all(remains), "{holders:?}");
             Ok(Some(()))
         })
         .await
+    }
+
+    async fn wait_for_equal_shares(&self, pods: &[BrokerPod]) -> Result<()> {
+        until("equal shares of the partition groups", READY_LIMIT, || async {
+            let holders = self.group_holders().await?;
+            let share =
+                |pod: &BrokerPod| holders.iter().filter(|holder| holder.starts_with(&pod.name)).count();
+            ensure!(pods.iter().all(|pod| share(pod) * pods.len() == holders.len()), "{holders:?}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// The holder of each group Lease. It is empty for a partition group without an owner.
+    async fn group_holders(&self) -> Result<Vec<String>> {
+        let groups = ListParams::default()
+            .labels(&format!("{LABEL_CLUSTER}={},{LABEL_LEASE}={LEASE_GROUP}", self.name));
+        let leases = Api::<Lease>::namespaced(self.kube.clone(), NAMESPACE).list(&groups).await?.items;
+        ensure!(!leases.is_empty(), "no group Lease was found");
+        let holder = |lease: Lease| lease.spec.and_then(|spec| spec.holder_identity).unwrap_or_default();
+        Ok(leases.into_iter().map(holder).collect())
     }
 
     /// The numbers and nodes of the two pods that do not run on [`FIRST_NODE`].
