@@ -35,6 +35,21 @@ setup() {
   "$here/install.sh"
 }
 
+# Ready stays true until the operator notices the restart, so this waits for the revision of the StatefulSet.
+restart() {
+  local state generation observed current update deadline=$((SECONDS + 600))
+  kubectl rollout restart statefulset "$name" --namespace "$namespace"
+  while [ "$SECONDS" -lt "$deadline" ]; do
+    state=$(kubectl get statefulset "$name" --namespace "$namespace" \
+      -o jsonpath='{.metadata.generation},{.status.observedGeneration},{.status.currentRevision},{.status.updateRevision}')
+    IFS=, read -r generation observed current update <<<"$state"
+    if [ "$generation" = "$observed" ] && [ "$current" = "$update" ]; then return 0; fi
+    sleep 2
+  done
+  echo "demo: the rolling restart has not finished after 600 s" >&2
+  return 1
+}
+
 apply() {
   local applied known=no
   say "three brokers"
@@ -42,7 +57,7 @@ apply() {
   if kubectl get mqttcluster "$name" --namespace "$namespace" >/dev/null 2>&1; then known=yes; fi
   applied=$SECONDS
   kubectl apply --namespace "$namespace" -f "$repo/deploy/samples/demo.yaml"
-  [ "$known" = no ] || kubectl rollout restart statefulset --namespace "$namespace" --selector "tidemill.dev/cluster=$name"
+  if [ "$known" = yes ]; then restart; fi
   kubectl wait --namespace "$namespace" --for=condition=Ready "mqttcluster/$name" --timeout=180s
   echo "ready after $((SECONDS - applied)) s"
 }
