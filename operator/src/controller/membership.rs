@@ -129,7 +129,9 @@ impl Membership {
     pub fn unlinked_peers<'a>(&'a self, member: &'a str) -> impl Iterator<Item = &'a str> {
         let reachable = self.members.get(member).and_then(|it| it.reachable.as_ref());
         self.members.keys().map(String::as_str).filter(move |peer| {
-            *peer != member && self.is_serving(peer) && reachable.is_some_and(|linked| !linked.contains(*peer))
+            *peer != member
+                && self.is_serving(peer)
+                && reachable.is_some_and(|linked| !linked.contains(*peer))
         })
     }
 

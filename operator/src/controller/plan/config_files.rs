@@ -52,7 +52,8 @@ pub(super) fn plan_config(
     let stored = |file: &str| map?.data.as_ref()?.get(file);
     let text = config_yaml(&cluster.config);
     // With a new image the file may have keys that the running brokers reject.
-    let reloads = keeps_image && brokers_reload(cluster, observed, image == default_image && has_own_tag(image));
+    let reloads =
+        keeps_image && brokers_reload(cluster, observed, image == default_image && has_own_tag(image));
     let fits = |one: &&Reference<'_>| match compare(stored(one.file), &text) {
         Difference::None => true,
         Difference::LiveSettings => reloads || hash.is_version_1(),

@@ -67,8 +67,9 @@ impl BrokerPod<'_> {
     /// `ContainersReady` unchanged. The kubelet does the same only for a readiness gate.
     #[must_use]
     pub fn is_on_lost_node(&self) -> bool {
-        let is_reset =
-            |ready: &PodCondition| ready.status != "True" && ready.reason.as_deref() != Some("ReadinessGatesNotReady");
+        let is_reset = |ready: &PodCondition| {
+            ready.status != "True" && ready.reason.as_deref() != Some("ReadinessGatesNotReady")
+        };
         self.condition("Ready").is_some_and(is_reset)
             && self.condition("ContainersReady").is_some_and(|containers| containers.status == "True")
     }

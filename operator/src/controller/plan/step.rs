@@ -76,7 +76,8 @@ pub fn next_step(cluster: &ValidatedCluster, plan: &Plan, observed: &Observed, n
         return wait(format!("{name} to reach Kafka, which brokers with the previous pod template reach"));
     }
     let unlinked = |pod: &BrokerPod<'_>| {
-        let peer = membership.unlinked_peers(pod.name).find(|peer| others().any(|other| other.name == *peer))?;
+        let peer =
+            membership.unlinked_peers(pod.name).find(|peer| others().any(|other| other.name == *peer))?;
         Some(format!("{} to link to {peer}", pod.name))
     };
     if let Some(obstacle) = others().find_map(unlinked) {
@@ -105,7 +106,8 @@ fn updated_without_kafka<'a>(pods: &[BrokerPod<'a>], membership: &Membership) ->
         let member = membership.members.get(pod.name);
         member.is_some_and(|it| it.troubles.iter().any(|trouble| trouble.affected == Affected::Storage))
     };
-    let is_reached = pods.iter().any(|pod| pod.is_outdated && membership.is_serving(pod.name) && !lacks_kafka(pod));
+    let is_reached =
+        pods.iter().any(|pod| pod.is_outdated && membership.is_serving(pod.name) && !lacks_kafka(pod));
     updated(pods).find(|pod| is_reached && lacks_kafka(pod)).map(|pod| pod.name)
 }
 

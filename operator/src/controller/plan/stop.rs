@@ -54,7 +54,12 @@ pub(super) fn stop_cause(
 /// The replicas of the StatefulSet for a stop. They are above 0 while the stop must not begin.
 ///
 /// A stop for more partition groups cannot be reverted, and lasts until the last pod is gone.
-pub(super) fn replicas(cluster: &ValidatedCluster, cause: StopCause, present: i32, pods: &[BrokerPod<'_>]) -> i32 {
+pub(super) fn replicas(
+    cluster: &ValidatedCluster,
+    cause: StopCause,
+    present: i32,
+    pods: &[BrokerPod<'_>],
+) -> i32 {
     let is_optional = cause == StopCause::MoreGroups && present > 0 && cluster.replicas > 0;
     if is_optional && lingering_pod(pods).is_some() { present.max(cluster.replicas) } else { 0 }
 }

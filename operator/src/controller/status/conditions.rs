@@ -260,8 +260,9 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
         Operation::Shrink => finding("Shrinking", &format!("scaling down to {} brokers", cluster.replicas)),
         Operation::Stop(_) if plan.replicas > 0 => {
             let (obstacle, groups) = (lingering_pod(facts.pods).unwrap_or_default(), cluster.group_count());
-            let message =
-                format!("waiting for {obstacle} before all brokers stop to increase partitionGroups to {groups}");
+            let message = format!(
+                "waiting for {obstacle} before all brokers stop to increase partitionGroups to {groups}"
+            );
             finding("Settling", &message)
         }
         Operation::Stop(cause) => finding("Stopping", &stopping(facts, cause)),

@@ -16,7 +16,9 @@ const PODS_NAMED_MAX: usize = 4;
 /// Reason and message if pods cannot start or terminate.
 pub(super) fn failing_pods(facts: &Facts<'_>) -> Option<(&'static str, String)> {
     let of_pod = |pod: &BrokerPod<'_>| {
-        let failure = declared_dead(facts, pod).or_else(|| pod.start_failure(facts.now)).or_else(|| stall(pod, facts.now))?;
+        let failure = declared_dead(facts, pod)
+            .or_else(|| pod.start_failure(facts.now))
+            .or_else(|| stall(pod, facts.now))?;
         Some(format!("pod {} {failure}", pod.name))
     };
     let mut failures: Vec<_> = facts.pods.iter().filter_map(of_pod).chain(not_created(facts)).collect();

@@ -28,7 +28,8 @@ impl World {
     }
 
     fn with_default_image(base: MqttCluster, default_image: String) -> Self {
-        let mut world = Self { cluster: validate(&base).unwrap(), base, default_image, observed: Observed::default() };
+        let mut world =
+            Self { cluster: validate(&base).unwrap(), base, default_image, observed: Observed::default() };
         world.pass(json!({}));
         world.replace_pods();
         world

@@ -291,7 +291,9 @@ fn the_stop_for_more_groups_does_not_begin_while_a_pod_may_never_terminate() {
         scale_to_zero(&mut observed);
         assert_eq!(decided(&with_groups(32), &observed).replicas, 0, "a stop that has begun continues");
     }
-    for observed in [unready(Some("ContainersNotReady"), "False"), unready(Some("ReadinessGatesNotReady"), "True")] {
+    for observed in
+        [unready(Some("ContainersNotReady"), "False"), unready(Some("ReadinessGatesNotReady"), "True")]
+    {
         assert_eq!(decided(&with_groups(32), &observed).replicas, 0, "the kubelet reports");
     }
 }
