@@ -127,8 +127,8 @@ impl Drainer {
         all
     }
 
-    /// Completes when each connection is attached to an owner on another broker. If a connection closes while its
-    /// group has no owner, its last acknowledgements are lost and the messages are repeated.
+    /// Completes when this broker owns no group, and each connection is attached to an owner on another broker. If a
+    /// connection closes while its group has no owner, its last acknowledgements are lost and the messages are repeated.
     async fn until_handed_over(&self) {
         let mut waiting = self.data_path.registry.all();
         until(|| {
@@ -140,7 +140,7 @@ impl Drainer {
                     || other.is_some_and(|owner| one.connection.lock().owner >= owner.epoch)
             };
             while waiting.pop_if(is_done).is_some() {}
-            waiting.is_empty()
+            waiting.is_empty() && view.owners.iter().flatten().all(|owner| owner.member != view.own)
         })
         .await;
     }
