@@ -187,6 +187,12 @@ async fn find_what_was_parked(mqtt: SocketAddr) {
 
 async fn find_shared_subscription(mqtt: SocketAddr, sender: &mut Client) {
     let mut worker = resume(mqtt, Version::V5, "worker").await;
+    // The shared subscription gets its queue after the CONNACK, and a message can arrive twice during that change. These
+    // joins pass through the owners of the partition groups, after the worker's.
+    assert_eq!(worker.ping().await, []);
+    let filters: Vec<_> = (0..64).map(|number| format!("$share/barrier/{number}")).collect();
+    let filters: Vec<_> = filters.iter().map(|filter| (filter.as_str(), QoS::AtLeastOnce)).collect();
+    Client::connect(mqtt, Version::V5, "barrier").await.subscribe(&filters).await;
     let job = message("jobs/1", "to do", QoS::AtLeastOnce);
     sender.publish_whole(job.clone(), 1).await;
 
