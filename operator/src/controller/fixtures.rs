@@ -104,8 +104,6 @@ pub(crate) fn chosen_kafka_cluster() -> MqttCluster {
             "stopAfterSecs": 15,
             "leaseDurationSecs": 20,
             "strictIdentity": true,
-            "onCoordinationLoss": "disconnect",
-            "holdLimitSecs": 600,
         },
     });
     with(with(kafka_cluster(), choices()), own)

@@ -85,9 +85,13 @@ fn another_limit_is_another_hash() {
     assert_ne!(before, config_hash(&validate(&cluster).unwrap().config));
 }
 
-fn chosen_drain_cluster() -> MqttCluster {
+fn chosen_failover_cluster() -> MqttCluster {
     let drain = serde_json::json!({"delaySecs": 0, "connectionsPerSecond": 50, "timeoutSecs": 600, "rebalance": false});
-    crate::controller::fixtures::with(kafka_cluster(), serde_json::json!({"drain": drain}))
+    let membership = serde_json::json!({"onCoordinationLoss": "disconnect", "holdLimitSecs": 600});
+    crate::controller::fixtures::with(
+        kafka_cluster(),
+        serde_json::json!({"drain": drain, "membership": membership}),
+    )
 }
 
 fn spec_document(cluster: &MqttCluster) -> Value {
@@ -105,7 +109,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_kafka_cluster(),
         chosen_token_cluster(),
         chosen_embedded_cluster(),
-        chosen_drain_cluster(),
+        chosen_failover_cluster(),
     ] {
         let validated = validate(&cluster).unwrap();
         // Streams have a file of their own.
@@ -135,9 +139,12 @@ fn a_number_below_what_the_definition_allows_is_refused_with_its_key() {
         schema.pointer(&format!("/properties/{path}"))?.get("minimum")?.as_i64()
     };
     let mut refused = 0;
-    for cluster in
-        [chosen_access_cluster(), chosen_kafka_cluster(), chosen_embedded_cluster(), chosen_drain_cluster()]
-    {
+    for cluster in [
+        chosen_access_cluster(),
+        chosen_kafka_cluster(),
+        chosen_embedded_cluster(),
+        chosen_failover_cluster(),
+    ] {
         for key in keys::values(&spec_document(&cluster)).into_keys().filter(|key| shared.contains(key)) {
             let Some(minimum) = minimum_of(&key).filter(|minimum| *minimum > 0) else { continue };
             let mut document = serde_json::to_value(&cluster).unwrap();
