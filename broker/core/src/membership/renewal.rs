@@ -11,7 +11,7 @@ use super::{Desired, Membership, Phase, Tenancy};
 use crate::member::MemberEpoch;
 use crate::time::BootTime;
 
-/// Changes of the view and of troubles often come together. The renewal that announces them waits this long.
+/// Changes of troubles often come together. The renewal that announces them waits this long.
 const SETTLES: Duration = Duration::from_secs(1);
 /// A changed `reachable` is written at most this many times per renewal interval.
 const LINK_WRITES_MAX: u32 = 8;
@@ -172,6 +172,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
     let said = &newest.lease;
     let is_urgent = said.state != wanted.state
         || said.mode != wanted.mode
+        || said.view_number != wanted.view_number
         || said.timings != wanted.timings
         || said.log_access != wanted.log_access
         || said.formats != wanted.formats
@@ -180,8 +181,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         BootTime::ZERO
     } else if said.reachable != wanted.reachable {
         newest.started + wanted.timings.renew / LINK_WRITES_MAX
-    } else if said.view_number != wanted.view_number
-        || said.reaches_store != wanted.reaches_store
+    } else if said.reaches_store != wanted.reaches_store
         || said.troubles != wanted.troubles
         || said.streams_revision != wanted.streams_revision
         || said.settings_hash != wanted.settings_hash
