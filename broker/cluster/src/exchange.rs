@@ -166,12 +166,6 @@ impl Exchange {
         }
     }
 
-    /// Whether `link` is the current link of its peer, and the peer's snapshot on it has been applied completely.
-    #[must_use]
-    pub fn has_routes_on(&self, link: &Arc<Link>) -> bool {
-        self.inner.state.lock().peers.over(link).is_some_and(|peer| peer.has_routes_on_link())
-    }
-
     /// Whether this incarnation and this broker have each had all routes of the other once.
     #[must_use]
     pub fn has_exchanged_with(&self, member: &Member) -> bool {

@@ -14,8 +14,6 @@ use tidemill_core::member::{Member, MemberId};
 struct Linked {
     link: Arc<Link>,
     outbox: Arc<Outbox>,
-    /// A snapshot from this link has been applied.
-    has_routes: bool,
 }
 
 /// One incarnation of a peer.
@@ -40,10 +38,6 @@ impl Peer {
         if let Some(linked) = &self.linked {
             linked.outbox.request_snapshot();
         }
-    }
-
-    pub(super) fn has_routes_on_link(&self) -> bool {
-        self.linked.as_ref().is_some_and(|linked| linked.has_routes)
     }
 
     /// Handles an acknowledgement; returns whether it counts already.
@@ -86,7 +80,7 @@ impl Peers {
         let outbox = Arc::<Outbox>::default();
         let peer = Peer {
             member: member.clone(),
-            linked: Some(Linked { link: Arc::clone(link), outbox: Arc::clone(&outbox), has_routes: false }),
+            linked: Some(Linked { link: Arc::clone(link), outbox: Arc::clone(&outbox) }),
             is_complete: former.is_some_and(|peer| peer.is_complete),
             has_acknowledged: former.is_some_and(|peer| peer.has_acknowledged),
             may_have_clients: acknowledged_before.is_some()
@@ -103,9 +97,6 @@ impl Peers {
     pub(super) fn complete(&mut self, link: &Arc<Link>) {
         if let Some(peer) = self.peers.get_mut(&link.peer().id).filter(|peer| peer.member == *link.peer()) {
             peer.is_complete = true;
-        }
-        if let Some(linked) = self.over(link).and_then(|peer| peer.linked.as_mut()) {
-            linked.has_routes = true;
         }
     }
 
