@@ -162,19 +162,8 @@ impl StoredGroup {
     }
 
     /// Rebuilds the partitions whose logs have these bounds, with [`Self::next_epoch`].
+    /// Moves the queues out of `prepared`. See [`Self::add_prepared`].
     pub fn build<S: BuildHasher + Clone>(
-        self,
-        logs: &BTreeMap<Partition, Range<Offset>>,
-        deletion: Deletion,
-        lease_epoch: OwnerEpoch,
-        limits: QueueLimits,
-        hasher: &S,
-    ) -> LoadedGroup<S> {
-        self.build_with(&mut BTreeMap::new(), logs, deletion, lease_epoch, limits, hasher)
-    }
-
-    /// As [`Self::build`], and moves the queues out of `prepared`. See [`Self::add_prepared`].
-    pub fn build_with<S: BuildHasher + Clone>(
         mut self,
         prepared: &mut BTreeMap<Partition, PreparedPartition<S>>,
         logs: &BTreeMap<Partition, Range<Offset>>,

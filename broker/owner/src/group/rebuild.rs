@@ -67,7 +67,7 @@ pub(super) async fn build(
         let items = if prepared.is_empty() { stored.queue_count() } else { usize::MAX };
         run(items, move || {
             let logs = [(partition, log)].into();
-            let built = stored.build_with(&mut prepared, &logs, deletion, epoch, limits, &RandomState::new());
+            let built = stored.build(&mut prepared, &logs, deletion, epoch, limits, &RandomState::new());
             if !prepared.is_empty() {
                 // Clients do not wait until the stored entries are freed.
                 tokio::task::spawn_blocking(move || drop(prepared));

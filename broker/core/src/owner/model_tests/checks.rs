@@ -224,7 +224,8 @@ impl Model {
         let logs = [Partition(0), Partition(1)].map(|partition| (partition, 0..self.log_end));
         let hasher = BuildHasherDefault::default();
         let (deletion, epoch) = (Deletion::ByOthers, OwnerEpoch(self.epoch));
-        let mut loaded = stored.build(&logs.into(), deletion, epoch, QueueLimits::NONE, &hasher);
+        let mut loaded =
+            stored.build(&mut BTreeMap::new(), &logs.into(), deletion, epoch, QueueLimits::NONE, &hasher);
         assert!(loaded.refused.is_empty());
         for queues in loaded.partitions.values_mut() {
             for offset in queues.queues.head()..self.log_end {

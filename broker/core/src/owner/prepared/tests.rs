@@ -66,14 +66,8 @@ fn build(
     prepared.iter().for_each(|prepared| stored.add_prepared(PARTITION, prepared));
     let mut prepared = prepared.into_iter().map(|prepared| (PARTITION, prepared)).collect();
     let (logs, limits) = ([(PARTITION, 1..30)].into(), QueueLimits::NONE);
-    let mut loaded = stored.build_with(
-        &mut prepared,
-        &logs,
-        Deletion::ByOthers,
-        OwnerEpoch(1),
-        limits,
-        &Hasher::default(),
-    );
+    let mut loaded =
+        stored.build(&mut prepared, &logs, Deletion::ByOthers, OwnerEpoch(1), limits, &Hasher::default());
     loaded.partitions.remove(&PARTITION).unwrap()
 }
 

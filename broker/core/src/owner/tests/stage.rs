@@ -83,6 +83,7 @@ impl Stage {
         self.state.iter().for_each(|(key, value)| stored.add(PARTITION, key.clone(), value.clone()).unwrap());
         let logs = [(PARTITION, 0..self.log_end)].into();
         let loaded = stored.build(
+            &mut BTreeMap::new(),
             &logs,
             Deletion::ByOwner,
             self.owner.epoch(),
