@@ -7,14 +7,12 @@
 use kube::runtime::watcher;
 use kube::{Client, Config};
 use std::time::Duration;
+use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
 
 /// Includes the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than the default timeout of an admission webhook, which is 10 s.
-const IO_TIMEOUT: Duration = Duration::from_secs(12);
-/// The API server ends a watch after this time, so a healthy watch never reaches [`IO_TIMEOUT`]. The next watch continues
-/// at the same resource version, without a list.
-const WATCH_TIMEOUT_SECS: u32 = 8;
+/// Applies to watches and all other requests. Must exceed the default timeout of an admission webhook, which is 10 s.
+const IO_TIMEOUT: Duration = WATCH_READ_TIMEOUT;
 
 /// There is no usable kubeconfig or in-cluster configuration.
 #[derive(Debug, thiserror::Error)]

@@ -13,4 +13,5 @@ pub mod rules;
 pub mod span;
 pub mod streams;
 pub mod topics;
+pub mod watches;
 pub mod yaml;

@@ -14,16 +14,13 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::names::LABEL_CLUSTER;
+use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
 use tidemill_core::membership::lease::{LeaseContent, LeaseKey, WriteResult};
 use tidemill_runtime::random::random_u64;
 use tokio::time::{sleep, timeout};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The API server ends a watch after this time, and it is resumed. A watch that stays silent 5 s longer has lost its
-/// connection, which nothing else would reveal.
-const WATCH_SECS: u32 = 7;
-const WATCH_SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECS as u64 + 5);
 /// The pause after a failed watch is random, from this to three times this.
 const WATCH_RETRY: Duration = Duration::from_millis(500);
 
@@ -67,7 +64,7 @@ impl LeaseApi {
         calls.reset_reader_on_write = true;
         calls.default_retry = false;
         let mut watches = config;
-        watches.read_timeout = Some(WATCH_SILENCE_MAX);
+        watches.read_timeout = Some(WATCH_READ_TIMEOUT);
         watches.reset_reader_on_write = true;
         watches.connect_timeout = Some(CALL_TIMEOUT);
         watches.default_retry = false;
@@ -144,7 +141,7 @@ impl LeaseApi {
         &self,
         api: Api<T>,
     ) -> Events<T> {
-        let config = watcher::Config::default().labels(&self.selector()).timeout(WATCH_SECS);
+        let config = watcher::Config::default().labels(&self.selector()).timeout(WATCH_TIMEOUT_SECS);
         let pause_after_error = |event: Result<Event<T>, watcher::Error>| async {
             if event.is_err() {
                 sleep(WATCH_RETRY + WATCH_RETRY * (random_u64() % 200) as u32 / 100).await;
