@@ -324,7 +324,7 @@ fn wire(
         startup_port: None,
         drainer: has_peers.then(|| Drainer::new(data_path, &coordination, &node)).transpose()?,
         leave: Box::pin(leave(Arc::clone(&coordination))),
-        failed: failed(coordination, tasks, directory),
+        failed: failed(coordination, &node, tasks, directory),
     })
 }
 
@@ -447,9 +447,11 @@ async fn leave(coordination: Arc<dyn Coordination>) {
 /// broker runs leaves half a broker behind.
 fn failed(
     coordination: Arc<dyn Coordination>,
+    node: &ClusterNode,
     mut tasks: JoinSet<()>,
     directory: DataDirectory,
 ) -> BoxFuture<'static, String> {
+    let cut_off = node.exchange().clone().cut_off_while_joining();
     Box::pin(async move {
         // Locked as long as the broker runs.
         let _directory = directory;
@@ -461,6 +463,14 @@ fn failed(
                 Ok(()) => "a cluster task exited unexpectedly".to_owned(),
                 Err(error) => format!("a cluster task failed: {error}"),
             },
+            peer = cut_off => {
+                coordination.leave().await;
+                format!(
+                    "the link to {} failed while this broker was joining; it exits so that subscriptions on other \
+                     brokers do not wait for it; check the network between the brokers",
+                    peer.id
+                )
+            }
         }
     })
 }

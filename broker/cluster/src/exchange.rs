@@ -12,6 +12,7 @@
 mod apply;
 mod frames;
 mod gates;
+mod joining;
 mod mirror;
 mod own;
 mod peers;

@@ -154,6 +154,12 @@ impl Peers {
         self.get(member).is_some_and(|peer| peer.is_complete)
     }
 
+    /// The serving peers that were linked and have no link.
+    pub(super) fn serving_without_link(&self, view: &ClusterView) -> Vec<Member> {
+        let unlinked = self.peers.values().filter(|peer| peer.linked.is_none() && serves(view, &peer.member));
+        unlinked.map(|peer| peer.member.clone()).collect()
+    }
+
     /// The peers that are no longer members.
     pub(super) fn gone(&self, view: &ClusterView) -> Vec<Member> {
         let is_gone =

@@ -213,7 +213,7 @@ async fn two_and_a_joiner(wire: Wire) -> [TestNode; 3] {
     let nodes = [
         TestNode::start(&authority, member("a", 1), Duration::from_secs(1)).await,
         TestNode::start(&authority, member("b", 1), LONG).await,
-        TestNode::start(&authority, member("c", 1), LONG).await,
+        TestNode::start(&authority, member("c", 1), Duration::from_secs(5)).await,
     ];
     nodes.iter().for_each(|node| node.proxy.set(wire));
     nodes[1].proxy.set(Wire::Open);
@@ -247,6 +247,26 @@ async fn a_joiner_that_was_linked_has_every_route_or_holds_up_subscriptions() {
     let closed = nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("new")]).await;
 
     assert_eq!(closed.unwrap_err().missing, [MemberId::new("b"), MemberId::new("c")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_joiner_that_loses_its_links_gives_up_and_a_serving_broker_does_not() {
+    let nodes = two_and_a_joiner(Wire::Open).await;
+    let [a, b, joiner] = &nodes;
+    a.linked_to(&["b", "c"]).await;
+    joiner.linked_to(&["a", "b"]).await;
+    a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    nodes.iter().for_each(|node| node.proxy.set(Wire::Cut));
+    a.linked_to(&[]).await;
+
+    let peer = tokio::select! {
+        biased;
+        peer = a.node.exchange().clone().cut_off_while_joining() => panic!("a serving broker gave up: {peer:?}"),
+        peer = joiner.node.exchange().clone().cut_off_while_joining() => peer,
+        () = tokio::time::sleep(LONG) => panic!("the joining broker did not give up"),
+    };
+
+    assert!(peer == a.member || peer == b.member, "{peer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
