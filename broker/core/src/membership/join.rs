@@ -163,7 +163,7 @@ impl Membership {
     }
 
     /// The state that the next renewal announces.
-    pub(super) fn desired_state(&self, tenancy: &Tenancy) -> MemberState {
+    pub(super) fn desired_state(&self, tenancy: &Tenancy, now: BootTime) -> MemberState {
         match self.desired {
             Desired::Leave => MemberState::Leaving,
             // A broker that has never served has nothing to drain, and others must not count it as serving.
@@ -173,7 +173,7 @@ impl Membership {
             Desired::Drain => MemberState::Draining,
             Desired::Serve if tenancy.own.state() == MemberState::Serving => MemberState::Serving,
             Desired::Serve
-                if self.ready && tenancy.was_announced && self.view_lets_serve(&tenancy.own.named) =>
+                if self.ready && tenancy.was_announced && self.view_lets_serve(&tenancy.own.named, now) =>
             {
                 MemberState::Serving
             }

@@ -13,7 +13,7 @@ use crate::time::BootTime;
 
 /// Changes of troubles often come together. The renewal that announces them waits this long.
 const SETTLES: Duration = Duration::from_secs(1);
-/// A changed `reachable` is written at most this many times per renewal interval.
+/// A changed `reachable` or view number is written at most this many times per renewal interval.
 const LINK_WRITES_MAX: u32 = 8;
 /// How long a member that was dropped from the view may take to write its last renewal.
 pub(super) const LAST_RENEWAL_WITHIN: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl Membership {
         let version = known.version;
         let Some(newest) = tenancy.own.contents().last() else { return };
         let renewal = newest.lease.renewal + 1;
-        let (state, view_number) = (self.desired_state(tenancy), self.view_to_name(tenancy));
+        let (state, view_number) = (self.desired_state(tenancy, now), self.view_to_name(tenancy));
         let mut lease = self.announcement(&tenancy.own.named, state, view_number, renewal, now);
         if tenancy.dropped_at.is_some() {
             lease = last_renewal(lease);
@@ -172,14 +172,13 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
     let said = &newest.lease;
     let is_urgent = said.state != wanted.state
         || said.mode != wanted.mode
-        || said.view_number != wanted.view_number
         || said.timings != wanted.timings
         || said.log_access != wanted.log_access
         || said.formats != wanted.formats
         || said.holder != wanted.holder;
     if is_urgent {
         BootTime::ZERO
-    } else if said.reachable != wanted.reachable {
+    } else if said.reachable != wanted.reachable || said.view_number != wanted.view_number {
         newest.started + wanted.timings.renew / LINK_WRITES_MAX
     } else if said.reaches_store != wanted.reaches_store
         || said.troubles != wanted.troubles

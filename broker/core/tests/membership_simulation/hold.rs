@@ -395,3 +395,22 @@ fn the_timings_follow_the_number_of_members_in_both_directions() {
         }
     });
 }
+
+#[test]
+fn a_member_that_was_alone_is_replaced_if_it_is_lost_as_soon_as_others_serve() {
+    for seed in 0..4 {
+        let mut world = World::new(brokers(3), seed);
+        world.start_new_pod(0);
+        world.expect_within(10, |world| world.member_lease(0).mode == Mode::Hold);
+        world.run_safely(5);
+
+        (1..3).for_each(|slot| world.start_new_pod(slot));
+        world.expect_within(10, |world| world.member_lease(0).reachable.len() == 2);
+        // The first member learns of the new view late.
+        world.act(Action::WatchStuck(0, true));
+        world.expect_within(20, |world| (1..3).all(|slot| world.process(slot).was_serving));
+        world.act(Action::Crash(0, Kubelet::Silent));
+
+        world.expect_owned_within(11);
+    }
+}

@@ -1,6 +1,7 @@
 //! The view: what a member's place in it means, and its changes (joining, removal of the dead, the verdict on a network
 //! split, and restoring a view lease that was created again).
 
+use crate::membership::timings::Mode;
 use std::time::Duration;
 
 use super::views::ViewMembers;
@@ -44,9 +45,23 @@ impl ViewFailures {
 impl Membership {
     /// Whether this incarnation may begin to serve. With [`holds`](Self::holds) it must be in the view, unless the view
     /// is missing or unwritable.
-    pub(in crate::membership) fn view_lets_serve(&self, own: &NamedMember) -> bool {
+    pub(in crate::membership) fn view_lets_serve(&self, own: &NamedMember, now: BootTime) -> bool {
         let views = &self.knowledge.views;
-        !self.holds() || views.lists(own) || views.newest.is_none() || self.hold.view_failures.is_unwritable()
+        !self.holds()
+            || (views.lists(own) && self.is_counted_by_others(own, now))
+            || views.newest.is_none()
+            || self.hold.view_failures.is_unwritable()
+    }
+
+    /// Whether every member that renews with `hold` names a view that lists `own`. Only the members of that view can
+    /// consent to its expiry.
+    fn is_counted_by_others(&self, own: &NamedMember, now: BootTime) -> bool {
+        self.living_in_view()
+            .filter(|named| *named != own)
+            .filter_map(|named| self.knowledge.members.get(&named.member.id))
+            .filter(|known| known.content.mode == Mode::Hold && known.is_renewed(now))
+            .filter_map(|known| self.knowledge.views.by_number.get(&known.content.view_number))
+            .all(|view| view.get(&own.member.id) == Some(own))
     }
 
     /// The lease says `hold` only while the view describes the cluster. Otherwise its majorities mean nothing: the first
