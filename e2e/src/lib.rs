@@ -11,6 +11,7 @@ pub mod broker;
 pub mod certificates;
 mod connection;
 pub mod crash;
+pub mod crowd;
 pub mod environment;
 pub mod kafka;
 pub mod kubernetes;

@@ -10,10 +10,12 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_contract::{names, ports};
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load};
+use tidemill_e2e::broker::metric;
+use tidemill_e2e::crowd::Crowd;
 use tidemill_e2e::environment::{is_soak, kafka};
 use tidemill_e2e::kubernetes::{apply, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready};
 use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
@@ -140,6 +142,7 @@ async fn a_rollout_never_takes_a_second_broker_down_and_heals_when_the_spec_is_c
         if is_soak() {
             change_while_a_broker_crashes(&mut cluster).await?;
             disturb_a_rollout(&mut cluster).await?;
+            count_disconnects(&mut cluster).await?;
         }
         anyhow::Ok(())
     };
@@ -213,9 +216,50 @@ async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
     cluster.ready().await
 }
 
+/// The Service picks a broker at random, which gives 1.58 disconnects per client with three brokers.
+async fn count_disconnects(cluster: &mut Cluster) -> Result<()> {
+    let crowd = Crowd::connect(&cluster.service().await?, 3_000).await?;
+    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, None).await?;
+    let started = Instant::now();
+
+    cluster.set("threads", json!(1)).await?;
+    wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, Some(&before[0].uid)).await?;
+    cluster.ready().await?;
+
+    let seen = crowd.finish(PATIENCE).await?;
+    println!("rollout of 3 brokers with 3,000 clients in {:.0?}: {seen:?}", started.elapsed());
+    assert!((1.0..=1.7).contains(&seen.per_client) && seen.failed_attempts == 0, "{seen:?}");
+    Ok(())
+}
+
+/// Three brokers have 3,000 clients each, and three more brokers start.
+async fn rebalance(cluster: &mut Cluster) -> Result<()> {
+    const CLIENTS: usize = 9_000;
+    let crowd = Crowd::connect(&cluster.service().await?, CLIENTS).await?;
+
+    cluster.set("replicas", json!(6)).await?;
+    let pods = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 6, None).await?;
+    let started = Instant::now();
+    let balanced = async || {
+        let mut counts = Vec::new();
+        for pod in &pods {
+            let admin = Endpoint::new(pod.mqtt.host.clone(), ports::ADMIN);
+            counts.push(metric(&admin, "tidemill_connections").await?.context("the connections")?);
+        }
+        ensure!(counts.iter().all(|count| *count <= 1.25 * CLIENTS as f64 / 6.0), "{counts:?}");
+        Ok(Some(counts))
+    };
+    let counts = until("balanced connections", PATIENCE, balanced).await?;
+
+    let seen = crowd.finish(PATIENCE).await?;
+    println!("connections {:.0?} after the scale-out: {counts:?}, {seen:?}", started.elapsed());
+    assert!(seen.per_client < 1.0 && seen.failed_attempts == 0, "{seen:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<()> {
-    let (first, steps): (_, &[usize]) = if is_soak() { (3, &[6, 2, 0, 3]) } else { (1, &[0, 1]) };
+    let (first, steps): (_, &[usize]) = if is_soak() { (3, &[2, 0, 3]) } else { (1, &[0, 1]) };
     let mut cluster = Cluster::start("scaled", first).await?;
     let audit = cluster.audit().await?;
     let service = cluster.service().await?;
@@ -228,6 +272,9 @@ async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<
     }
     publish(&service, "orders/1", "kept", 1, &[]).await?;
 
+    if is_soak() {
+        rebalance(&mut cluster).await?;
+    }
     for replicas in steps {
         // The short form changes the number while the cluster is stopped, which saves a restart.
         if !is_soak() && *replicas > 0 {
@@ -238,7 +285,7 @@ async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<
         wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, *replicas, None).await?;
     }
     if is_soak() {
-        cluster.notes("Scaling", steps.len()).await?;
+        cluster.notes("Scaling", steps.len() + 1).await?;
         cluster.spec["kafka"]["partitionGroups"] = json!(4);
         cluster.set("replicas", json!(3)).await?;
         cluster.ready().await?;

@@ -9,7 +9,7 @@ use kube::config::Kubeconfig;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::process::ExitStatus;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::broker::free_port;
@@ -128,9 +128,11 @@ async fn the_operator_reconciles_again_after_all_its_connections_died_silently()
     world.change_image("before", PATIENCE).await?;
 
     operator.is_connected.send_replace(true);
+    let silenced = Instant::now();
 
     // The timeouts add up to 25 s. Without them, a watch waits for 295 s.
     world.change_image("after", Duration::from_secs(45)).await?;
+    println!("the operator applied a change {:.1?} after its connections died", silenced.elapsed());
     world.finish().await
 }
 
