@@ -6,6 +6,7 @@ use tidemill_core::membership::event::InvalidReason;
 use tidemill_core::membership::hold::status::HoldStatus;
 use tidemill_core::membership::lease::{LeaseKey, MemberState};
 use tidemill_core::membership::timings::{Mode, Timings};
+use tidemill_core::partition::PartitionGroup;
 
 use super::aftermath::{cut_between, each_seed};
 use super::faults::{Action, JOINERS, Kubelet};
@@ -194,6 +195,35 @@ fn the_smaller_side_of_a_split_ends_within_20_s_and_joins_when_the_links_are_bac
             world.expect_settled_within(5);
         });
     }
+}
+
+#[test]
+fn a_draining_member_loses_a_split_against_a_serving_one() {
+    for (members, other) in [(2, 1), (3, 2)] {
+        each_seed(&brokers(members), |world| {
+            world.act(Action::Drain(0));
+            world.run_safely(5);
+
+            cut_between(world, &[0], &[other]);
+
+            expect_verdict(world, &[0]);
+        });
+    }
+}
+
+#[test]
+fn a_missing_lease_is_reported_until_it_is_recreated() {
+    each_seed(&brokers(3), |world| {
+        let owner = world.owner(PartitionGroup(0)).unwrap();
+        let other = (owner + 1) % 3;
+        for key in [LeaseKey::Member(member(owner)), LeaseKey::Group(PartitionGroup(0)), LeaseKey::View] {
+            world.act(Action::Delete(key.clone()));
+            world.expect_within(3, |world| status(world, other).missing_lease.as_ref() == Some(&key));
+
+            world.act(Action::Create(key));
+            world.expect_within(3, |world| status(world, other).missing_lease.is_none());
+        }
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::member::MemberId;
 use crate::membership::Membership;
-use crate::membership::lease::ResourceVersion;
+use crate::membership::lease::{MemberState, ResourceVersion};
 use crate::time::BootTime;
 
 /// How long a split must stay the same before the verdict.
@@ -15,13 +15,19 @@ const UNCHANGED: Duration = Duration::from_secs(10);
 /// The members that each member lists as reachable in its lease.
 type Links = BTreeMap<MemberId, BTreeSet<MemberId>>;
 
-/// The members that stay. The largest connected side wins, and of two equal ones that with the lowest name. A side
-/// without a member of `with_store` loses against every side with one. Members of the winning side then leave one by
-/// one, until all that are left reach each other.
+/// The members that stay. The connected side with the most members that do not drain wins, then the larger one, and then
+/// that with the lowest name. A side without a member of `with_store` loses against every side with one. Members of the
+/// winning side then leave one by one, until all that are left reach each other.
 ///
 /// A link exists only if both ends list each other. Members that are not keys of `links` do not count.
-fn verdict(links: &Links, with_store: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
-    let rank = |side: &BTreeSet<MemberId>| (!side.is_disjoint(with_store), side.len());
+fn verdict(
+    links: &Links,
+    with_store: &BTreeSet<MemberId>,
+    draining: &BTreeSet<MemberId>,
+) -> BTreeSet<MemberId> {
+    let rank = |side: &BTreeSet<MemberId>| {
+        (!side.is_disjoint(with_store), side.difference(draining).count(), side.len())
+    };
     let mut stay = BTreeSet::new();
     let mut left: BTreeSet<&MemberId> = links.keys().collect();
     while let Some(first) = left.first().copied() {
@@ -41,22 +47,27 @@ fn verdict(links: &Links, with_store: &BTreeSet<MemberId>) -> BTreeSet<MemberId>
             stay = component;
         }
     }
-    while let Some(worst) = weakest(links, &stay, with_store) {
+    while let Some(worst) = weakest(links, &stay, with_store, draining) {
         stay.remove(&worst);
     }
     stay
 }
 
-/// The member with the fewest links within `members`, if not all of them are linked to each other. Of equal ones it is
+/// A member that lacks a link within `members`: one that drains, else that with the fewest links. Of equal ones it is
 /// one without the store, and then that with the highest name. The only member that reaches the store is never chosen.
-fn weakest(links: &Links, members: &BTreeSet<MemberId>, with_store: &BTreeSet<MemberId>) -> Option<MemberId> {
+fn weakest(
+    links: &Links,
+    members: &BTreeSet<MemberId>,
+    with_store: &BTreeSet<MemberId>,
+    draining: &BTreeSet<MemberId>,
+) -> Option<MemberId> {
     let count = |member: &MemberId| members.iter().filter(|peer| are_linked(links, member, peer)).count();
     let all = members.len().saturating_sub(1);
     let only_one_has_store = members.intersection(with_store).count() == 1;
     let candidates = members.iter().filter(|member| !(only_one_has_store && with_store.contains(*member)));
-    let (count, _, Reverse(weakest)) =
-        candidates.map(|member| (count(member), with_store.contains(member), Reverse(member))).min()?;
-    (count < all).then(|| weakest.clone())
+    let rank = |member: &MemberId| (!draining.contains(member), count(member), with_store.contains(member));
+    let lacking = candidates.filter(|member| count(member) < all);
+    lacking.min_by_key(|member| (rank(member), Reverse(*member))).cloned()
 }
 
 fn are_linked(links: &Links, one: &MemberId, other: &MemberId) -> bool {
@@ -135,16 +146,18 @@ impl Membership {
     }
 
     fn losers(&self, suspicion: &Suspicion, now: BootTime) -> BTreeSet<MemberId> {
-        let (mut links, mut with_store) = (Links::new(), BTreeSet::new());
+        let (mut links, mut with_store, mut draining) = (Links::new(), BTreeSet::new(), BTreeSet::new());
         for (member, first) in &suspicion.published {
             let Some(known) = self.knowledge.members.get(member) else { continue };
             let is_listed = self.knowledge.views.lists_holder(&known.content);
             if is_listed && known.is_renewed(now) && known.version > first.version {
                 links.insert(member.clone(), known.content.reachable.clone());
                 with_store.extend(known.content.reaches_store.then(|| member.clone()));
+                let is_draining = matches!(known.content.state, MemberState::Draining | MemberState::Leaving);
+                draining.extend(is_draining.then(|| member.clone()));
             }
         }
-        let stay = verdict(&links, &with_store);
+        let stay = verdict(&links, &with_store, &draining);
         links.into_keys().filter(|member| !stay.contains(member)).collect()
     }
 
@@ -191,7 +204,7 @@ mod tests {
 
     fn stay_with_store(links: &Links, with_store: &str) -> String {
         let with_store = with_store.chars().map(|letter| MemberId::new(&letter.to_string())).collect();
-        verdict(links, &with_store).iter().map(MemberId::as_str).collect()
+        verdict(links, &with_store, &BTreeSet::new()).iter().map(MemberId::as_str).collect()
     }
 
     #[test]
@@ -254,7 +267,7 @@ mod tests {
                 .map(|(_, pair)| *pair)
                 .collect();
             let links = links("abcde", &there, &[]);
-            let stay = verdict(&links, &BTreeSet::new());
+            let stay = verdict(&links, &BTreeSet::new(), &BTreeSet::from([MemberId::new("b")]));
             assert!(!stay.is_empty());
             for one in &stay {
                 assert!(stay.iter().all(|other| one == other || are_linked(&links, one, other)), "{there:?}");

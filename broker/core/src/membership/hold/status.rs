@@ -1,9 +1,10 @@
 //! What the shell reports about the mode `hold`.
 
+use crate::partition::PartitionGroup;
 use std::time::Duration;
 
 use crate::member::MemberId;
-use crate::membership::lease::MemberState;
+use crate::membership::lease::{LeaseKey, MemberState};
 use crate::membership::{Membership, Phase};
 use crate::time::BootTime;
 
@@ -19,6 +20,8 @@ pub struct HoldStatus {
     /// Members that neither renew nor have a link to this broker, and that cannot be expired for lack of consent. They
     /// keep their partition groups until the hold limit has passed or an administrator declares them dead.
     pub blocked_expiries: Vec<MemberId>,
+    /// A lease that does not exist, and that sessions, a failover or a verdict need.
+    pub missing_lease: Option<LeaseKey>,
 }
 
 impl Membership {
@@ -43,6 +46,21 @@ impl Membership {
             });
             status.blocked_expiries = blocked.map(|(member, _)| member.clone()).collect();
         }
+        status.missing_lease = self.missing_lease();
         status
+    }
+
+    fn missing_lease(&self) -> Option<LeaseKey> {
+        let knowledge = &self.knowledge;
+        let mut groups = (0..self.config.group_count).map(PartitionGroup);
+        let group = groups.find(|group| !knowledge.groups.contains_key(group)).map(LeaseKey::Group);
+        // The operator deletes the leases of removed members, but these own nothing.
+        let mut owners = knowledge.groups.values().filter_map(|known| known.content.holder.as_ref());
+        let owner = owners.find(|owner| {
+            knowledge.deleted.contains_key(&owner.member.id)
+                && !knowledge.is_dead(&owner.member.id, owner.epoch)
+        });
+        let view = (self.holds() && knowledge.views.newest.is_none()).then_some(LeaseKey::View);
+        group.or(owner.map(|owner| LeaseKey::Member(owner.member.id.clone()))).or(view)
     }
 }
