@@ -210,7 +210,9 @@ impl Memory {
                     reason_from: now,
                 }
             });
-            if telling.reason != trouble.reason && now >= telling.reason_from + REASON_STAYS {
+            // The reason for a config file changes only when the user changes the file.
+            let may_change = affected == Affected::Config || now >= telling.reason_from + REASON_STAYS;
+            if telling.reason != trouble.reason && may_change {
                 telling.reason.clone_from(&trouble.reason);
                 telling.reason_from = now;
             }
@@ -320,6 +322,15 @@ mod tests {
 
         assert!(told.len() <= 4, "{told:?}");
         assert!(memory.tell(&[], start, NOON_MS).is_empty() && memory.0.is_empty());
+    }
+
+    #[test]
+    fn the_reason_for_a_config_file_is_always_the_current_one() {
+        let (start, mut memory) = (Instant::now(), Memory::default());
+        for reason in ["no such file", "threads needs a restart"] {
+            let told = memory.tell(&[trouble(Affected::Config, start, reason)], start + TOLD_AFTER, NOON_MS);
+            assert_eq!(told[0].reason, reason);
+        }
     }
 
     #[test]

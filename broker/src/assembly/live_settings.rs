@@ -137,6 +137,8 @@ impl Reloader {
     }
 }
 
+/// Comments and a document marker do not count.
 fn is_empty(source: &ConfigSource) -> bool {
-    reload::read_text(&source.file).is_ok_and(|text| text.trim().is_empty())
+    let has_no_key = |line: &str| line.is_empty() || line == "---" || line.starts_with('#');
+    reload::read_text(&source.file).is_ok_and(|text| text.lines().map(str::trim).all(has_no_key))
 }

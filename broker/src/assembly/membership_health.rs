@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_core::member::MemberId;
 use tidemill_core::membership::hold::status::HoldStatus;
+use tidemill_core::membership::lease::LeaseKey;
 use tidemill_core::partition::PartitionGroup;
 
 /// A single fencing can be a late notice of a failover. This many in a row, for one group, are not.
@@ -37,6 +38,13 @@ pub(super) fn membership_issue(status: &HoldStatus, fencings: &Fencings, now: In
     let names = |members: &[MemberId]| members.iter().map(MemberId::as_str).collect::<Vec<_>>().join(", ");
     if status.holding_for.is_some() {
         Some("this broker cannot renew its Lease; it keeps serving until membership.holdLimitSecs".to_owned())
+    } else if let Some(key) = &status.missing_lease {
+        let lease = match key {
+            LeaseKey::Member(member) => format!("the Lease of {member}"),
+            LeaseKey::Group(group) => format!("the Lease of partition group {}", group.0),
+            LeaseKey::View => "the view Lease".to_owned(),
+        };
+        Some(format!("{lease} does not exist; start the operator, or run tidemill-operator leases"))
     } else if !status.unreached.is_empty() {
         Some(format!("this broker cannot join, because it has no peer link to {}", names(&status.unreached)))
     } else if !status.blocked_expiries.is_empty() {

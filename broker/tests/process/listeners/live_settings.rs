@@ -236,6 +236,7 @@ async fn an_invalid_file_changes_nothing_and_is_a_health_issue_until_it_is_corre
         (file("limits: {inFligth: 5}"), "inFligth"),
         (file("limits: {inFlight: 0}"), "limits.inFlight"),
         (String::new(), "is empty"),
+        ("# The write stopped here.\n---\n".to_owned(), "is empty"),
     ] {
         site.replace("config", &text).await;
         assert!(site.line_with(cause).await.contains("keeping the previous settings"), "{cause}");
