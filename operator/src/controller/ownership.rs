@@ -3,7 +3,7 @@
 use crate::controller::dereference::{Named, Observed};
 use crate::controller::names::user_secret;
 use crate::controller::validate::ValidatedCluster;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, OwnerReference};
 use kube::Resource;
 use tidemill_crds::MqttCluster;
 
@@ -51,6 +51,7 @@ pub(crate) struct Orphan {
     pub(crate) name: String,
     pub(crate) uid: Option<String>,
     pub(crate) owner: OwnerReference,
+    pub(crate) managed_fields: Vec<ManagedFieldsEntry>,
 }
 
 /// The objects of the cluster, and the generated Secrets of its users, that have all its labels and no owner.
@@ -70,6 +71,7 @@ pub(crate) fn orphans(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Or
             name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone(),
             owner,
+            managed_fields: metadata.managed_fields.clone().unwrap_or_default(),
         })
         .collect()
 }

@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod adoption;
 mod events;
 mod network_policy;
+mod restored_fields;
 mod rollout;
 mod streams;
 mod volume;

@@ -14,7 +14,7 @@ const LEAD_TIME: SignedDuration = SignedDuration::from_hours(365 * 24);
 const STEP_DURATION: SignedDuration = SignedDuration::from_mins(10);
 
 /// Set by an administrator. Each new value starts one renewal.
-const ANNOTATION_REQUEST: &str = "tidemill.dev/renew";
+pub(crate) const ANNOTATION_REQUEST: &str = "tidemill.dev/renew";
 const ANNOTATION_HANDLED_REQUEST: &str = "tidemill.dev/renew-handled";
 const ANNOTATION_STEP_STARTED: &str = "tidemill.dev/renewal-step-started";
 const ANNOTATION_FIRST_HASH: &str = "tidemill.dev/first-authority";

@@ -1,5 +1,6 @@
 //! The part of a pass that gives objects their owner back, after a restore or an orphaning delete.
 
+use super::restored_fields::transfer;
 use crate::controller::apply::{ApplyError, FIELD_MANAGER};
 use crate::controller::dereference::Observed;
 use crate::controller::ownership::{Orphan, orphans};
@@ -23,9 +24,14 @@ pub(super) async fn adopt(
 ) -> Result<bool, ApplyError> {
     let orphans = if cluster.paused { Vec::new() } else { orphans(cluster, observed) };
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-    for Orphan { kind, name, uid, owner } in &orphans {
+    for orphan in &orphans {
+        let Orphan { kind, name, uid, owner, .. } = orphan;
         // The UID makes the patch fail for another object with this name.
-        let patch = Patch::Merge(json!({"metadata": {"uid": uid, "ownerReferences": [owner]}}));
+        let mut metadata = json!({"uid": uid, "ownerReferences": [owner]});
+        if let Some(entries) = transfer(cluster, orphan) {
+            metadata["managedFields"] = json!(entries);
+        }
+        let patch = Patch::Merge(json!({"metadata": metadata}));
         Api::<DynamicObject>::namespaced_with(client.clone(), &cluster.namespace, &resource(kind))
             .patch_metadata(name, &params, &patch)
             .await

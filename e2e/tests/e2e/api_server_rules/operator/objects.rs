@@ -55,6 +55,50 @@ async fn a_restored_cluster_adopts_its_objects_and_keeps_its_pods_and_passwords(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restored_fields_can_be_removed_and_foreign_annotations_are_kept() -> Result<()> {
+    let world = World::new("restore").await?;
+    let spec = |resources: Value| embedded(&[("admin", json!({"tls": {}})), ("resources", resources)]);
+    let (first, secrets) = (spec(json!({"requests": {"cpu": "1"}})), world.api::<Secret>());
+    let annotate = async |annotations: Value| {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        secrets.patch("solo-ca", &PatchParams::default(), &patch).await
+    };
+    let namespace = &world.namespace;
+    world.apply(&first).await?;
+    annotate(json!({"tidemill.dev/renew": "1", "example.com/team": "a"})).await?;
+    kubectl(&format!("rollout restart statefulset/solo --namespace {namespace}"), "").await?;
+    world.apply(&first).await?;
+    let before = world.stateful_set().await?.spec;
+
+    let all = format!("statefulsets,secrets --namespace {namespace} --selector tidemill.dev/cluster");
+    let mut backup: Value = serde_json::from_str(&kubectl(&format!("get {all} --output json"), "").await?)?;
+    for object in backup["items"].as_array_mut().context("a list")? {
+        let metadata = object["metadata"].as_object_mut().context("metadata")?;
+        metadata.retain(|key, _| ["name", "namespace", "labels", "annotations"].contains(&key.as_str()));
+    }
+    let others = "services,configmaps,serviceaccounts";
+    kubectl(&format!("delete {others},{all}"), "").await?;
+    world.api::<MqttCluster>().delete(NAME, &DeleteParams::default()).await?;
+    kubectl("create -f -", &backup.to_string()).await?;
+    world.apply(&first).await?;
+    world.apply(&first).await?;
+    assert_eq!(world.stateful_set().await?.spec, before, "adoption restarts no broker");
+    assert!(secrets.get("solo-ca").await?.data.context("data")?.contains_key("next.crt"));
+
+    for _ in 0..2 {
+        annotate(json!({"tidemill.dev/renewal-step-started": "2020-01-01T00:00:00Z"})).await?;
+        world.apply(&spec(json!({}))).await?;
+    }
+
+    assert_eq!(world.pod_spec().await?.containers.remove(0).resources.and_then(|it| it.requests), None);
+    let authority = secrets.get("solo-ca").await?;
+    assert_eq!(authority.annotations()["tidemill.dev/renew"], "1");
+    assert_eq!(authority.annotations()["example.com/team"], "a");
+    assert_eq!(authority.data.context("data")?.into_keys().collect::<Vec<_>>(), ["ca.crt", "ca.key"]);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_network_policy_follows_the_spec_and_restarts_no_broker() -> Result<()> {
     let world = World::new("policy").await?;
     let policies = world.api::<NetworkPolicy>();
