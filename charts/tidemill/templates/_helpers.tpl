@@ -91,5 +91,5 @@ so they include those of the brokers: get, list, watch and update on leases, and
   verbs: [get, create, patch]
 - apiGroups: [events.k8s.io]
   resources: [events]
-  verbs: [create, patch]
+  verbs: [list, create, patch]
 {{- end }}

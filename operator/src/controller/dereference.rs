@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccount};
+use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
@@ -28,6 +29,8 @@ pub struct Observed {
     pub stateful_set: Option<StatefulSet>,
     /// Includes pods that are being deleted.
     pub pods: Vec<Pod>,
+    /// The warnings of pods that wait for their volumes. They are read only for the status.
+    pub pod_events: Vec<Event>,
     pub leases: Vec<Lease>,
     pub services: Vec<Service>,
     pub disruption_budgets: Vec<PodDisruptionBudget>,
@@ -109,6 +112,7 @@ pub async fn dereference(
     Ok(Observed {
         stateful_set,
         pods,
+        pod_events: Vec::new(),
         leases,
         services,
         disruption_budgets,

@@ -15,6 +15,7 @@ use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delet
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
+use crate::controller::plan::pods::broker_pods;
 use crate::controller::plan::step::{Step, next_step};
 use crate::controller::plan::stop::check_groups;
 use crate::controller::plan::{Operation, Plan, awaits_former_pods, current_replicas, plan};
@@ -194,6 +195,8 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     if !validated.paused && !is_waiting {
         Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
     }
+    let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
+    observed.pod_events = warnings;
     let (status, notices) = build_report(status, &validated, &plan, &observed, now);
     context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
     let is_asking_kafka = observed.kafka_access.as_ref().is_some_and(|it| context.kafka.is_pending(it));

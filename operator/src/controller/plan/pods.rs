@@ -12,6 +12,8 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 const LABEL_REVISION: &str = "controller-revision-hash";
 /// A new pod is unschedulable for a moment while its volume is provisioned.
 const SCHEDULING_TIME: SignedDuration = SignedDuration::from_secs(5);
+/// A pod that waits for its volumes for less than this is not inspected.
+const MOUNT_TIME: SignedDuration = SignedDuration::from_secs(10);
 /// The longest pause of the kubelet between two starts of a container is five minutes.
 const CRASH_MEMORY: SignedDuration = SignedDuration::from_mins(6);
 
@@ -106,6 +108,16 @@ impl BrokerPod<'_> {
             }
             None => self.containers().find_map(|container| container_failure(container, now)),
         }
+    }
+
+    /// For how long the pod has waited for its volumes or its sandbox. `None` during the first seconds.
+    #[must_use]
+    pub fn mount_delay(&self, now: Timestamp) -> Option<SignedDuration> {
+        let scheduled = self.condition("PodScheduled").filter(|it| it.status == "True")?;
+        let delay = now.duration_since(scheduled.last_transition_time.as_ref()?.0);
+        let has_sandbox = self.condition("PodReadyToStartContainers").is_some_and(|it| it.status == "True");
+        (delay >= MOUNT_TIME && !has_sandbox && !self.has_started() && !self.is_terminating())
+            .then_some(delay)
     }
 
     pub fn containers(&self) -> impl Iterator<Item = &ContainerStatus> {

@@ -11,6 +11,8 @@ pub(super) const POD_FAILING: &str = "PodFailing";
 const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(2);
 /// The time for the kubelet to remove a pod after its grace period.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(30);
+/// Attaching a volume can fail at first, for example while it is detached from another node.
+const ATTACH_TIME: SignedDuration = SignedDuration::from_mins(1);
 const PODS_NAMED_MAX: usize = 4;
 
 /// Reason and message if pods cannot start or terminate.
@@ -18,6 +20,7 @@ pub(super) fn failing_pods(facts: &Facts<'_>) -> Option<(&'static str, String)> 
     let of_pod = |pod: &BrokerPod<'_>| {
         let failure = declared_dead(facts, pod)
             .or_else(|| pod.start_failure(facts.now))
+            .or_else(|| mount_failure(facts, pod))
             .or_else(|| stall(pod, facts.now))?;
         Some(format!("pod {} {failure}", pod.name))
     };
@@ -45,6 +48,22 @@ fn declared_dead(facts: &Facts<'_>, pod: &BrokerPod<'_>) -> Option<String> {
             pod.name, facts.cluster.namespace
         )
     })
+}
+
+fn mount_failure(facts: &Facts<'_>, pod: &BrokerPod<'_>) -> Option<String> {
+    let delay = pod.mount_delay(facts.now)?;
+    let failures = facts.observed.pod_events.iter().filter_map(|event| {
+        let (reason, note) = (event.reason.as_deref()?, event.note.as_deref()?);
+        // The kubelet sets a volume up only after it is attached.
+        let is_setup = note.starts_with("MountVolume.SetUp failed");
+        let counts = event.regarding.as_ref()?.uid == pod.pod.metadata.uid
+            && matches!(reason, "FailedMount" | "FailedAttachVolume")
+            && (is_setup || delay >= ATTACH_TIME);
+        counts.then_some((!is_setup, reason, note))
+    });
+    // The choice does not depend on the order of the Events, so the message is stable while the kubelet retries.
+    let (_, reason, note) = failures.min()?;
+    Some(format!("cannot mount a volume ({reason}): {note}"))
 }
 
 fn stall(pod: &BrokerPod<'_>, now: Timestamp) -> Option<String> {

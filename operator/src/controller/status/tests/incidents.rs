@@ -327,3 +327,27 @@ fn a_pod_that_was_declared_dead_is_named_until_it_is_replaced() {
 
     assert_eq!(history.state(condition::DEGRADED), ("True", "BrokersNotReady"));
 }
+
+#[test]
+fn a_failed_mount_is_reported_after_seconds_and_a_failed_attachment_after_a_minute() {
+    for (reason, note, secs) in [
+        ("FailedMount", r#"MountVolume.SetUp failed for volume "extra" : configmap "typo" not found"#, 10),
+        ("FailedAttachVolume", r#"Multi-Attach error for volume "data""#, 60),
+    ] {
+        let mut history = History::new();
+        start_rollout(&mut history.observed);
+        history.observed.pods[2] = owned_pod("demo-2", "b");
+        let scheduled =
+            json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": now().to_string()});
+        set_status(&mut history.observed.pods[2], json!({"conditions": [scheduled]}));
+        let event = json!({"metadata": {}, "regarding": {"uid": "u"}, "reason": reason, "note": note});
+        history.observed.pod_events = vec![serde_json::from_value(event).unwrap()];
+        history.pass(secs - 1);
+        assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
+
+        history.pass(1);
+
+        let expected = format!("pod demo-2 cannot mount a volume ({reason}): {note}");
+        assert_eq!(history.message(condition::DEGRADED), expected);
+    }
+}
