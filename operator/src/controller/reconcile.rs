@@ -22,7 +22,7 @@ use crate::controller::plan::{Operation, Plan, awaits_former_pods, current_repli
 use crate::controller::platform::Platform;
 use crate::controller::status::events::Notice;
 use crate::controller::status::{
-    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, refused_status,
+    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, next_load_report, refused_status,
 };
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
@@ -191,24 +191,37 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
             return Ok((Outcome::Refused, Some(RECHECK_READY)));
         }
     }
-    let is_waiting = awaits_former_pods(&observed, now);
-    if !validated.paused && !is_waiting {
+    if !validated.paused && !awaits_former_pods(&observed, now) {
         Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
     }
     let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
     observed.pod_events = warnings;
     let (status, notices) = build_report(status, &validated, &plan, &observed, now);
     context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
-    let is_asking_kafka = observed.kafka_access.as_ref().is_some_and(|it| context.kafka.is_pending(it));
-    let sooner = [is_waiting.then_some(RECHECK_FORMER_PODS), is_asking_kafka.then_some(RECHECK_KAFKA)];
-    let again =
-        sooner.into_iter().flatten().fold(next_pass(&status, &plan, refused_users, now), Duration::min);
+    let regular = next_pass(&status, &plan, refused_users, now);
+    let again = early_pass(&validated, &observed, context, now).map_or(regular, |early| early.min(regular));
     let status = volume::report(status, cluster, volume, now);
     write_status(cluster, status, context).await.map_err(PassError::Status)?;
     for notice in notices {
         events::publish(cluster, context, notice).await;
     }
     Ok((Outcome::Done, Some(again)))
+}
+
+/// The time to the next pass while previous pods terminate, a request to Kafka is pending, or a broker loads state.
+fn early_pass(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+    now: Timestamp,
+) -> Option<Duration> {
+    let is_asking_kafka = observed.kafka_access.as_ref().is_some_and(|it| context.kafka.is_pending(it));
+    let delays = [
+        awaits_former_pods(observed, now).then_some(RECHECK_FORMER_PODS),
+        is_asking_kafka.then_some(RECHECK_KAFKA),
+        next_load_report(cluster, observed, now),
+    ];
+    delays.into_iter().flatten().min()
 }
 
 /// The time after which the plan or the status can change although no watched object does.

@@ -5,6 +5,7 @@ mod conditions;
 pub mod events;
 mod kafka;
 mod live_settings;
+mod loading;
 mod members;
 mod pods;
 mod storage_format;
@@ -28,6 +29,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 pub(crate) use kafka::QUIET_PERIOD;
 use kube::ResourceExt;
+pub(crate) use loading::next_load_report;
 use tidemill_crds::{
     Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
     StreamStatus, condition,

@@ -1,6 +1,6 @@
 //! The conditions of a cluster, with messages for the user. Pure.
 
-use super::{Replicas, kafka, members, pods};
+use super::{Replicas, kafka, loading, members, pods};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
@@ -142,7 +142,11 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
         pods::failing_pods(facts),
         problem(
             "UsersNotServed",
-            &facts.reported(|it| blocks_users(it) && !(is_slow && kafka::is_stalled_write(it))),
+            &facts.reported(|it| {
+                blocks_users(it)
+                    && !(is_slow && kafka::is_stalled_write(it))
+                    && loading::remaining_load_time(it, facts.now).is_none()
+            }),
         ),
         of_brokers("MemoryHigh", Affected::Memory),
         of_brokers("ClockOff", Affected::Clock),
