@@ -5,7 +5,9 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::{MemberObservation, Membership};
 use crate::controller::plan::pods::broker_pods;
 use crate::controller::validate::ValidatedCluster;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt;
 use tidemill_contract::names;
 
 pub(super) const MAJORITY_LOST: &str = "MajorityLost";
@@ -14,15 +16,27 @@ const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 const MEMBERS_NAMED_MAX: usize = 8;
 
 /// The membership that the status shows. In a stopped cluster, no broker expires the Leases of one that was killed.
+/// Those Leases and restored ones count as released.
 pub(super) fn reported_membership(cluster: &ValidatedCluster, observed: &Observed) -> Membership {
-    if cluster.replicas > 0 || !broker_pods(cluster, observed).is_empty() {
-        return Membership::from_leases(&cluster.name, &observed.leases);
+    let is_stopped = cluster.replicas == 0 && broker_pods(cluster, observed).is_empty();
+    let member_prefix = names::member_lease(&cluster.name, "");
+    let mut leases = observed.leases.clone();
+    for lease in &mut leases {
+        let is_released =
+            is_stopped || (lease.name_any().starts_with(&member_prefix) && is_restored(lease, observed));
+        if is_released && let Some(spec) = &mut lease.spec {
+            spec.holder_identity = None;
+        }
     }
-    let mut released = observed.leases.clone();
-    for spec in released.iter_mut().filter_map(|lease| lease.spec.as_mut()) {
-        spec.holder_identity = None;
-    }
-    Membership::from_leases(&cluster.name, &released)
+    Membership::from_leases(&cluster.name, &leases)
+}
+
+/// Whether a member Lease was last renewed before it was created, and the pod of its holder does not exist.
+fn is_restored(lease: &Lease, observed: &Observed) -> bool {
+    let (Some(spec), Some(created)) = (&lease.spec, &lease.metadata.creation_timestamp) else { return false };
+    let pod_uid = spec.holder_identity.as_deref().and_then(|holder| holder.split('_').nth(1));
+    spec.renew_time.as_ref().is_some_and(|renewed| renewed.0 < created.0)
+        && observed.pods.iter().all(|pod| pod.metadata.uid.as_deref() != pod_uid)
 }
 
 /// For each serving or joining broker, the serving brokers to which it has no link.

@@ -366,3 +366,31 @@ fn loading_the_state_degrades_the_cluster_only_after_30_seconds() {
 
     assert_eq!(history.state(condition::DEGRADED), ("True", "UsersNotServed"));
 }
+
+#[test]
+fn the_holders_of_restored_leases_are_not_lost_brokers() {
+    let renewed = now() - SignedDuration::from_hours(1);
+    for (created, is_lost) in [(now(), false), (renewed - SignedDuration::from_hours(1), true)] {
+        let mut history = History::new();
+        history.resource.status = None;
+        for ordinal in 0..3 {
+            history.observed.pods[ordinal].metadata.uid = Some("new".to_owned());
+            announce(&mut history.observed, ordinal, names::ANNOTATION_MODE, "hold");
+            let lease = lease_mut(&mut history.observed, &format!("demo.member.demo-{ordinal}"));
+            lease.metadata.creation_timestamp = Some(Time(created));
+            let spec = lease.spec.as_mut().unwrap();
+            (spec.renew_time, spec.lease_duration_seconds) = (Some(MicroTime(renewed)), Some(9));
+        }
+        history.pass(1);
+        for pod in ["demo-0", "demo-1", "demo-2"] {
+            let name = format!("demo.member.{pod}");
+            *lease_mut(&mut history.observed, &name) =
+                lease(&name, &format!("{pod}_new_b_d"), 2, Some("Serving"));
+        }
+        history.pass(1);
+
+        let reasons = history.reasons();
+        assert_eq!(reasons.contains(&"MajorityLost"), is_lost, "{reasons:?}");
+        assert_eq!(reasons.contains(&"BrokerLost"), is_lost, "{reasons:?}");
+    }
+}
