@@ -411,8 +411,13 @@ async fn write_status(
         "kind": MqttCluster::kind(&()),
         "status": status,
     });
-    Api::<MqttCluster>::namespaced(context.client.clone(), &namespace)
+    let written = Api::<MqttCluster>::namespaced(context.client.clone(), &namespace)
         .patch_status(&cluster.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(patch))
-        .await
-        .map(|_| ())
+        .await;
+    match written {
+        Ok(_) => Ok(()),
+        // The resource was deleted during the pass.
+        Err(kube::Error::Api(response)) if response.is_not_found() => Ok(()),
+        Err(error) => Err(error),
+    }
 }
