@@ -7,7 +7,7 @@ pub(crate) mod disruption;
 pub(crate) mod files;
 pub(crate) mod leases;
 pub(crate) mod network_policy;
-mod pod;
+pub(crate) mod pod;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod stateful_set;

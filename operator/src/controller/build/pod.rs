@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];
 /// The cluster autoscaler does not remove a node while a pod on it has an emptyDir that this annotation does not list.
-const ANNOTATION_EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+pub(crate) const ANNOTATION_EVICTABLE_VOLUMES: &str =
+    "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
 /// An empty `spec.pod` changes nothing.
 pub(super) fn add_settings(template: &mut PodTemplateSpec, pod: &ValidatedPod) {

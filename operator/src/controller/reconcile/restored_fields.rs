@@ -4,6 +4,7 @@
 
 use crate::controller::apply::FIELD_MANAGER;
 use crate::controller::build::access::build_service_account;
+use crate::controller::build::pod::ANNOTATION_EVICTABLE_VOLUMES;
 use crate::controller::build::services::build_services;
 use crate::controller::certificates::renewal::ANNOTATION_REQUEST;
 use crate::controller::ownership::Orphan;
@@ -100,6 +101,8 @@ fn is_managed(path: &str, keys: &[String]) -> bool {
     };
     let key = field.strip_prefix("/f:annotations/f:").or_else(|| field.strip_prefix("/f:labels/f:"));
     key.is_some_and(|key| {
-        (key.starts_with("tidemill.dev/") && key != ANNOTATION_REQUEST) || keys.iter().any(|it| it == key)
+        (key.starts_with("tidemill.dev/") && key != ANNOTATION_REQUEST)
+            || key == ANNOTATION_EVICTABLE_VOLUMES
+            || keys.iter().any(|it| it == key)
     })
 }
