@@ -8,7 +8,7 @@ use std::time::Duration;
 use tidemill_contract::admin::trouble::{Affected, Trouble};
 
 const LOADING: &str = "the state is loading";
-const LOAD_TIME: SignedDuration = SignedDuration::from_secs(30);
+const LOAD_TIME: SignedDuration = SignedDuration::from_secs(15);
 
 /// The time until `trouble` is reported. `None` if it is reported now.
 pub(super) fn remaining_load_time(trouble: &Trouble, now: Timestamp) -> Option<Duration> {

@@ -353,11 +353,11 @@ fn a_failed_mount_is_reported_after_seconds_and_a_failed_attachment_after_a_minu
 }
 
 #[test]
-fn loading_the_state_degrades_the_cluster_only_after_30_seconds() {
+fn loading_the_state_degrades_the_cluster_only_after_15_seconds() {
     let mut history = History::new();
     let trouble = json!([{"affected": "partitionGroups", "since": now().to_string(), "reason": "the state is loading"}]);
     announce(&mut history.observed, 0, names::ANNOTATION_TROUBLES, &format!("c {trouble}"));
-    history.pass(29);
+    history.pass(14);
     assert_eq!(history.state(condition::DEGRADED), ("False", "Healthy"));
     let again = next_load_report(&validate(&history.resource).unwrap(), &history.observed, history.now);
     assert_eq!(again, Some(std::time::Duration::from_secs(1)));
