@@ -32,8 +32,8 @@ async fn random_chains_of_faults_lose_no_message_and_leak_no_memory_or_descripto
     }
 
     let third = usages.len() / 3;
-    let (first, last) = (Usage::highest(&usages[..third]), Usage::highest(&usages[usages.len() - third..]));
-    println!("the highest usage in the first third: {first:?}; in the last third: {last:?}");
+    let (first, last) = (Usage::median(&usages[..third]), Usage::median(&usages[usages.len() - third..]));
+    println!("the median usage in the first third: {first:?}; in the last third: {last:?}");
     assert!(last.resident_mib <= first.resident_mib * 1.25 + 16.0, "memory grows: {usages:?}");
     assert!(last.descriptors <= first.descriptors + 20, "descriptors leak: {usages:?}");
 }
@@ -103,6 +103,15 @@ impl Usage {
     fn of(broker: &Broker) -> Result<Self> {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", broker.process_id()?))?.count();
         Ok(Self { resident_mib: (broker.resident_bytes()? / f64::from(1 << 20)).round(), descriptors })
+    }
+
+    /// Single chains can end with more descriptors, which are closed before the next one ends.
+    fn median(usages: &[Self]) -> Self {
+        let mut sorted = usages.to_vec();
+        sorted.sort_by(|one, other| one.resident_mib.total_cmp(&other.resident_mib));
+        let resident_mib = sorted[sorted.len() / 2].resident_mib;
+        sorted.sort_by_key(|usage| usage.descriptors);
+        Self { resident_mib, descriptors: sorted[sorted.len() / 2].descriptors }
     }
 
     fn highest(usages: &[Self]) -> Self {
