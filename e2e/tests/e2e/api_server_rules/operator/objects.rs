@@ -87,7 +87,7 @@ async fn restored_fields_can_be_removed_and_foreign_annotations_are_kept() -> Re
 
     for _ in 0..2 {
         annotate(json!({"tidemill.dev/renewal-step-started": "2020-01-01T00:00:00Z"})).await?;
-        world.apply(&spec(json!({}))).await?;
+        world.apply(&spec(json!({"limits": {"memory": "1Gi"}}))).await?;
     }
 
     assert_eq!(world.pod_spec().await?.containers.remove(0).resources.and_then(|it| it.requests), None);
