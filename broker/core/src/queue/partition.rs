@@ -13,12 +13,14 @@ pub mod offer;
 pub mod parked;
 mod queue_index;
 mod receivers;
+mod slots;
 mod subscribe;
 #[cfg(test)]
 mod tests;
 pub mod waiting;
 
 use self::queue_index::Index;
+use self::slots::Slots;
 use super::limits::{DropReason, Drops, QueueLimits};
 use super::progress::Progress;
 use super::receivers::ReceiverSlot;
@@ -111,8 +113,7 @@ pub struct PartitionQueues<S> {
     log_start: Offset,
     head: Offset,
     limits: QueueLimits,
-    queues: Vec<Option<Queue>>,
-    free: Vec<QueueSlot>,
+    queues: Slots,
     by_id: BTreeMap<QueueId, QueueSlot>,
     durable: FilterTrie<(QueueSlot, TopicFilter), S>,
     /// QoS 0 subscriptions that change what another subscription of their queue delivers.
@@ -151,8 +152,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             log_start: 0,
             head,
             limits: QueueLimits::NONE,
-            queues: Vec::new(),
-            free: Vec::new(),
+            queues: Slots::default(),
             by_id: BTreeMap::new(),
             durable: FilterTrie::with_hasher(hasher.clone()),
             beside: FilterTrie::with_hasher(hasher),
@@ -191,7 +191,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Applies a higher trim floor to queues that were only restored so far. It forgets their parked messages, so the caller
     /// restores such queues again. Looks at all queues.
     pub(crate) fn raise_restored_floor(&mut self, trim_floor: Offset) {
-        for slot in (0..).take(self.queues.len()) {
+        for slot in self.queues.range() {
             if let Some(queue) = self.queue_mut(slot) {
                 queue.progress = Progress::restore(&queue.progress.stored(), trim_floor);
                 self.note_lag(slot);
@@ -247,26 +247,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     fn add(&mut self, id: QueueId, progress: Progress) -> QueueSlot {
-        let queue = Queue::new(id.clone(), progress);
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.queues.push(None);
-            QueueSlot::try_from(self.queues.len() - 1).expect("queues are bounded by memory, far below u32")
-        });
-        *self.place(slot) = Some(queue);
+        let slot = self.queues.insert(Queue::new(id.clone(), progress));
         self.by_id.insert(id, slot);
         slot
     }
 
-    fn place(&mut self, slot: QueueSlot) -> &mut Option<Queue> {
-        self.queues.get_mut(index(slot)).expect("a slot is given out with its place")
-    }
-
     fn queue(&self, slot: QueueSlot) -> Option<&Queue> {
-        self.queues.get(index(slot))?.as_ref()
+        self.queues.get(slot)
     }
 
     fn queue_mut(&mut self, slot: QueueSlot) -> Option<&mut Queue> {
-        self.queues.get_mut(index(slot))?.as_mut()
+        self.queues.get_mut(slot)
     }
 
     /// The slot of a queue.
@@ -301,7 +292,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Removes a queue. Returns the filters to which no other queue of the partition subscribes.
     pub fn remove(&mut self, slot: QueueSlot) -> Vec<TopicFilter> {
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::take) else { return Vec::new() };
+        let Some(queue) = self.queues.remove(slot) else { return Vec::new() };
         self.by_id.remove(&queue.id);
         self.dirty.remove(&slot);
         self.counted.remove(&slot);
@@ -312,7 +303,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.ending.remove(&slot);
         self.lagging.remove(&slot);
         self.hand_outs.retain(|hand_out| hand_out.slot != slot);
-        self.free.push(slot);
         let mut orphans = Vec::new();
         for (filter, _) in queue.subscriptions.iter() {
             let key = (slot, filter.clone());
@@ -357,15 +347,20 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         progress.wanted_from().into_iter().chain(dead_from).chain(progress.idle_from()).min()
     }
 
-    /// The claim of the queue that is furthest behind. Looks at all of them.
+    /// Excludes the idle queues from later scans, until they change.
+    pub fn deactivate_idle(&mut self) {
+        self.queues.deactivate_idle();
+    }
+
+    /// The claim of the active queue that is furthest behind. Idle queues need nothing below the head.
     #[must_use]
     pub fn claim(&self) -> Option<Claim> {
-        let floors = self.queues.iter().flatten().map(|queue| (queue.progress.floor(self.head), &queue.id));
+        let floors = self.queues.active().map(|(_, queue)| (queue.progress.floor(self.head), &queue.id));
         let (from, id) = floors.min_by_key(|(from, _)| *from)?;
         Some(Claim { holder: Holder::Queue(id.clone()), from })
     }
 
-    /// The lowest offset that a queue needs. Looks at all queues.
+    /// The lowest offset that a queue needs.
     #[must_use]
     pub fn floor(&self) -> Offset {
         self.claim().map_or(self.head, |claim| claim.from)
@@ -375,8 +370,4 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn take_drops(&mut self) -> Drops {
         std::mem::take(&mut self.drops)
     }
-}
-
-fn index(slot: QueueSlot) -> usize {
-    usize::try_from(slot).expect("u32 fits usize on the machines this runs on")
 }

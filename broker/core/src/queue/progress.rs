@@ -141,6 +141,12 @@ impl Progress {
         }
     }
 
+    /// Whether it has neither a backlog nor an unacknowledged message.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.mode == Mode::Tail && self.open_count() == 0
+    }
+
     /// Whether it keeps up with the head.
     #[must_use]
     pub fn mode(&self) -> Mode {

@@ -1,4 +1,4 @@
-//! Regular scans of all queues: messages that have waited too long, messages to park, and the longest queues.
+//! Regular scans of the active queues: messages that have waited too long, messages to park, and the longest queues.
 
 use super::Group;
 use super::partition_run::{Served, served};
@@ -59,6 +59,7 @@ impl Group {
                 continue;
             }
             served.run.scanned = Instant::now();
+            served.owned.queues.deactivate_idle();
             served.owned.queues.give_up_old(now_ms);
             served.owned.queues.forget_lost();
             served.owned.fences.forget_old(served.owned.stored().trim_floor, now_ms);

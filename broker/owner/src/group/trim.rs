@@ -64,7 +64,7 @@ impl Served<'_> {
     }
 
     /// Whether the trim floor has risen. It is computed only after [`RECORDS`] records or after an interval, because
-    /// that visits every queue. The interval counts even if nothing new is read, because acknowledgements alone can
+    /// that visits every active queue. The interval counts even if nothing new is read, because acknowledgements alone can
     /// raise the floor.
     fn is_trim_worth_it(&mut self, parts: &OwnerParts) -> bool {
         let (at, seen) = self.run.trim_seen;

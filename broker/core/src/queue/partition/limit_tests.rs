@@ -120,7 +120,10 @@ impl Model {
                     self.queues.handle_not_buried(self.slot, offset);
                 }
             }
-            Step::Trim => self.log = self.log.split_off(&self.queues.floor()),
+            Step::Trim => {
+                self.queues.deactivate_idle();
+                self.log = self.log.split_off(&self.queues.floor());
+            }
             Step::Restart => self.restart(),
         }
         self.take();

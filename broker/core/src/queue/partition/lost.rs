@@ -1,6 +1,6 @@
 //! What the log has lost, and what it has twice: the queues go on, and each is told what it lost.
 
-use super::{PartitionQueues, QueueSlot, index};
+use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::Offset;
@@ -20,11 +20,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             self.lost += start.saturating_sub(self.head);
         }
         self.head = self.head.max(start);
-        for place in 0..self.queues.len() {
-            if let Ok(slot) = QueueSlot::try_from(place) {
-                self.lose_below_start(slot);
-                self.note_lag(slot);
-            }
+        for slot in self.queues.range() {
+            self.lose_below_start(slot);
+            self.note_lag(slot);
         }
     }
 
@@ -38,11 +36,13 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     /// Lets disconnected sessions go of messages that they have not acknowledged and that the log does not have any
-    /// more, so that these do not keep the log from being trimmed. Looks at all queues, but only after a loss.
+    /// more, so that these do not keep the log from being trimmed. Visits the active queues.
     pub fn forget_lost(&mut self) {
         let start = self.log_start;
-        for place in 0..if start > 0 { self.queues.len() } else { 0 } {
-            let Ok(slot) = QueueSlot::try_from(place) else { return };
+        if start == 0 {
+            return;
+        }
+        for slot in self.queues.active_slots() {
             let Some(queue) = self.queue_mut(slot) else { continue };
             let open = queue.progress.lose_open(start);
             self.note_lost(slot, &open, 0);
@@ -58,8 +58,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.hand_outs.clear();
         self.dead_letters.clear();
         self.given_up.clear();
-        for place in 0..self.queues.len() {
-            let Ok(slot) = QueueSlot::try_from(place) else { return };
+        for slot in self.queues.range() {
             let Some(queue) = self.queue_mut(slot) else { continue };
             let lost = queue.progress.lose_from(from);
             queue.subscriptions.lose_from(from);
@@ -95,7 +94,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// One past the highest offset that a queue or a subscription names. Looks at all of them.
     #[must_use]
     pub fn known_end(&self) -> Offset {
-        let queues = || self.queues.iter().flatten();
+        let queues = || self.queues.iter();
         let subscriptions = queues().flat_map(|queue| queue.subscriptions.iter());
         let named = subscriptions.map(|(_, one)| one.start.max(one.end.unwrap_or(0)));
         named.chain(queues().map(|queue| queue.progress.new_from())).fold(self.head, Offset::max)
@@ -125,7 +124,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         matching.dedup();
         let mut is_noted = true;
         for slot in matching {
-            if let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) {
+            if let Some(queue) = self.queues.get_mut(slot) {
                 is_noted &= queue.progress.skip(offset);
                 self.counted.insert(slot);
             }

@@ -154,6 +154,7 @@ impl Model {
                 let progress = self.queues.progress(self.slot).unwrap();
                 self.stored = (progress.stored(), self.queues.head());
                 self.blocks.extend(self.queues.take_blocks());
+                self.queues.deactivate_idle();
                 self.queues.forget_lost();
             }
             Step::Restart => self.restart(),

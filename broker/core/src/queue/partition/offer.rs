@@ -1,6 +1,6 @@
 //! Offers records to the queues of a partition: at its head to all queues that match, behind it to one.
 
-use super::{DeadLetter, HandOut, PartitionQueues, QueueSlot, index};
+use super::{DeadLetter, HandOut, PartitionQueues, QueueSlot};
 use crate::message::Message;
 use crate::partition::Offset;
 use crate::partition::QueueKind;
@@ -77,7 +77,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     ) {
         let Some(slot) = matching.first().map(|(slot, _)| *slot) else { return };
         let filters = matching.iter().map(|(_, filter)| filter);
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return };
+        let Some(queue) = self.queues.get_mut(slot) else { return };
         if queue.id.kind == QueueKind::SharedGroup && message.skips_group_queues {
             return;
         }
@@ -126,7 +126,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             return self.handle_behind_end(slot, from, offset);
         }
         let wanted = self.wanted_from(slot);
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else {
+        let Some(queue) = self.queues.get_mut(slot) else {
             return CatchUp::Stopped;
         };
         let Some(missing) = queue.progress.missing_from() else { return CatchUp::AtHead };
@@ -153,7 +153,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     fn take_new(&mut self, slot: QueueSlot, read: ReadBehind<'_>, now_ms: u64) -> bool {
         let ReadBehind { offset, message, .. } = read;
         let (limits, is_letter) = (self.limits, self.is_dead_letter(message));
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
+        let Some(queue) = self.queues.get_mut(slot) else { return false };
         let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
         let interest =
             interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
@@ -194,7 +194,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     fn take_again(&mut self, slot: QueueSlot, read: ReadBehind<'_>, now_ms: u64) -> bool {
         let ReadBehind { offset, message, .. } = read;
         let deliveries_max = self.limits.deliveries_max;
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
+        let Some(queue) = self.queues.get_mut(slot) else { return false };
         if let Some(reason) = queue.progress.dead_reason(offset) {
             return self.bury_open(slot, read, reason);
         }
@@ -226,7 +226,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         now_ms: u64,
     ) -> bool {
         let ReadBehind { offset, message, .. } = read;
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return false };
+        let Some(queue) = self.queues.get_mut(slot) else { return false };
         let sent = Sent {
             bytes: message.queue_bytes(),
             at_ms: now_ms,

@@ -1,7 +1,7 @@
 //! Messages of the queues of a partition that are parked: kept in memory and in the state, not in the log.
 
 use super::offer::ReadBehind;
-use super::{PartitionQueues, QueueSlot, index};
+use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::Offset;
@@ -13,12 +13,11 @@ use std::sync::Arc;
 pub const PARKED_BYTES_MAX: usize = 16 << 20;
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
-    /// What receivers have had since `before_ms` or longer, at most `limit` messages. Looks at all queues.
+    /// What receivers have had since `before_ms` or longer, at most `limit` messages. Visits the active queues.
     #[must_use]
     pub fn overdue(&self, before_ms: u64, limit: usize) -> Vec<(QueueSlot, Offset)> {
         let mut overdue = Vec::new();
-        for (place, queue) in self.queues.iter().enumerate() {
-            let (Ok(slot), Some(queue)) = (QueueSlot::try_from(place), queue) else { continue };
+        for (slot, queue) in self.queues.active() {
             let room = limit.saturating_sub(overdue.len());
             overdue.extend(queue.progress.overdue(before_ms).take(room).map(|offset| (slot, offset)));
         }
@@ -80,7 +79,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// not have them.
     pub(super) fn hand_out_parked(&mut self, slot: QueueSlot, now_ms: u64) {
         // Bounded: each round hands one out or gives one up.
-        while let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut)
+        while let Some(queue) = self.queues.get_mut(slot)
             && let Some(offset) = queue.progress.next_parked()
             && let Some(message) = self.parked.get(&(slot, offset)).cloned()
             && queue.progress.receivers_mut().takes(&message)

@@ -23,7 +23,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// After a restart, records below the end of a subscription may be offered once more. The subscription still
     /// applies to them, but is not in the tries any more. So the index starts after the last such end.
     pub fn keep_index(&mut self, block_offsets: Offset) {
-        let subscriptions = self.queues.iter().flatten().flat_map(|queue| queue.subscriptions.iter());
+        let subscriptions = self.queues.iter().flat_map(|queue| queue.subscriptions.iter());
         let first =
             subscriptions.filter_map(|(_, subscription)| subscription.end).fold(self.head, Offset::max);
         self.index = Some(Index { open: OpenBlock::new(first, block_offsets), ended: Vec::new() });
@@ -47,7 +47,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn end_block(&mut self) {
         let Some(mut index) = self.index.take() else { return };
         let is_of_use = !index.open.is_empty()
-            || self.queues.iter().flatten().any(|queue| queue.progress.mode() == Mode::Behind);
+            || self.queues.active().any(|(_, queue)| queue.progress.mode() == Mode::Behind);
         let block = index.open.end(self.head, |slot| self.id(slot));
         index.ended.extend(block.filter(|_| is_of_use));
         while index.ended.iter().map(|block| block.bytes.len()).sum::<usize>() > ENDED_BYTES_MAX {

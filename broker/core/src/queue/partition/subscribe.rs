@@ -93,7 +93,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     #[must_use]
     pub fn routes(&self) -> Vec<TopicFilter> {
         let mut filters = BTreeSet::new();
-        for queue in self.queues.iter().flatten() {
+        for queue in self.queues.iter() {
             for (filter, subscription) in queue.subscriptions.iter() {
                 if subscription.has_route() {
                     filters.insert(filter.clone());

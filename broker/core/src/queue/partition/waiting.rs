@@ -1,6 +1,6 @@
 //! Counts and limits what waits in the queues of a partition.
 
-use super::{PartitionQueues, QueueSlot, index};
+use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::Offset;
@@ -49,7 +49,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Counts a record that arrived at the head for a queue that is behind.
     pub(super) fn count(&mut self, slot: QueueSlot, offset: Offset, message: &Message) {
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return };
+        let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = Passing { offset, bytes, publish_ms: message.publish_time_ms };
         let given_up = queue.progress.count(passing, &self.limits);
@@ -83,13 +83,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     /// Drops what has waited too long, as far as that is known without reading the log; the rest is found when it is
-    /// read. A queue of which nothing is left goes to the head. Looks at all queues.
+    /// read. A queue of which nothing is left goes to the head. Visits the active queues.
     pub fn give_up_old(&mut self, now_ms: u64) {
         if self.limits.age_ms.is_none() {
             return;
         }
-        for place in 0..self.queues.len() {
-            let Ok(slot) = QueueSlot::try_from(place) else { return };
+        for slot in self.queues.active_slots() {
             let (limits, head) = (self.limits, self.head);
             let Some(queue) = self.queue_mut(slot) else { continue };
             let messages = queue.progress.give_up_old(&limits, now_ms);
@@ -111,7 +110,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Notes when a queue passes 4/5 of a limit, and when it has drained to 3/5.
     pub(super) fn note_near_limit(&mut self, slot: QueueSlot) {
         let limits = self.limits;
-        let Some(queue) = self.queues.get_mut(index(slot)).and_then(Option::as_mut) else { return };
+        let Some(queue) = self.queues.get_mut(slot) else { return };
         let waiting = queue.progress.waiting();
         let fifths = if queue.is_near_limit { 3 } else { 4 };
         let is_beyond = |held: u64, bound: u64| held > bound / 5 * fifths + bound % 5 * fifths / 5;
@@ -145,11 +144,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.near_limit_count
     }
 
-    /// The numbers of waiting messages of the `count` fullest queues, largest first. Looks at all queues.
+    /// The numbers of waiting messages of the `count` fullest queues, largest first. Visits the active queues.
     #[must_use]
     pub fn largest(&self, count: usize) -> Vec<u64> {
         let mut largest: Vec<u64> = Vec::new();
-        for queue in self.queues.iter().flatten() {
+        for (_, queue) in self.queues.active() {
             let messages = queue.progress.waiting().messages;
             if messages == 0
                 || (largest.len() >= count && largest.last().is_some_and(|last| *last >= messages))
