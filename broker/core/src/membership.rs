@@ -341,10 +341,10 @@ impl Membership {
     /// All members whose lease has a holder, including this one. A lease that was deleted counts as held until its last
     /// holder is dead, whether it was created again or not.
     #[must_use]
-    pub fn members(&self, now: BootTime) -> BTreeMap<MemberId, KnownMember> {
+    pub fn members(&self, now: BootTime) -> BTreeMap<MemberId, KnownMember<'_>> {
         let mut members = BTreeMap::new();
         for (id, known) in &self.knowledge.members {
-            let Some(lease) = self.lease_to_judge(id).map(Cow::into_owned) else { continue };
+            let Some(lease) = self.lease_to_judge(id) else { continue };
             if self.is_too_old_to_join(&known.content) {
                 continue;
             }
@@ -354,7 +354,7 @@ impl Membership {
         }
         for (lease, _) in self.deleted_leases(now) {
             let Some(member) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { continue };
-            let (epoch, renewed, lease) = (lease.epoch, Renewed::NotLately, lease.clone());
+            let (epoch, renewed, lease) = (lease.epoch, Renewed::NotLately, Cow::Borrowed(lease));
             members.insert(member.id.clone(), KnownMember { member, epoch, renewed, lease });
         }
         members

@@ -427,7 +427,7 @@ impl LeaseDriver {
                 serving: matches!(state, MemberState::Serving | MemberState::Draining),
                 leaving: matches!(state, MemberState::Draining | MemberState::Leaving),
                 is_cut_off: known.lease.log_access == Some(LogAccess::CutOff),
-                endpoint: known.lease.endpoint,
+                endpoint: known.lease.endpoint.clone(),
             };
             (id, info)
         });

@@ -3,6 +3,7 @@
 use super::lease::MemberLease;
 use crate::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
 use crate::partition::PartitionGroup;
+use std::borrow::Cow;
 
 /// Events come in the order in which they became true.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,11 +57,12 @@ pub enum InvalidReason {
 
 /// A member whose lease has a holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownMember {
+pub struct KnownMember<'a> {
     pub member: Member,
     pub epoch: MemberEpoch,
     pub renewed: Renewed,
-    pub lease: MemberLease,
+    /// Borrowed, because each lease lists all peers and the members are read after every change.
+    pub lease: Cow<'a, MemberLease>,
 }
 
 /// Whether a lease has changed within its duration.
