@@ -237,6 +237,10 @@ fn operation(
         (Operation::Stop(cause), stop::replicas(cluster, cause, present, pods))
     } else if cluster.replicas > present {
         (Operation::Expand, cluster.replicas)
+    } else if last_ready_broker(cluster, present, pods).is_some() {
+        // A new template may repair the brokers that stay.
+        let is_repairable = pods.iter().any(|pod| pod.is_outdated && !is_ready(pod.pod));
+        (if is_repairable { Operation::Roll } else { Operation::Shrink }, present)
     } else if cluster.replicas < present {
         (Operation::Shrink, fewer_replicas(cluster, present, pods, membership))
     } else if is_unchanged && is_settled(set) && !pods.iter().any(|pod| pod.is_outdated) {
@@ -244,6 +248,16 @@ fn operation(
     } else {
         (Operation::Roll, present)
     }
+}
+
+/// The next broker of a scale-in, if no other broker is ready. Its removal would disconnect all clients.
+pub(crate) fn last_ready_broker<'a>(
+    cluster: &ValidatedCluster,
+    present: i32,
+    pods: &[BrokerPod<'a>],
+) -> Option<&'a str> {
+    let first = pods.iter().find(|pod| pod.is_available())?;
+    ((1..present).contains(&cluster.replicas) && first.ordinal == present - 1).then_some(first.name)
 }
 
 /// All surplus brokers drain together, so that their clients and partition groups move only to brokers that stay.

@@ -6,7 +6,7 @@ use crate::controller::membership::Membership;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
 use crate::controller::plan::step::Step;
 use crate::controller::plan::stop::{StopCause, lingering_pod, unproven_holders};
-use crate::controller::plan::{Operation, Plan};
+use crate::controller::plan::{Operation, Plan, last_ready_broker};
 use crate::controller::topics::{self, KafkaObservation};
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -133,6 +133,8 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
     let progressing = progressing(facts, &membership);
     let of_kafka = findings.iter().find(|finding| !finding.holds() && finding.reason != CREATING);
     let of_kafka = of_kafka.map(|finding| (finding.reason, finding.message.clone()));
+    // The advice of the brokers is for clusters without the operator.
+    let has_topic_advice = !facts.plan.topics.problems.is_empty();
     let of_brokers = |reason, affected| problem(reason, &facts.reported(|it| it.affected == affected));
     let problems: Vec<_> = [
         of_kafka,
@@ -144,6 +146,7 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
             "UsersNotServed",
             &facts.reported(|it| {
                 blocks_users(it)
+                    && !(has_topic_advice && it.affected == Affected::Topics)
                     && !(is_slow && kafka::is_stalled_write(it))
                     && loading::remaining_load_time(it, facts.now).is_none()
             }),
@@ -261,7 +264,14 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
     match plan.operation {
         Operation::Create => finding("Creating", "creating the brokers"),
         Operation::Expand => finding("Expanding", &format!("scaling up to {} brokers", cluster.replicas)),
-        Operation::Shrink => finding("Shrinking", &format!("scaling down to {} brokers", cluster.replicas)),
+        Operation::Shrink => {
+            let kept = last_ready_broker(cluster, plan.replicas, facts.pods)
+                .map(|pod| format!("; {pod} stays until another broker is ready"));
+            finding(
+                "Shrinking",
+                &format!("scaling down to {} brokers{}", cluster.replicas, kept.unwrap_or_default()),
+            )
+        }
         Operation::Stop(_) if plan.replicas > 0 => {
             let (obstacle, groups) = (lingering_pod(facts.pods).unwrap_or_default(), cluster.group_count());
             let message = format!(
