@@ -106,8 +106,17 @@ impl BrokerPod<'_> {
                 let [reason, message] = [reason, message].map(|text| text.as_deref().unwrap_or_default());
                 Some(format!("cannot be scheduled ({reason}): {message}"))
             }
-            None => self.containers().find_map(|container| container_failure(container, now)),
+            None => self
+                .containers()
+                .filter(|container| !self.was_ready_with(container))
+                .find_map(|container| container_failure(container, now)),
         }
+    }
+
+    /// Whether the unready pod was ready in the container's current run. Earlier exits are then not the cause.
+    fn was_ready_with(&self, container: &ContainerStatus) -> bool {
+        let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
+        started.is_some_and(|started| self.readiness_changed_at() > Some(started.0))
     }
 
     /// For how long the pod has waited for its volumes or its sandbox. `None` during the first seconds.

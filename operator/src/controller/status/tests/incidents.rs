@@ -394,3 +394,40 @@ fn the_holders_of_restored_leases_are_not_lost_brokers() {
         assert_eq!(reasons.contains(&"BrokerLost"), is_lost, "{reasons:?}");
     }
 }
+
+#[test]
+fn a_scale_in_keeps_the_last_ready_broker_and_a_new_template_still_replaces_the_others() {
+    let mut history = History::new();
+    history.resource.spec.replicas = 1;
+    for ordinal in 0..2 {
+        history.observed.pods[ordinal] = owned_pod(&format!("demo-{ordinal}"), "a");
+        set_status(&mut history.observed.pods[ordinal], waiting("CrashLoopBackOff"));
+    }
+
+    history.pass(1);
+    assert!(history.message(condition::PROGRESSING).ends_with("demo-2 stays until another broker is ready"));
+
+    start_rollout(&mut history.observed);
+    history.pass(1);
+    assert!(history.message(condition::PROGRESSING).ends_with("restarting demo-0, demo-1"));
+}
+
+#[test]
+fn earlier_exits_are_not_reported_for_a_broker_that_was_ready_afterward() {
+    for (unready_since, is_reported) in [("2025-12-31T23:59:40Z", true), ("2025-12-31T23:59:59Z", false)] {
+        let mut history = History::new();
+        let status = json!({
+            "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": unready_since}],
+            "containerStatuses": [{
+                "restartCount": 2,
+                "state": {"running": {"startedAt": "2025-12-31T23:59:50Z"}},
+                "lastState": {"terminated": {"exitCode": 1}},
+            }],
+        });
+        set_status(&mut history.observed.pods[2], status);
+
+        history.pass(1);
+
+        assert_eq!(history.message(condition::DEGRADED).contains("exits repeatedly"), is_reported);
+    }
+}
