@@ -200,7 +200,12 @@ impl Situation<'_> {
         };
         let fault = match report.missing.first() {
             Some(topic) if self.is_released(made) => {
-                format!("{} no longer exists; remove the stream from the spec and add it again", topic.name)
+                format!(
+                    "{} no longer exists; to continue without its records, follow docs/damaged-log.md#recover-a-stream \
+                     after you run: {}",
+                    topic.name,
+                    topic.creation_command(&connection)
+                )
             }
             Some(topic) => {
                 format!(

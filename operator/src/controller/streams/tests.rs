@@ -128,6 +128,7 @@ fn a_lost_topic_is_told_and_not_made_again_and_holds_up_no_other_stream() {
     let plan = world.set(&["chat", "push"]);
 
     assert!(message(&plan).contains("no longer exists") && !world.topics.contains_key(CHAT));
+    assert!(message(&plan).contains("--create"));
     assert!(plan.released.get("push").is_some());
 }
 
