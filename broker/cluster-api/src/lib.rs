@@ -168,6 +168,12 @@ pub trait Coordination: Send + Sync + 'static {
         let _ = (from, message);
     }
 
+    /// Whether an administrator's acceptance of a lost log or state topic is in effect for the store with this identity.
+    fn is_topic_loss_accepted(&self, store: &str) -> bool {
+        let _ = store;
+        false
+    }
+
     /// What keeps the membership from its normal operation.
     fn hold_status(&self) -> HoldStatus {
         HoldStatus::default()

@@ -27,6 +27,9 @@ pub const ANNOTATION_DECLARED_DEAD: &str = "tidemill.dev/declared-dead";
 /// Annotation of a member lease: the times of the last two renewals that were more than a lease duration apart, in Unix
 /// seconds with a hyphen between them. Only the operator reads it.
 pub const ANNOTATION_RENEWAL_GAP: &str = "tidemill.dev/renewal-gap";
+/// Annotation of the view lease: a time in Unix seconds, the ID of the log topic and the ID of the state topic, separated
+/// by spaces. Until that time, brokers that use these topics accept the loss of the topics that they replace.
+pub const ANNOTATION_ACCEPT_LOSS_UNTIL: &str = "tidemill.dev/accept-loss-until";
 /// Annotation of the view lease: the verdict on a network split, as `view=author=member:incarnation,...`.
 pub const ANNOTATION_VERDICT: &str = "tidemill.dev/verdict";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and what keeps its users from being served, as JSON

@@ -1,5 +1,6 @@
 //! The task that runs the lease protocol between the API server and the broker.
 
+use super::accepted_loss::AcceptedLoss;
 use super::api::{Events, LeaseApi};
 use super::object::{key_of, observe, version_of};
 use super::pods::{own_container, status_of};
@@ -174,6 +175,7 @@ impl LeaseDriver {
             expired_listers: self.membership.expired_listers(),
             omitting: self.membership.omitting_members(),
             hold: self.membership.hold_status(now()),
+            accepted_loss: self.objects.get(&LeaseKey::View).and_then(AcceptedLoss::of),
         };
         let requests = self.state.requests.lock();
         findings.listed.peers.extend(requests.reachable.iter().flatten().cloned());

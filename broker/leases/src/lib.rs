@@ -3,12 +3,14 @@
 //! The broker uses [`LeaseCoordination`]. [`LeaseDriver`] is the task that talks to the API server and runs the
 //! protocol of `core::membership`.
 
+mod accepted_loss;
 pub mod api;
 mod driver;
 pub mod identity;
 pub mod object;
 pub mod pods;
 
+use accepted_loss::AcceptedLoss;
 use api::LeaseApi;
 pub use driver::LeaseDriver;
 use futures::future::BoxFuture;
@@ -33,7 +35,7 @@ use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
-use tidemill_runtime::clock::boot_time_nanos;
+use tidemill_runtime::clock::{boot_time_nanos, unix_ms};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::random::random_u64;
 use tokio::sync::{Notify, mpsc, watch};
@@ -153,6 +155,7 @@ struct Findings {
     expired_listers: BTreeMap<MemberId, ExpiredLister>,
     omitting: BTreeSet<Member>,
     hold: HoldStatus,
+    accepted_loss: Option<AcceptedLoss>,
 }
 
 /// The driver's ends of the channels to the broker.
@@ -279,6 +282,10 @@ impl Coordination for LeaseCoordination {
     fn handle_message(&self, from: &Member, message: PeerMessage) {
         // The sender repeats what gets lost.
         let _ = self.received.try_send((from.clone(), message));
+    }
+
+    fn is_topic_loss_accepted(&self, store: &str) -> bool {
+        self.state.findings.lock().accepted_loss.as_ref().is_some_and(|loss| loss.covers(store, unix_ms()))
     }
 
     fn hold_status(&self) -> HoldStatus {

@@ -293,6 +293,7 @@ impl Group {
         self.drop_unlinked_members(now);
         self.owner.handle_timeout(now);
         self.carry_out();
+        self.accept_lost_topics();
         self.scan_queues();
         self.plan_trims();
     }

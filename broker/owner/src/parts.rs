@@ -55,6 +55,12 @@ pub trait OwnerContext: Send + Sync + 'static {
     /// Whether a new subscription to `filter` may get retained messages that outlive this broker. May return true where
     /// the exact answer would take long.
     fn may_get_retained(&self, filter: &TopicFilter) -> bool;
+    /// Whether an administrator has accepted the loss of the whole message log or the whole state. `store` is the
+    /// [identity](State::identity) of their replacement.
+    fn is_topic_loss_accepted(&self, store: &str) -> bool {
+        let _ = store;
+        false
+    }
     /// Reports that another owner has opened the group; this one has stopped serving it.
     fn fenced(&self, group: PartitionGroup);
 

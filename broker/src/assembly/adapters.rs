@@ -198,6 +198,10 @@ impl OwnerContext for BrokerContext {
         self.coordination.view().borrow().members.values().all(|info| info.member.incarnation != host)
     }
 
+    fn is_topic_loss_accepted(&self, store: &str) -> bool {
+        self.coordination.is_topic_loss_accepted(store)
+    }
+
     fn is_linked(&self, host: &Member) -> bool {
         *host == self.data_path.own || self.links.to(host).is_some()
     }

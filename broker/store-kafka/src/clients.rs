@@ -46,6 +46,11 @@ impl SharedClients {
         Arc::clone(&self.present.read().admin)
     }
 
+    /// As [`TopicIds::identity`].
+    pub(super) fn identity(&self) -> Option<String> {
+        self.ids.identity()
+    }
+
     /// As [`TopicIds::confirm`].
     pub(super) async fn confirm_topics(&self) -> Result<Option<TopicId>, IdError> {
         self.ids.confirm(&self.admin(), &self.settings.topics).await

@@ -326,6 +326,10 @@ impl Logs for KafkaStorage {
 }
 
 impl State for KafkaStorage {
+    fn identity(&self) -> Option<String> {
+        self.clients.identity()
+    }
+
     fn entry_bytes_max(&self) -> usize {
         self.settings.record_bytes_max()
     }

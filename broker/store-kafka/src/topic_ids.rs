@@ -32,6 +32,11 @@ pub(super) enum IdError {
 }
 
 impl TopicIds {
+    /// The IDs of the log and the state, separated by a space.
+    pub(super) fn identity(&self) -> Option<String> {
+        Some(format!("{} {}", self.log.get()?, self.state.get()?))
+    }
+
     /// Asks Kafka whether the topics are still the same. Returns the id of the log.
     pub(super) async fn confirm(&self, admin: &Admin, topics: &Topics) -> Result<Option<TopicId>, IdError> {
         let names = [topics.log(), topics.state(), topics.retained()];

@@ -126,6 +126,11 @@ pub trait State: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// A text that changes when the message log or the state is deleted and recreated. `None` if the store has none.
+    fn identity(&self) -> Option<String> {
+        None
+    }
+
     /// Largest entry, key and value together. A larger one would have every commit with it fail.
     fn entry_bytes_max(&self) -> usize {
         usize::MAX

@@ -7,6 +7,7 @@ mod network_policy;
 mod restored_fields;
 mod rollout;
 mod streams;
+mod topic_loss;
 mod volume;
 
 use crate::clients::authority::{self, AuthorityError};
@@ -169,6 +170,9 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     }
     let catalogs = take_up(&mut validated, &observed, &context.default_image);
     let mut plan = plan(&validated, &observed, &context.default_image, now);
+    if Box::pin(topic_loss::accept(cluster, &validated, &mut plan, &observed, context)).await? {
+        return Ok((Outcome::Done, Some(Duration::ZERO)));
+    }
     let mut refused_users = 0;
     if !validated.paused {
         warn_once_per_generation(cluster, &validated, context).await;

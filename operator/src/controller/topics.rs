@@ -10,6 +10,9 @@ use tidemill_contract::topics::{
 };
 use tidemill_crds::{TopicManagement, TopicStatus};
 
+/// Set on an `MqttCluster` by an administrator. It lists the IDs of the lost topics, so it does not apply to a later loss.
+pub(crate) const ANNOTATION_ACCEPT_LOSS: &str = "tidemill.dev/accept-loss";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KafkaObservation {
     /// Kafka did not answer in time, or refused the request.
@@ -70,13 +73,34 @@ pub fn report_topics(
     let lost: Vec<_> = known.iter().filter_map(|topic| loss(topic, observed.get(&topic.name))).collect();
     if !lost.is_empty() {
         let ValidatedCluster { name, namespace, .. } = cluster;
-        report.problems.push(format!(
-            "{}; restore the original topics, or accept the data loss with: kubectl patch mqttcluster {name} \
-             --namespace {namespace} --subresource status --type merge --patch '{{\"status\":{{\"topics\":null}}}}'",
-            lost.join(", ")
-        ));
+        let cluster = format!("mqttcluster {name} --namespace {namespace}");
+        let ids: Option<Vec<_>> =
+            lost_topics(observed, known).into_iter().map(|topic| topic.id.as_deref()).collect();
+        let command = match ids.map(|ids| ids.join(",")) {
+            Some(ids) => format!("kubectl annotate {cluster} --overwrite {ANNOTATION_ACCEPT_LOSS}={ids}"),
+            None => format!(
+                "kubectl patch {cluster} --subresource status --type merge --patch '{{\"status\":{{\"topics\":null}}}}'"
+            ),
+        };
+        let lost = lost.join(", ");
+        report
+            .problems
+            .push(format!("{lost}; restore the original topics, or accept the data loss with: {command}"));
     }
     report
+}
+
+/// The known topics that were deleted or recreated.
+pub(crate) fn lost_topics<'a>(
+    observed: &BTreeMap<String, ObservedTopic>,
+    known: &'a [TopicStatus],
+) -> Vec<&'a TopicStatus> {
+    known.iter().filter(|topic| loss(topic, observed.get(&topic.name)).is_some()).collect()
+}
+
+/// Whether a value of [`ANNOTATION_ACCEPT_LOSS`] lists `topic`.
+pub(crate) fn is_accepted(topic: &TopicStatus, annotation: &str) -> bool {
+    annotation.split(',').any(|id| topic.id.as_deref() == Some(id.trim()))
 }
 
 fn loss(known: &TopicStatus, observed: Option<&ObservedTopic>) -> Option<String> {
@@ -167,8 +191,25 @@ mod tests {
 
         assert!(report.missing.is_empty());
         assert!(report.problems[0].starts_with("messaging.demo.log no longer exists;"), "{report:?}");
-        assert!(report.problems[0].contains("kubectl patch mqttcluster demo --namespace messaging"));
+        assert!(report.problems[0].ends_with(&format!("--overwrite {ANNOTATION_ACCEPT_LOSS}=id of {LOG}")));
         assert_eq!(remember_topics(&cluster(), &observed, &known), known);
+    }
+
+    #[test]
+    fn the_annotation_must_list_the_id_of_a_lost_topic() {
+        let topic = TopicStatus { name: LOG.to_owned(), id: Some("b".to_owned()) };
+
+        assert!(["b", "b,a", "a, b"].iter().all(|value| is_accepted(&topic, value)));
+        assert!(!["", "true", "ab", LOG].iter().any(|value| is_accepted(&topic, value)));
+    }
+
+    #[test]
+    fn without_topic_ids_a_loss_is_accepted_in_the_status() {
+        let known = [TopicStatus { name: LOG.to_owned(), id: None }];
+
+        let report = report_topics(&cluster(), &BTreeMap::new(), &known);
+
+        assert!(report.problems[0].contains("kubectl patch mqttcluster demo --namespace messaging"));
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub(super) struct Loaded {
     stored_ms: BTreeMap<Partition, u64>,
     writer: Box<dyn StateWriter>,
     streams: StreamEntries,
+    /// Partitions that were in use and have no state.
+    lost: Vec<Partition>,
 }
 
 impl Group {
@@ -117,11 +119,12 @@ impl Group {
     }
 
     fn serve(&mut self, loaded: Loaded) {
-        let Loaded { mut group, stored_ms, writer, streams } = loaded;
+        let Loaded { mut group, stored_ms, writer, streams, lost } = loaded;
         self.commits.set_writer(writer);
         for (partition, owned) in &group.partitions {
             let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
             run.origins.note_time(stored_ms.get(partition).copied().unwrap_or_default());
+            run.has_lost_topic = lost.contains(partition) || owned.lost_from() == Some(0);
             self.runs.insert(*partition, run);
         }
         let refused = std::mem::take(&mut group.refused);
@@ -207,7 +210,7 @@ async fn open(
         }
     }
     let mut loaded = build(parts, stored, prepared, logs, lease_epoch).await?;
-    lost.into_iter().for_each(|partition| loaded.refuse(partition, STATE_LOST));
+    lost.iter().for_each(|partition| loaded.refuse(*partition, STATE_LOST));
     if parts.state.index().is_some() {
         loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
     }
@@ -238,7 +241,7 @@ async fn open(
         }
     }
     parts.metrics.hand_over.observe(Phase::Commit, started);
-    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams })))
+    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost })))
 }
 
 fn unavailable(error: ReadError) -> LoadOutcome {

@@ -114,6 +114,19 @@ impl Group {
         Ok(Acceptance::Begun)
     }
 
+    /// Applies the cluster's decision about a lost topic. It does not cover a truncation or a corrupt record.
+    pub(super) fn accept_lost_topics(&mut self) {
+        let lost: Vec<_> =
+            self.runs.values().filter(|run| run.has_lost_topic).map(|run| run.partition).collect();
+        if !lost.is_empty()
+            && let Some(store) = self.parts.state.identity()
+            && self.parts.surroundings.is_topic_loss_accepted(&store)
+        {
+            // The next tick repeats a call that fails.
+            lost.into_iter().for_each(|partition| drop(self.accept_loss(partition)));
+        }
+    }
+
     /// Closes the connections of a partition that is about to be set back. What they have in flight names offsets that
     /// other messages get.
     fn close_connections(&mut self, partition: Partition) {

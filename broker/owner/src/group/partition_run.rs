@@ -51,6 +51,8 @@ pub(super) struct PartitionRun {
     /// Somebody has accepted that records below this offset are damaged.
     pub(super) may_be_damaged_below: Offset,
     pub(super) unreadable: Unreadable,
+    /// The whole log or the whole state of the partition was missing when it was opened, and it is still rejected.
+    pub(super) has_lost_topic: bool,
 }
 
 /// Why a partition is refused.
@@ -82,6 +84,7 @@ impl PartitionRun {
             looked_back: 0,
             may_be_damaged_below: 0,
             unreadable: Unreadable::default(),
+            has_lost_topic: false,
         }
     }
 

@@ -8,10 +8,10 @@ use super::pods::POD_FAILING;
 use super::{STATE_ABSENT, kafka};
 use crate::controller::membership::Membership;
 use crate::controller::plan::Operation;
-use crate::controller::topics::KafkaObservation;
+use crate::controller::topics::{KafkaObservation, lost_topics};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
-use tidemill_crds::{MemberStatus, MqttClusterStatus, ReportedEvents, TopicStatus, condition};
+use tidemill_crds::{MemberStatus, MqttClusterStatus, ReportedEvents, condition};
 
 /// The limit of the API server.
 const NOTE_BYTES_MAX: usize = 1_024;
@@ -77,7 +77,7 @@ fn of_condition(facts: &Facts<'_>, new: &Condition) -> Option<Notice> {
         (condition::KAFKA_READY, _) if kafka::is_outage(reason) && !kafka::is_outage(before) => {
             Some(Notice::warning("KafkaUnavailable", message))
         }
-        (condition::TOPICS_READY, _) if new.status == "False" && has_lost_topic(facts) => {
+        (condition::TOPICS_READY, "Mismatch") if has_lost_topic(facts) => {
             Some(Notice::warning("TopicLost", message))
         }
         _ => None,
@@ -86,12 +86,7 @@ fn of_condition(facts: &Facts<'_>, new: &Condition) -> Option<Notice> {
 
 fn has_lost_topic(facts: &Facts<'_>) -> bool {
     let Some(KafkaObservation::Reached { topics }) = &facts.observed.kafka else { return false };
-    let is_lost = |TopicStatus { name, id }: &TopicStatus| {
-        topics.get(name).is_none_or(|found| {
-            found.id.as_ref().zip(id.as_ref()).is_some_and(|(found, known)| found.0 != *known)
-        })
-    };
-    facts.observed.known_topics.iter().any(is_lost)
+    !lost_topics(topics, &facts.observed.known_topics).is_empty()
 }
 
 /// The operator loses its leadership during an outage, so the evidence comes from the brokers: more than half of them
