@@ -109,10 +109,16 @@ async fn measure(cluster: &mut Processes, sizes: Sizes) -> Result<Vec<Figure>> {
         port: ports[usize::from(broker)],
         fallback_ports: ports[LOST..].to_vec(),
     });
-    let mut loads = try_join_all(plans.map(Load::connect)).await?;
+    // One process at a time. With all brokers saturated together, Kafka would get too small a share of the cores.
+    let mut loads = Vec::new();
+    for plan in plans {
+        loads.push(Load::connect(plan).await?);
+    }
     let connected = resident(cluster)?;
     eprintln!("subscribing");
-    try_join_all(loads.iter_mut().map(Load::subscribe)).await?;
+    for load in &mut loads {
+        load.subscribe().await?;
+    }
     let (mean_cpu, highest_cpu) = cpu_at_rest(&cluster.brokers).await?;
     let subscribed = resident(cluster)?;
 

@@ -20,8 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Clients of one process that connect or subscribe at the same time.
-const CONCURRENT: usize = 16;
+/// Clients of one process that connect or subscribe at the same time. With few of them, brokers cannot batch the
+/// frames to their peers, and the setup takes much longer.
+const CONCURRENT: usize = 256;
 /// The same after a disconnect, when only one process is busy.
 const CONCURRENT_RECONNECTS: usize = 512;
 const RETRY: Duration = Duration::from_millis(100);
