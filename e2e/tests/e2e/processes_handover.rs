@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::member::MemberId;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
-use tidemill_e2e::environment::is_soak;
+use tidemill_e2e::environment::{is_soak, kafka};
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 use tokio::task::JoinSet;
@@ -57,7 +57,12 @@ impl Scene {
     async fn start(offline: usize, connected: usize) -> Self {
         tidemill_e2e::bench::process::raise_descriptor_limit().unwrap();
         let name = unique("handover");
-        let cluster = Processes::start(&name, 2).await.unwrap();
+        let surroundings = Surroundings::on(vec![kafka().unwrap(); 2]).unwrap();
+        // Rebalancing would close clients of the host.
+        let cluster =
+            Processes::start_with(&name, surroundings, |_, config| config.drain.rebalance = Some(false))
+                .await
+                .unwrap();
         let members = [0, 1].map(|number| MemberId::new(&format!("{name}-{number}")));
         let target =
             tidemill_core::assignment::target(&members, &partitioning().groups().collect::<Vec<_>>());
@@ -68,7 +73,7 @@ impl Scene {
         let endpoint = scene.cluster.brokers[scene.host].mqtt();
         let leave =
             |id: String| async move { subscriber(endpoint, &id, &id).await?.disconnect().await.map(drop) };
-        let leaving = stream::iter(client_ids("offline").take(offline)).map(leave).buffer_unordered(200);
+        let leaving = stream::iter(client_ids("offline").take(offline)).map(leave).buffer_unordered(1_000);
         leaving.try_collect::<()>().await.unwrap();
         let stay = |id: String| async move { subscriber(endpoint, &id, &id).await };
         let staying = stream::iter(client_ids("connected").take(connected)).map(stay).buffer_unordered(200);
