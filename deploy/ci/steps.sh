@@ -178,6 +178,11 @@ step_kubernetes() {
   needs_kafka_image
   e2e kubernetes || { deploy/local/explain.sh; return 1; }
 }
+# Upgrades from both releases on pods. Only in `make soak`, because it compiles them.
+step_upgrades() {
+  needs_upgrades
+  e2e upgrades || { deploy/local/explain.sh; return 1; }
+}
 # A split and lost nodes on pods. Only in `make soak`, and after `kubernetes`, because it adds two nodes.
 step_nodes() {
   needs_nodes
@@ -222,6 +227,14 @@ needs_kubernetes() {
   deploy/local/demo.sh cluster
   needs_kafka_image
 }
+needs_upgrades() {
+  local commit
+  deploy/local/demo.sh cluster
+  for commit in 7b06457 "$LAST_RELEASE"; do
+    deploy/images/build.sh released "$commit"
+    $cluster load "$TIDEMILL_CACHE/images/tidemill-broker-$commit.tar"
+  done
+}
 needs_nodes() {
   deploy/local/demo.sh cluster
   $cluster up 3
@@ -241,7 +254,8 @@ declare -A TESTS=(
   [processes]='*processes* api_server* leases* released_kafka'
   [released]='upgrade*'
   [chains]='fault_chains'
-  [kubernetes]='pods!(_outages)'
+  [kubernetes]='pods!(_outages|_upgrades)'
+  [upgrades]='pods_upgrades'
   [nodes]='pods_outages'
 )
 
@@ -459,7 +473,9 @@ run_services() {
   $cluster down
   if run_step newcomer; then
     for name in release kubernetes; do run_step "$name" || failed=1; done
-    [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step nodes || failed=1
+    if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
+      for name in upgrades nodes; do run_step "$name" || failed=1; done
+    fi
   else
     failed=1
   fi

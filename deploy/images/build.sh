@@ -4,6 +4,7 @@
 #   build.sh broker | operator | all     compiles and packs      (root: images hold files of other owners)
 #   build.sh pause                       the sandbox image of the local cluster, with a shell for looking around
 #   build.sh kafka                       Kafka for pods of the local cluster, from what deploy/local/tools.sh has fetched
+#   build.sh released COMMIT             the broker of an earlier commit, with the commit as its tag, for upgrade tests
 #
 # Results: tidemill-<name>.tar in $TIDEMILL_IMAGE_FOLDER (default $TIDEMILL_CACHE/images), to be imported by
 # `deploy/local/cluster.sh load`, `ctr images import`, `podman load` or `skopeo copy`.
@@ -36,9 +37,9 @@ binaries() {
   cargo metadata --no-deps --format-version 1 | sed "s|.*\"target_directory\":\"\([^\"]*\)\".*|\1/$PROFILE|"
 }
 
-# pack NAME IMAGE CONTEXT: runs NAME.Containerfile on CONTEXT and writes the archive.
+# pack NAME IMAGE CONTEXT [ARCHIVE]: runs NAME.Containerfile on CONTEXT and writes the archive.
 pack() {
-  local name=$1 image=$2 context=$3 store=$work/store archive=$IMAGES/tidemill-$1.tar
+  local name=$1 image=$2 context=$3 store=$work/store archive=$IMAGES/tidemill-${4:-$1}.tar
   # The store is temporary, and the driver vfs needs no support from the kernel. All timestamps are those of the commit, so
   # that equal content gives equal layers.
   local buildah=(buildah --root "$store/root" --runroot "$store/run" --storage-driver vfs)
@@ -86,24 +87,24 @@ build_kafka() {
   echo "$sources" > "$IMAGES/tidemill-kafka.sources"
 }
 
-# build_program NAME: the compiled tidemill-NAME on the base.
+# build_program NAME DIRECTORY [ARCHIVE]: the compiled DIRECTORY/tidemill-NAME on the base.
 build_program() {
   local name=$1 binary context=$work/$1 base
   mkdir "$context"
-  binary=$(binaries)/tidemill-$name
+  binary=$2/tidemill-$name
   base=$("$here/base.sh" "$binary")
   # An archive, because only that keeps owners.
   tar -C "$base" --sort=name --numeric-owner -cf "$context/base.tar" .
   cp "$binary" "$context/"
-  pack "$name" "$PREFIX$name:$TAG" "$context"
+  pack "$name" "$PREFIX$name:$TAG" "$context" "${3:-}"
   printf '    binary %s, base %s (%s)\n' "$(size_of "$binary")" "$(du -sh --apparent-size "$base" | cut -f1)" "$(tr '\n' ' ' < "$base/../packages")"
 }
 
-[ $# -eq 1 ] || die "takes one of: broker, operator, pause, kafka, all"
-case $1 in
-  broker | operator | pause | kafka) names=("$1") ;;
-  all) names=(broker operator) ;;
-  *) die "takes one of: broker, operator, pause, kafka, all" ;;
+case $#,${1:-} in
+  1,broker | 1,operator | 1,pause | 1,kafka) names=("$1") ;;
+  1,all) names=(broker operator) ;;
+  2,released) TAG=$2 ;;
+  *) die "takes one of: broker, operator, pause, kafka, all, released COMMIT" ;;
 esac
 [ "$(id -u)" -eq 0 ] || die "packing images needs root: they hold files of other owners"
 command -v buildah >/dev/null || die "buildah is missing; install it with deploy/local/packages.sh images"
@@ -113,8 +114,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ "$1" = pause ] || [ "$1" = kafka ]; then
   "build_$1"
+elif [ "$1" = released ]; then
+  released=$("$here/../local/released.sh" "$2")
+  install --strip "$released/tidemill-broker" "$work"
+  build_program broker "$work" "broker-$2"
 else
   cd "$repo"
   compile "${names[@]}"
-  for name in "${names[@]}"; do build_program "$name"; done
+  for name in "${names[@]}"; do build_program "$name" "$(binaries)"; done
 fi

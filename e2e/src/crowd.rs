@@ -54,6 +54,12 @@ impl Crowd {
         Ok(crowd)
     }
 
+    /// The disconnects of all clients so far.
+    #[must_use]
+    pub fn disconnects(&self) -> usize {
+        self.tally.lock().disconnects
+    }
+
     /// Waits until every disconnected client has reconnected, and closes the clients.
     ///
     /// # Errors

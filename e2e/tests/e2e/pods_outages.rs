@@ -1,9 +1,10 @@
-//! A split and lost nodes on real pods, with one broker on each of three nodes. Only `make soak` runs this file.
+//! A killed broker, a split and lost nodes on real pods, with one broker on each of three nodes. Only `make soak` runs this file.
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -38,6 +39,7 @@ async fn pods_lose_no_message_in_a_split_or_with_lost_nodes() -> Result<()> {
     apply(&scene.kube, NAMESPACE, &resource.to_string()).await?;
     wait_until_ready(&scene.kube, NAMESPACE, &scene.name, 2 * READY_LIMIT).await?;
 
+    scene.one_broker_is_killed().await?;
     scene.one_link_is_cut().await?;
     scene.one_node_is_lost().await?;
     scene.two_nodes_are_lost().await?;
@@ -51,6 +53,18 @@ struct Scene {
 }
 
 impl Scene {
+    async fn one_broker_is_killed(&self) -> Result<()> {
+        let (pods, load) = self.start_load().await?;
+
+        kill_process(broker_process(&pods[2])?, Signal::KILL)?;
+        let started = Instant::now();
+        load.wait_for_disconnect(2, Kind::Publisher).await?;
+        load.wait_for_flow().await?;
+        let reaction = format!("All sessions receive after {:.1} s", started.elapsed().as_secs_f64());
+
+        load.finish().await?.conclude("The broker in pod 2 is killed", &reaction, |home, _| home == 2)
+    }
+
     async fn one_link_is_cut(&self) -> Result<()> {
         let (pods, load) = self.start_load().await?;
         let (mut faults, started) = (Faults::default(), Instant::now());
@@ -222,6 +236,16 @@ impl Drop for Faults {
             }
         }
     }
+}
+
+/// The name of a container's cgroup contains the UID of its pod.
+fn broker_process(pod: &BrokerPod) -> Result<Pid> {
+    let found = std::fs::read_dir("/proc")?.flatten().find_map(|process| {
+        let read = |file| std::fs::read_to_string(process.path().join(file)).ok();
+        let is_broker = read("comm")?.trim() == "tidemill-broker" && read("cgroup")?.contains(&pod.uid);
+        Pid::from_raw(process.file_name().to_str()?.parse().ok()?).filter(|_| is_broker)
+    });
+    found.with_context(|| format!("{} has no broker process", pod.name))
 }
 
 fn command(program: &str, arguments: &[&str]) -> Command {

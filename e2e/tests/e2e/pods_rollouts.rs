@@ -1,119 +1,30 @@
 //! Rolling restarts and scaling on real pods, under the audit.
 
+pub(crate) mod cluster;
+
 use anyhow::{Context, Result, ensure};
+use cluster::{Cluster, NAMESPACE, PATIENCE};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::{EvictParams, ListParams};
 use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tidemill_contract::{names, ports};
 use tidemill_crds::MqttCluster;
-use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::broker::metric;
 use tidemill_e2e::crowd::Crowd;
-use tidemill_e2e::environment::{is_soak, kafka};
-use tidemill_e2e::kubernetes::{apply, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::environment::is_soak;
+use tidemill_e2e::kubernetes::{kill_pod, kubectl, wait_for_brokers};
 use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
 use tidemill_e2e::wait::until;
 use tidemill_operator::controller::plan::is_ready;
 
-const NAMESPACE: &str = "default";
-const PATIENCE: Duration = Duration::from_secs(400);
 /// An invalid name, so that the kubelet asks no registry.
 const WRONG_IMAGE: &str = "localhost/NO-SUCH-IMAGE";
-
-struct Cluster {
-    kube: Client,
-    name: &'static str,
-    spec: Value,
-}
-
-impl Cluster {
-    async fn start(name: &'static str, replicas: usize) -> Result<Self> {
-        let kafka = json!({
-            "bootstrapServers": kafka()?,
-            "topicPrefix": format!("{name}-{}", std::process::id()),
-            "partitions": 4,
-            "partitionGroups": 2,
-            "replicationFactor": 1,
-            "minInSyncReplicas": 1,
-        });
-        let spec = json!({"auth": {"anonymous": true}, "resources": {}, "kafka": kafka});
-        let mut cluster = Self { kube: client().await?, name, spec };
-        cluster.set("replicas", json!(replicas)).await?;
-        cluster.ready().await?;
-        Ok(cluster)
-    }
-
-    fn api<K>(&self) -> Api<K>
-    where
-        K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
-    {
-        Api::namespaced(self.kube.clone(), NAMESPACE)
-    }
-
-    /// `null` removes the key.
-    async fn set(&mut self, key: &str, value: Value) -> Result<()> {
-        self.spec[key] = value;
-        self.spec.as_object_mut().context("a spec")?.retain(|_, value| !value.is_null());
-        let document = json!({
-            "apiVersion": "tidemill.dev/v1alpha1",
-            "kind": "MqttCluster",
-            "metadata": {"name": self.name},
-            "spec": self.spec,
-        });
-        apply(&self.kube, NAMESPACE, &document.to_string()).await.map(|_| ())
-    }
-
-    async fn ready(&self) -> Result<()> {
-        wait_until_ready(&self.kube, NAMESPACE, self.name, PATIENCE).await
-    }
-
-    async fn wait_for_message(&self, type_: &str, words: &str) -> Result<()> {
-        let has_words = async || {
-            let status = self.api::<MqttCluster>().get(self.name).await?.status.context("a status")?;
-            let condition = status.conditions.iter().find(|it| it.type_ == type_).context("the condition")?;
-            ensure!(condition.message.contains(words), "{}", condition.message);
-            Ok(Some(()))
-        };
-        until(words, PATIENCE, has_words).await
-    }
-
-    /// Events follow the status, so this waits for at least `count`.
-    async fn notes(&self, reason: &str, count: usize) -> Result<Vec<String>> {
-        let uid = self.api::<MqttCluster>().get(self.name).await?.uid().context("a UID")?;
-        let params = ListParams::default().fields(&format!("regarding.uid={uid},reason={reason}"));
-        let published = async || {
-            let events = self.api::<Event>().list(&params).await?;
-            let notes: Vec<_> = events.into_iter().filter_map(|event| event.note).collect();
-            Ok((notes.len() >= count).then_some(notes))
-        };
-        until(reason, PATIENCE, published).await
-    }
-
-    async fn service(&self) -> Result<Endpoint> {
-        let service = self.api::<Service>().get(&format!("{}-mqtt", self.name)).await?;
-        Ok(Endpoint::new(service.spec.and_then(|spec| spec.cluster_ip).context("an address")?, ports::MQTT))
-    }
-
-    async fn audit(&self) -> Result<Audit> {
-        let load = Load { name: self.name.to_owned(), publishers: 3, pause: Duration::from_millis(50) };
-        Audit::start(vec![self.service().await?], load).await
-    }
-
-    async fn finish(self, audit: Audit) -> Result<()> {
-        audit.wait_for_progress(20, PATIENCE).await?;
-        let verdict = audit.finish(Duration::from_secs(40)).await?;
-        assert_eq!(verdict.lost, []);
-        assert_eq!(verdict.reordered, []);
-        kubectl(&format!("delete mqttcluster {} --wait=false", self.name), "").await.map(|_| ())
-    }
-}
 
 /// Watches the pods, and returns the first set of two that are down at the same time.
 async fn two_down(pods: Api<Pod>, cluster: &str) -> Result<BTreeSet<String>> {
@@ -158,7 +69,7 @@ async fn a_rollout_never_takes_a_second_broker_down_and_heals_when_the_spec_is_c
 /// The short form reverts the image together with another change, so that one rollout covers both.
 async fn correct_a_wrong_image(cluster: &mut Cluster, replicas: usize) -> Result<()> {
     let last = replicas - 1;
-    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, replicas, None).await?;
+    let before = cluster.brokers(replicas).await?;
     cluster.set("image", json!(WRONG_IMAGE)).await?;
     cluster.wait_for_message("Degraded", &format!("pod rolled-{last} cannot use the image")).await?;
     assert_eq!(cluster.api::<Pod>().get("rolled-0").await?.uid().as_ref(), Some(&before[0].uid));
@@ -166,7 +77,7 @@ async fn correct_a_wrong_image(cluster: &mut Cluster, replicas: usize) -> Result
     if is_soak() {
         cluster.set("image", Value::Null).await?;
         cluster.ready().await?;
-        let after = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, replicas, None).await?;
+        let after = cluster.brokers(replicas).await?;
         assert_eq!(after[..last], before[..last], "reverting restarts no other broker");
     }
     cluster.spec["image"] = Value::Null;
@@ -192,7 +103,7 @@ async fn change_while_a_broker_crashes(cluster: &mut Cluster) -> Result<()> {
 /// Kills the operator at each step, and evicts a pod as a node drain does.
 async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
     let pods = cluster.api::<Pod>();
-    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, None).await?;
+    let before = cluster.brokers(3).await?;
     cluster.set("threads", json!(2)).await?;
     for pod in before.iter().rev() {
         let is_evicted = async || {
@@ -219,7 +130,7 @@ async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
 /// The Service picks a broker at random, which gives 1.58 disconnects per client with three brokers.
 async fn count_disconnects(cluster: &mut Cluster) -> Result<()> {
     let crowd = Crowd::connect(&cluster.service().await?, 3_000).await?;
-    let before = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, None).await?;
+    let before = cluster.brokers(3).await?;
     let started = Instant::now();
 
     cluster.set("threads", json!(1)).await?;
@@ -238,7 +149,7 @@ async fn rebalance(cluster: &mut Cluster) -> Result<()> {
     let crowd = Crowd::connect(&cluster.service().await?, CLIENTS).await?;
 
     cluster.set("replicas", json!(6)).await?;
-    let pods = wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 6, None).await?;
+    let pods = cluster.brokers(6).await?;
     let started = Instant::now();
     let balanced = async || {
         let mut counts = Vec::new();
@@ -282,7 +193,7 @@ async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<
         }
         cluster.set("replicas", json!(replicas)).await?;
         cluster.ready().await?;
-        wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, *replicas, None).await?;
+        cluster.brokers(*replicas).await?;
     }
     if is_soak() {
         cluster.notes("Scaling", steps.len() + 1).await?;
