@@ -16,10 +16,9 @@ use futures::future::try_join_all;
 use load::{Load, Plan};
 use rustix::process::{Resource, Signal, getrlimit};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::{Config, Membership};
-use tidemill_core::partition::Partitioning;
+use tidemill_core::partition::{PartitionGroup, Partitioning};
 
 pub const ROW: &str = "scale";
 
@@ -122,11 +121,10 @@ async fn measure(cluster: &mut Processes, sizes: Sizes) -> Result<Vec<Figure>> {
     let (mean_cpu, highest_cpu) = cpu_at_rest(&cluster.brokers).await?;
     let subscribed = resident(cluster)?;
 
-    let mut probes = Probe::of_each_group(&cluster.endpoints()[LOST..], sizes.groups).await?;
     eprintln!("killing a broker");
-    let killed = lose(cluster, 0, Signal::KILL, &mut loads, &mut probes).await?;
+    let killed = lose(cluster, 0, Signal::KILL, &mut loads, sizes.groups).await?;
     eprintln!("stopping a broker");
-    let stopped = lose(cluster, 1, Signal::TERM, &mut loads, &mut probes).await?;
+    let stopped = lose(cluster, 1, Signal::TERM, &mut loads, sizes.groups).await?;
     Ok(vec![
         Figure::new("MiB per broker without clients", empty / brokers / 1_048_576.0),
         Figure::new("MiB per broker with all clients", subscribed / brokers / 1_048_576.0),
@@ -181,9 +179,13 @@ async fn lose(
     number: usize,
     signal: Signal,
     loads: &mut [Load],
-    probes: &mut [Probe],
+    groups: u16,
 ) -> Result<Pauses> {
-    let (groups, is_over) = (u16::try_from(probes.len())?, Cell::new(false));
+    // Traffic in all partition groups would saturate two cores by itself.
+    let owned = cluster.brokers[number].status().await?.partition_groups;
+    let owned = owned.iter().map(|owned| PartitionGroup(owned.group));
+    let mut probes = Probe::of_groups(&cluster.endpoints()[LOST..], groups, owned, number).await?;
+    let is_over = Cell::new(false);
     let failure = async {
         cluster.brokers[number].signal(signal)?;
         cluster.brokers[number].wait_for_end(PATIENCE).await?;
@@ -213,10 +215,18 @@ struct Probe {
 }
 
 impl Probe {
-    async fn of_each_group(endpoints: &[Endpoint], groups: u16) -> Result<Vec<Self>> {
-        let (partitioning, mut covered) = (Partitioning::new(groups, groups)?, BTreeSet::new());
-        let ids = (0..).map(|number: u32| format!("probe-{number}"));
-        let ids = ids.filter(|id| covered.insert(partitioning.group_of_client(id))).take(groups.into());
+    async fn of_groups(
+        endpoints: &[Endpoint],
+        groups: u16,
+        probed: impl Iterator<Item = PartitionGroup>,
+        round: usize,
+    ) -> Result<Vec<Self>> {
+        let partitioning = Partitioning::new(groups, groups)?;
+        let ids = probed.filter_map(|group| {
+            (0..u32::MAX)
+                .map(|number| format!("probe-{round}-{number}"))
+                .find(|id| partitioning.group_of_client(id) == group)
+        });
         let at = |number: usize| &endpoints[number % endpoints.len()];
         let probes = ids.enumerate().map(async |(number, id)| {
             let (mut subscriber, _) = RawClient::connect(at(number), 4, &id, false).await?;

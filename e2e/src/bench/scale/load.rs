@@ -23,8 +23,6 @@ use tokio::time::{sleep, timeout};
 /// Clients of one process that connect or subscribe at the same time. With few of them, brokers cannot batch the
 /// frames to their peers, and the setup takes much longer.
 const CONCURRENT: usize = 256;
-/// The same after a disconnect, when only one process is busy.
-const CONCURRENT_RECONNECTS: usize = 512;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The options of a child process. All brokers are on loopback.
@@ -115,7 +113,7 @@ struct Clients {
 ///
 /// When a client cannot connect or subscribe.
 pub async fn serve(plan: Plan) -> Result<()> {
-    let reconnects = Semaphore::new(CONCURRENT_RECONNECTS);
+    let reconnects = Semaphore::new(CONCURRENT);
     let clients = Arc::new(Clients { plan, reconnects, offline_micros: Mutex::default() });
     let (mut connected, mut tasks) = (Vec::new(), JoinSet::new());
     while let Some(command) = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await? {
@@ -175,7 +173,8 @@ impl Clients {
 
     /// Retries until the parent ends this process.
     async fn reconnect(&self, number: usize) -> TcpStream {
-        let port = self.plan.fallback_ports[number % self.plan.fallback_ports.len()];
+        // Consecutive clients use the same broker, so that it can batch their routes.
+        let port = self.plan.fallback_ports[number * self.plan.fallback_ports.len() / self.plan.clients];
         loop {
             let permit = self.reconnects.acquire().await;
             if let Ok(stream) = self.connect(number, port).await
