@@ -20,8 +20,11 @@ use tidemill_store::{AppendDone, Bounds, BuildRecord, Log, LogReader, ReadError}
 use tokio::sync::watch;
 use tracing::warn;
 
-/// How long Kafka holds a fetch that finds nothing. It does not delay data.
-const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// How long Kafka holds a fetch that finds nothing. A partition that is added to a consumer waits for that fetch, so this
+/// time is part of the pause in a handover or a failover.
+const FETCH_WAIT: Duration = Duration::from_millis(50);
+/// The same for the retained messages, whose only partition is read permanently.
+const RETAINED_FETCH_WAIT: Duration = Duration::from_millis(500);
 
 /// An append is done when all in-sync replicas have it. The producer never gives up: while Kafka is away appends wait.
 pub(super) struct KafkaLog {
@@ -41,9 +44,9 @@ impl KafkaLog {
         topics: Arc<TopicCheck>,
     ) -> KafkaResult<Self> {
         let appender = Appender::start(Arc::clone(settings), topic.clone(), clients.metrics().clone())?;
+        let fetch_wait = if topic == settings.topics.retained() { RETAINED_FETCH_WAIT } else { FETCH_WAIT };
         // It is written without transactions.
-        let reading =
-            Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait: FETCH_WAIT };
+        let reading = Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait };
         let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
         Ok(Self { appender, source, index: None, topics })
     }
