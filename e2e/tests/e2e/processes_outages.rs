@@ -63,6 +63,15 @@ async fn a_lost_broker_or_a_split_disconnects_only_the_affected_clients() {
     run.finish();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_isolated_broker_closes_its_clients_before_its_partition_groups_move() {
+    let mut run = Run::start(Setup::default()).await;
+
+    run.play(losses::a_broker_is_isolated).await;
+
+    run.finish();
+}
+
 fn with_membership(membership: Value) -> Setup {
     Setup { membership: serde_json::from_value(membership).unwrap(), ..Setup::default() }
 }

@@ -1,7 +1,7 @@
 //! Schedules in which one broker is lost.
 
 use super::since;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::time::Instant;
 use tidemill_e2e::outage::{Cluster, Fault, Kind, Load};
 
@@ -15,6 +15,26 @@ pub(super) async fn a_broker_is_frozen(cluster: &mut Cluster, load: Load) -> Res
     let report = load.finish().await?;
     cluster.inject(Fault::Killed(1)).await?;
     report.conclude("Broker 1 is frozen, as on a lost node", &reaction, |home, _| home == 1)
+}
+
+/// The broker still reaches Kafka and its clients.
+pub(super) async fn a_broker_is_isolated(cluster: &mut Cluster, load: Load) -> Result<()> {
+    let started = Instant::now();
+    cluster.inject(Fault::ApiHanging(&[1])).await?;
+    cluster.inject(Fault::LinksCut(&[1], &[0, 2])).await?;
+
+    let elapsed = |()| started.elapsed().as_secs_f64();
+    let (closed, replaced) = tokio::try_join!(
+        async { load.wait_for_disconnect(1, Kind::Persistent).await.map(elapsed) },
+        async { cluster.processes.wait_until_replaced(1).await.map(elapsed) },
+    )?;
+    let reaction = format!(
+        "It disconnects after {closed:.1} s. Its partition groups have new owners after {replaced:.1} s."
+    );
+    ensure!(closed < replaced, "{reaction}");
+
+    let fault = "Broker 1 is cut from the API server and from all peers";
+    load.finish().await?.conclude(fault, &reaction, |home, kind| home == 1 || kind == Kind::CleanQos1)
 }
 
 /// The restarted process proves that its predecessor is dead.
