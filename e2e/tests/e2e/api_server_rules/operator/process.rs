@@ -125,7 +125,8 @@ impl World {
 async fn the_operator_reconciles_again_after_all_its_connections_died_silently() -> Result<()> {
     let world = World::new("silent").await?;
     let operator = Operator::start(&world, "a", &[], true).await?;
-    world.change_image("before", PATIENCE).await?;
+    // No cluster exists yet. A scheduled reconcile would read the change without a watch.
+    operator.wait_for_probe("/readyz").await?;
 
     operator.is_connected.send_replace(true);
     let silenced = Instant::now();
