@@ -191,6 +191,7 @@ mod tests {
 
         assert!(report.missing.is_empty());
         assert!(report.problems[0].starts_with("messaging.demo.log no longer exists;"), "{report:?}");
+        assert!(report.problems[0].contains("kubectl annotate mqttcluster demo --namespace messaging"));
         assert!(report.problems[0].ends_with(&format!("--overwrite {ANNOTATION_ACCEPT_LOSS}=id of {LOG}")));
         assert_eq!(remember_topics(&cluster(), &observed, &known), known);
     }
