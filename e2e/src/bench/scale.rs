@@ -183,6 +183,7 @@ async fn lose(
 ) -> Result<Pauses> {
     // Traffic in all partition groups would saturate two cores by itself.
     let owned = cluster.brokers[number].status().await?.partition_groups;
+    ensure!(!owned.is_empty(), "broker {number} owns no partition group to measure; use more --groups");
     let owned = owned.iter().map(|owned| PartitionGroup(owned.group));
     let mut probes = Probe::of_groups(&cluster.endpoints()[LOST..], groups, owned, number).await?;
     let is_over = Cell::new(false);
