@@ -12,6 +12,7 @@ mod reader;
 mod reader_slots;
 mod renewal;
 mod retained;
+mod shared_query;
 mod source;
 mod state;
 mod streams;

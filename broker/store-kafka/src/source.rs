@@ -6,6 +6,8 @@ use super::consumers::{Consumers, Reading};
 use super::metrics::KafkaMetrics;
 use super::reader::KafkaReader;
 use super::reader_slots::ReaderSlots;
+use super::shared_query::SharedQuery;
+use rdkafka::error::KafkaResult;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
@@ -29,6 +31,7 @@ pub(super) struct Source {
     topic: String,
     is_released: watch::Sender<bool>,
     clients: Arc<SharedClients>,
+    watermarks: Arc<SharedQuery<KafkaResult<(i64, i64)>>>,
     pub(super) slots: ReaderSlots,
     pub(super) looks: Semaphore,
     look_pause: Duration,
@@ -64,10 +67,15 @@ impl Source {
         consumers: Consumers,
         closed: watch::Receiver<bool>,
     ) -> Self {
+        let query = {
+            let (clients, topic) = (Arc::clone(&clients), consumers.topic().to_owned());
+            move |partition: Partition| watermarks(&clients.probe(), &topic, partition.0.into())
+        };
         Self {
             topic: consumers.topic().to_owned(),
             is_released: watch::Sender::new(true),
             clients,
+            watermarks: SharedQuery::new(query),
             slots: ReaderSlots::new(consumers),
             looks: Semaphore::new(LOOKS_MAX),
             look_pause: LOOK_PAUSE.max(LOOK_SHARE * u32::from(settings.partitioning.partition_count())),
@@ -116,8 +124,7 @@ impl Source {
         if tokio::time::timeout(RELEASE_MAX, released.wait_for(|released| *released)).await.is_err() {
             return Err(unavailable(format!("topic {} is not ready in Kafka", self.topic)));
         }
-        let (probe, topic) = (self.clients.probe(), self.topic.clone());
-        let asking = tokio::task::spawn_blocking(move || watermarks(&probe, &topic, partition.0.into()));
+        let asking = self.watermarks.ask(partition);
         let (start, end) =
             asking.await.map_err(|_| ReadError::Closed)?.map_err(|error| unavailable(error.to_string()))?;
         match (u64::try_from(start), u64::try_from(end)) {

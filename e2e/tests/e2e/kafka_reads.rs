@@ -159,3 +159,26 @@ async fn readers_go_on_where_they_are_when_the_clients_are_replaced() {
     let expected = (0..5).flat_map(|round| [format!("{round} a"), format!("{round} b")]);
     assert!(read_so_far.into_iter().eq(expected));
 }
+
+/// Each SUBSCRIBE of a persistent session reads an end offset.
+#[tokio::test(flavor = "multi_thread")]
+async fn many_callers_get_the_end_offset_from_a_slow_kafka() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let log = log(&kafka).await;
+    let last = append(&*log, Partition(0), "record".to_owned()).await;
+    let slow_down = async {
+        loop {
+            kafka.freeze_for(1, Duration::from_millis(100)).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let queries = futures::future::try_join_all((0..5_000).map(|_| log.bounds(Partition(0))));
+
+    let bounds = tokio::select! {
+        never = slow_down => never,
+        bounds = tokio::time::timeout(Duration::from_secs(30), queries) => bounds,
+    };
+
+    kafka.thaw(1).unwrap();
+    assert!(bounds.unwrap().unwrap().iter().all(|bounds| bounds.end == last + 1));
+}
