@@ -96,7 +96,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         attachments: HostAttachments,
         now: Now,
     ) {
-        self.reattachment.heard.insert(host.id.clone());
+        let is_first_report = self.reattachment.heard.insert(host.id.clone());
         self.detach_missing(host, &attachments, now);
         if self.links.begin_restart(host) {
             self.outbox.push(Effect::AwaitCommit(AfterCommit::Restart(host.clone())));
@@ -105,11 +105,15 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
         self.handle_host_members(host, attachments.members, now);
         let attached = attachments.attached;
-        if let Some(highest) = attached.iter().map(|attachment| attachment.connection.owner).max()
-            && highest >= self.numbering.epoch
+        // A later report also lists connections that this owner has granted. Hosts report after each raise, so a raise
+        // for those connections would repeat for as long as clients connect.
+        let last_granted =
+            ConnectionEpoch { owner: self.numbering.epoch, counter: self.numbering.connections };
+        if let Some(highest) = attached.iter().map(|attachment| attachment.connection).max()
+            && (highest > last_granted || (is_first_report && highest.owner == last_granted.owner))
         {
             // Connections that an earlier owner named must not count as newer than what this one grants.
-            self.raise_epoch(OwnerEpoch(highest.0.saturating_add(1)));
+            self.raise_epoch(OwnerEpoch(highest.owner.0.saturating_add(1)));
             self.outbox.push(Effect::StoreSoon);
         }
         let mut unbound = Unbound { ticket, results: Vec::new(), bindings: Vec::new() };

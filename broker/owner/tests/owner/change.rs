@@ -352,6 +352,26 @@ async fn an_owner_whose_epoch_is_raised_while_it_serves_speaks_for_its_partition
     assert_eq!(world.routes.filters(), ["a"]);
 }
 
+/// Hosts report again after each change of the epoch, so a raise here would repeat for as long as clients connect.
+#[tokio::test]
+async fn a_repeated_report_of_the_owners_own_connections_does_not_raise_its_epoch() {
+    let world = World::new().await;
+    world.reattach(host(1), told(Vec::new())).await.unwrap();
+    let (stays, leaves) = (world.subscriber("stays", "a").await, world.subscriber("leaves", "a").await);
+    let report = [("stays", &stays), ("leaves", &leaves)]
+        .map(|(id, client)| attachment(request(id), client.grant.session, client.grant.connection));
+    world.detach(&leaves).await;
+
+    world.reattach(host(1), told(report.to_vec())).await.unwrap();
+    assert_eq!(world.routes.epochs(), [OwnerEpoch(1); 2]);
+
+    let foreign = ConnectionEpoch { owner: OwnerEpoch(1), counter: 100 };
+    let clean = AttachRequest { lifetime: SessionLifetime::Clean, ..request("foreign") };
+    let report = vec![attachment(clean, SessionNumber::new(OwnerEpoch(1), 100), foreign)];
+    world.reattach(host(1), told(report)).await.unwrap();
+    assert_eq!(world.routes.epochs(), [OwnerEpoch(2); 2], "another owner had the same epoch");
+}
+
 #[tokio::test]
 async fn gaps_in_the_sequence_of_an_origin_are_counted() {
     let world = World::new().await;
