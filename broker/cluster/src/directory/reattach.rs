@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::GroupOwner;
-use tidemill_core::attach::{HostAttachments, OwnerReply, OwnerRequest};
+use tidemill_core::attach::{Attachment, HostAttachments, OwnerReply, OwnerRequest};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_runtime::backoff::Backoff;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Pause before the attachments are reported again to an owner that could not take them; doubles up to [`PAUSE_MAX`].
@@ -63,6 +62,7 @@ impl Inner {
         let mut links = self.links.changes();
         let mut told = None;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut stray_checks = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut attaching = Vec::new();
         loop {
             view.borrow_and_update();
@@ -72,6 +72,7 @@ impl Inner {
                 if let Some(unlisted) = self.reattach(group).await {
                     (told, attaching) = (target, unlisted);
                     backoff.reset();
+                    stray_checks.reset();
                 } else {
                     backoff.wait().await;
                 }
@@ -80,10 +81,9 @@ impl Inner {
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { std::future::pending::<()>().await },
                 _ = links.changed() => {}
-                () = sleep(PAUSE_MAX), if !attaching.is_empty() => {
-                    told.take_if(|told| self.has_strays(group, told, &mut attaching));
-                }
+                () = stray_checks.wait(), if !attaching.is_empty() => {}
             }
+            told.take_if(|told| !attaching.is_empty() && self.has_strays(group, told, &mut attaching));
         }
     }
 
@@ -92,8 +92,11 @@ impl Inner {
     fn has_strays(&self, group: PartitionGroup, told: &Told, attaching: &mut Vec<ByteString>) -> bool {
         let Some(local) = self.local.get() else { return false };
         let still: BTreeSet<_> = local.broker.attaching(group).into_iter().collect();
-        attaching.retain(|client_id| still.contains(client_id));
-        local.broker.attachments(group).iter().any(|attached| attached.connection.owner < told.owner.epoch)
+        let ended: BTreeSet<_> = attaching.extract_if(.., |client_id| !still.contains(client_id)).collect();
+        let is_stray = |attached: &Attachment| {
+            attached.connection.owner < told.owner.epoch && ended.contains(&attached.request.client_id)
+        };
+        !ended.is_empty() && local.broker.attachments(group).iter().any(is_stray)
     }
 
     /// Reports the attachments once. If the owner took them, returns the clients that were attaching.

@@ -34,6 +34,17 @@ fn request(host: &TestNode) -> AttachRequest {
     }
 }
 
+fn attachment(host: &TestNode) -> Attachment {
+    Attachment {
+        request: request(host),
+        session: SessionNumber::new(OwnerEpoch(1), 1),
+        connection: CONNECTION,
+        first: CONNECTION,
+        done: vec![3],
+        in_flight: vec![4, 5],
+    }
+}
+
 fn queue() -> QueueId {
     QueueId { kind: QueueKind::Session, name: "client".into(), number: SessionNumber::new(OwnerEpoch(1), 1) }
 }
@@ -235,14 +246,7 @@ async fn what_a_taken_over_connection_had_in_flight_is_at_the_owner_before_the_a
 #[tokio::test(flavor = "multi_thread")]
 async fn every_host_tells_a_new_owner_its_attachments_once_even_if_it_has_none() {
     let nodes = three(LONG).await;
-    let attachment = Attachment {
-        request: request(&nodes[0]),
-        session: SessionNumber::new(OwnerEpoch(1), 1),
-        connection: CONNECTION,
-        first: CONNECTION,
-        done: vec![3],
-        in_flight: vec![4, 5],
-    };
+    let attachment = attachment(&nodes[0]);
     *nodes[0].around.attachments.lock() = vec![attachment.clone()];
 
     give_group(&nodes.each_ref(), &nodes[1].member, 2);
@@ -255,6 +259,29 @@ async fn every_host_tells_a_new_owner_its_attachments_once_even_if_it_has_none()
     let outcomes = nodes[0].until("outcome", |seen| !seen.outcomes.is_empty()).await.outcomes;
     assert_eq!(outcomes[0].0, attachment);
     assert!(outcomes[0].1.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_grant_of_the_previous_owner_is_reported_while_the_view_keeps_changing() {
+    let nodes = three(LONG).await;
+    *nodes[0].around.attaching.lock() = vec!["client".into()];
+    give_group(&nodes.each_ref(), &nodes[1].member, 2);
+    nodes[1].until("all hosts", |seen| seen.reattached.len() == 3).await;
+    let publish_views = async {
+        loop {
+            give_group(&nodes.each_ref(), &nodes[1].member, 2);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+
+    nodes[0].around.attachments.lock().push(attachment(&nodes[0]));
+    nodes[0].around.attaching.lock().clear();
+
+    let seen = tokio::select! {
+        never = publish_views => never,
+        seen = nodes[1].until("a second report", |seen| seen.reattached.len() > 3) => seen,
+    };
+    assert_eq!(seen.words[3].attached, [attachment(&nodes[0])]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
