@@ -3,7 +3,7 @@
 //!
 //! All clients connect to the host. The group belongs to the other broker, the mover, whenever that one runs.
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const GROUP: PartitionGroup = PartitionGroup(0);
@@ -34,6 +35,10 @@ async fn subscriber(endpoint: &Endpoint, client_id: &str, filter: &str) -> anyho
     let (mut client, _) = RawClient::connect(endpoint, 4, client_id, false).await?;
     anyhow::ensure!(client.subscribe(filter, 1).await? == 1, "the subscription was rejected");
     Ok(client)
+}
+
+async fn leave_session(endpoint: &Endpoint, client_id: String) -> anyhow::Result<()> {
+    subscriber(endpoint, &client_id, &client_id).await?.disconnect().await.map(drop)
 }
 
 /// What the subscriber of the probe has received.
@@ -71,13 +76,12 @@ impl Scene {
             Self { cluster, host: 1 - mover, mover, received: Arc::default(), clients: Mutex::default() };
         scene.cluster.wait_for_owners().await.unwrap();
         let endpoint = scene.cluster.brokers[scene.host].mqtt();
-        let leave =
-            |id: String| async move { subscriber(endpoint, &id, &id).await?.disconnect().await.map(drop) };
+        let leave = |id| leave_session(endpoint, id);
         let leaving = stream::iter(client_ids("offline").take(offline)).map(leave).buffer_unordered(1_000);
-        leaving.try_collect::<()>().await.unwrap();
+        scene.expect_served(leaving.try_collect::<()>().await);
         let stay = |id: String| async move { subscriber(endpoint, &id, &id).await };
         let staying = stream::iter(client_ids("connected").take(connected)).map(stay).buffer_unordered(200);
-        for client in staying.try_collect::<Vec<_>>().await.unwrap() {
+        for client in scene.expect_served(staying.try_collect::<Vec<_>>().await) {
             scene.clients.lock().spawn(stay_connected(client));
         }
         let reader = subscriber(endpoint, &client_ids("probe").next().unwrap(), "probe").await.unwrap();
@@ -87,10 +91,19 @@ impl Scene {
         scene
     }
 
-    /// Waits until `broker` serves the group and messages arrive. Returns the longest pause since the last call.
-    async fn pause_until_served_by(&self, broker: usize) -> Duration {
+    /// MQTT 3.1.1 gives no reason for a rejection, so the message includes the warnings of the brokers.
+    fn expect_served<T>(&self, result: anyhow::Result<T>) -> T {
+        result.unwrap_or_else(|error| panic!("{error:#}\n{}", self.cluster.warnings()))
+    }
+
+    async fn wait_until_served_by(&self, broker: usize) {
         let is_owner = || async { Ok((self.cluster.owner_of(GROUP.0).await? == broker).then_some(())) };
         until("the handover", LIMIT, is_owner).await.unwrap();
+    }
+
+    /// Waits until `broker` serves the group and messages arrive. Returns the longest pause since the last call.
+    async fn pause_until_served_by(&self, broker: usize) -> Duration {
+        self.wait_until_served_by(broker).await;
         self.pause_until_messages_arrive().await
     }
 
@@ -191,5 +204,34 @@ async fn messages_continue_when_the_next_owner_is_killed_during_a_handover() {
 
         scene.cluster.owner_of(GROUP.0).await.unwrap();
         println!("killed at \"{message}\": pause {:.0?}", scene.pause_until_messages_arrive().await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_clients_connect_and_subscribe_during_handovers() {
+    let (at_once, rounds) = if is_soak() { (1_000, 3) } else { (100, 1) };
+    let mut scene = Scene::start(0, 0).await;
+    let (host, mover) = (scene.host, scene.mover);
+    let endpoint = scene.cluster.brokers[host].mqtt().clone();
+    let (count, mut counted) = watch::channel(0);
+    let visit = |id| leave_session(&endpoint, id).inspect(|_| count.send_modify(|count| *count += 1));
+    let visits = stream::iter(client_ids("visitor")).map(visit).buffer_unordered(at_once);
+
+    let handovers = async {
+        for owner in [host, mover].repeat(rounds) {
+            if owner == host {
+                scene.cluster.brokers[mover].terminate().await.unwrap();
+            } else {
+                scene.cluster.brokers[mover].restart().await.unwrap();
+            }
+            scene.wait_until_served_by(owner).await;
+            let goal = *counted.borrow() + 3 * at_once;
+            counted.wait_for(|count| *count >= goal).await.unwrap();
+        }
+    };
+
+    tokio::select! {
+        () = handovers => {}
+        ended = visits.try_collect::<()>() => scene.expect_served(ended),
     }
 }
