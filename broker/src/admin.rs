@@ -1,5 +1,6 @@
 //! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback, with a token or with a client certificate.
 
+mod bridges;
 mod callers;
 mod connections;
 pub mod groups;
@@ -42,6 +43,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
+use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, Validity};
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
@@ -117,6 +119,7 @@ pub struct AdminParts {
     pub lifecycle: Lifecycle,
     pub cluster: ClusterSources,
     pub streams: Arc<StreamApi>,
+    pub bridges: Arc<Bridges>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
     pub token: Option<Token>,
@@ -218,6 +221,7 @@ fn api_routes() -> Vec<Route> {
     routes.extend(groups::routes());
     routes.extend(partitions::routes());
     routes.extend(streams::routes());
+    routes.extend(bridges::routes());
     routes.extend(openapi::routes());
     routes
 }

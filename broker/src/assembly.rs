@@ -202,6 +202,7 @@ pub async fn start_with(
     tasks.spawn(admin.serve());
     tasks.spawn(Arc::clone(&data_path.reloads).run());
     tasks.spawn(Arc::clone(&data_path.gate).run());
+    tasks.spawn(Arc::clone(&data_path.bridges).run());
     tasks.spawn(watch_stream_access(&data_path, config));
     tasks.spawn(watermark::watch(
         Arc::clone(&services),
@@ -523,6 +524,7 @@ fn admin_parts(
         lifecycle: data_path.lifecycle.clone(),
         cluster: wiring.admin.clone(),
         streams: Arc::clone(api),
+        bridges: Arc::clone(&data_path.bridges),
         threads: threads.handles().to_vec(),
         token: Token::open(&config.admin, &data_path.reloads)?,
         config: data_path.config.subscribe(),

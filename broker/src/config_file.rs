@@ -37,6 +37,8 @@ pub enum ConfigFileError {
     /// The Kafka client does not know a setting, or does not take its value.
     #[error("kafka.client: {reason} (see the librdkafka configuration properties)")]
     KafkaClient { reason: String },
+    #[error(transparent)]
+    Mapping(#[from] tidemill_mapping::MappingError),
     /// Keys contradict each other.
     #[error(transparent)]
     Check(#[from] ConfigError),
@@ -112,6 +114,9 @@ impl Environment {
                 [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
             }
         }
+        for tls in config.bridges.iter_mut().flat_map(|bridge| &mut bridge.kafka.tls) {
+            [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
+        }
         if let Some(tls) = &mut config.admin.tls {
             [&mut tls.certificate_file, &mut tls.key_file].into_iter().for_each(name_member);
         }
@@ -168,6 +173,7 @@ pub fn load(
             .check_further()
             .map_err(|reason| ConfigFileError::KafkaClient { reason })?;
     }
+    tidemill_mapping::check(&config.bridges)?;
     Ok(config)
 }
 

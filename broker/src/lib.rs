@@ -3,6 +3,7 @@
 pub mod access_command;
 pub mod admin;
 pub mod assembly;
+pub mod bridge_command;
 pub mod config_file;
 pub mod log_command;
 pub mod log_filter;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tidemill_broker::access_command::{CheckAcl, Passwd};
 use tidemill_broker::assembly::ConfigSource;
+use tidemill_broker::bridge_command::{self, CheckBridge};
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_broker::{assembly, log_filter};
@@ -50,6 +51,8 @@ enum Command {
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
+    /// Show the Kafka record that a bridge writes for a message. Exits with 1 if there is none.
+    CheckBridge(CheckBridge),
     /// Validate a config file and the certificate, user and ACL files that it references.
     CheckConfig {
         /// The config file.
@@ -129,6 +132,7 @@ fn main() -> ExitCode {
     let command_line = CommandLine::parse();
     let outcome = match command_line.command {
         Some(Command::CheckConfig { file }) => check_config(&file),
+        Some(Command::CheckBridge(check)) => check.run(&mut std::io::stdout()),
         Some(Command::Passwd(passwd)) => passwd.run().map_err(Into::into),
         Some(Command::CheckAcl { question, config, set }) => return check_acl(&question, config, set),
         Some(Command::Import(import)) => import.run(&mut std::io::stdout()).map_err(Into::into),
@@ -161,7 +165,9 @@ fn end_process_on_panic() {
 
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     log_warnings();
-    assembly::check_files(&config_file::load(Some(file), &Overrides::default(), &Environment::read())?)?;
+    let config = config_file::load(Some(file), &Overrides::default(), &Environment::read())?;
+    assembly::check_files(&config)?;
+    bridge_command::check_clients(&config)?;
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 

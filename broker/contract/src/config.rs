@@ -27,6 +27,7 @@ pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 
+use crate::bridges::Bridge;
 use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -76,6 +77,9 @@ pub struct Config {
     /// Instead of `streams`: a file with a revision, which is read again when it changes. The operator writes one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub streams_file: Option<PathBuf>,
+    /// Bridges that write MQTT messages to Kafka topics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bridges: Vec<Bridge>,
     /// Behaviour that MQTT leaves to the broker.
     pub mqtt: Mqtt,
     /// Limits.

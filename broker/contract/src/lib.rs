@@ -4,6 +4,7 @@
 #![warn(missing_docs)]
 
 pub mod admin;
+pub mod bridges;
 pub mod config;
 pub mod error_chain;
 pub mod names;

@@ -195,7 +195,7 @@ pub fn is_stream_name(name: &str) -> bool {
     (1..=63).contains(&name.len()) && name.trim_matches('-') == name && name.bytes().all(is_allowed)
 }
 
-fn is_capturable(filter: &str) -> bool {
+pub(crate) fn is_capturable(filter: &str) -> bool {
     let first = filter.split('/').next().unwrap_or_default();
     let is_level = |(from_end, level): (usize, &str)| {
         from_end < 128

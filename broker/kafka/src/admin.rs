@@ -119,6 +119,25 @@ impl Admin {
         }
     }
 
+    /// Describes a topic that belongs to a user. Its settings are empty if Kafka does not return them.
+    ///
+    /// # Errors
+    ///
+    /// [`DescribeError`] as described there.
+    pub async fn describe_external(&self, name: &str) -> Result<Option<ObservedTopic>, DescribeError> {
+        let mut observed = self.layouts(&[name.to_owned()]).await?;
+        if let Err(error) = self.add_settings(&mut observed).await {
+            tracing::debug!(topic = name, %error, "cannot read the topic configuration");
+        }
+        Ok(observed.remove(name))
+    }
+
+    /// The last reason why the client could not connect.
+    #[must_use]
+    pub fn connection_error(&self) -> Option<String> {
+        self.served().inner().context().obstacle()
+    }
+
     async fn layouts(&self, names: &[String]) -> Result<BTreeMap<String, ObservedTopic>, DescribeError> {
         let described = self.existing(names).await?.into_iter().map(|topic| {
             let replicas = topic.partitions.iter().map(|partition| partition.replicas);

@@ -55,6 +55,21 @@ pub trait RecordReports: Send + Sync + 'static {
     fn look(&self, _: &Statistics<'_>) {}
 }
 
+/// A record for a topic that other programs read.
+pub trait ExternalRecord: Send + Sync + 'static {
+    fn key(&self) -> Option<&[u8]>;
+
+    fn value(&self) -> Option<&[u8]>;
+
+    /// Milliseconds since the Unix epoch.
+    fn timestamp_ms(&self) -> i64;
+
+    fn for_each_header(&self, visit: &mut dyn FnMut(&str, &[u8]));
+
+    /// An upper limit of the size of a batch with only this record.
+    fn bytes(&self) -> usize;
+}
+
 /// Stores records in the order of the calls, without a gap in any partition. While Kafka is away they wait. If Kafka
 /// refuses one for good, the producer fails with it, and nothing behind it is stored.
 ///
@@ -124,6 +139,35 @@ impl<R: RecordReports> GaplessProducer<R> {
     pub fn send(&self, topic: &str, partition: i32, id: usize, record: &[u8]) -> KafkaResult<()> {
         let outgoing =
             BaseRecord::<(), [u8], _>::with_opaque_to(topic, id).partition(partition).payload(record);
+        self.client.send(outgoing).map_err(|(error, _)| error)
+    }
+
+    /// As [`Self::send`], with a key and headers. Without `timestamp_ms`, the record gets the current time.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::send`].
+    pub fn send_external(
+        &self,
+        topic: &str,
+        partition: i32,
+        id: usize,
+        record: &dyn ExternalRecord,
+        timestamp_ms: Option<i64>,
+    ) -> KafkaResult<()> {
+        let mut headers = Some(OwnedHeaders::new());
+        record.for_each_header(&mut |key, value| {
+            headers = headers.take().map(|headers| headers.insert(Header { key, value: Some(value) }));
+        });
+        let outgoing = BaseRecord {
+            topic,
+            partition: Some(partition),
+            payload: record.value(),
+            key: record.key(),
+            timestamp: timestamp_ms,
+            headers,
+            delivery_opaque: id,
+        };
         self.client.send(outgoing).map_err(|(error, _)| error)
     }
 

@@ -26,8 +26,8 @@ pub use consumer::{
 };
 pub use context::Context;
 pub use gapless::{
-    GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports, SHARED_REQUEST_BYTES_MAX,
-    UNCONFIRMED_RECORDS_MAX,
+    ExternalRecord, GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports,
+    SHARED_REQUEST_BYTES_MAX, UNCONFIRMED_RECORDS_MAX,
 };
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;

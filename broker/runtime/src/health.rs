@@ -32,6 +32,8 @@ pub enum Affected {
     Streams,
     /// The config file: it is invalid, or a changed key needs a restart.
     Config,
+    /// Bridges, which the reason names. Their targets never affect readiness or ownership.
+    Bridges,
 }
 
 /// Something that does not work now.

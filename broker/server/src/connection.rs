@@ -141,7 +141,8 @@ impl Connection {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
                 .with_payload_format(settings.payload_format),
             is_guarded: mailbox.with_guard(|_| ()).is_some(),
-            cache: RouteCache::new(Publisher::Connection(mailbox.id())),
+            cache: RouteCache::new(Publisher::Connection(mailbox.id()))
+                .with_username(mailbox.with_guard(|guard| guard.client().user.clone()).flatten()),
             // A resumed session keeps its subscriptions even if the limit was lowered.
             subscriptions: Subscriptions::new(u32::MAX),
             settings,

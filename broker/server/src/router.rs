@@ -21,7 +21,7 @@ pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;
 pub use retained::{RetainedPage, RetainedProgress, RetainedRequest};
 pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
-pub use sink::{Confirmation, Sink};
+pub use sink::{Confirmation, PublishContext, Sink};
 pub use unsettled::Joined;
 
 use crate::mailbox::LinkFlush;

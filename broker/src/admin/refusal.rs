@@ -1,4 +1,4 @@
-//! Why a request about sessions or groups fails.
+//! Why a request about sessions, groups or bridges fails.
 
 use super::problem;
 use axum::http::StatusCode;
@@ -17,6 +17,8 @@ pub enum Refusal {
     NoSession { client_id: String },
     #[error("shared subscription group {name:?} does not exist")]
     NoGroup { name: String },
+    #[error("bridge {name:?} does not exist")]
+    NoBridge { name: String },
     /// An owner cannot answer at the moment. A retry can succeed.
     #[error("sessions are temporarily unavailable: {reason}")]
     SessionsUnavailable { reason: String },
@@ -31,6 +33,7 @@ impl IntoResponse for Refusal {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "bad request"),
             Self::NoSession { .. } => (StatusCode::NOT_FOUND, "no session"),
             Self::NoGroup { .. } => (StatusCode::NOT_FOUND, "no group"),
+            Self::NoBridge { .. } => (StatusCode::NOT_FOUND, "no bridge"),
             Self::SessionsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable"),
             Self::GroupsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "groups unavailable"),
         };

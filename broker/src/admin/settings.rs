@@ -34,6 +34,11 @@ fn without_secrets(config: &Config) -> Config {
         values.extend(kafka.client.values_mut());
         urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
     }
+    for bridge in &mut config.bridges {
+        values.extend(bridge.kafka.client.values_mut());
+        values.extend(bridge.out.iter_mut().flat_map(|route| route.headers.values_mut()));
+        urls.extend(bridge.kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
+    }
     values.into_iter().for_each(|value| HIDDEN.clone_into(value));
     for url in urls {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();

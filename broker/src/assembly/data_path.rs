@@ -5,6 +5,7 @@ use crate::admin::{ClusterSources, StartupPort};
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
+use tidemill_bridges::Bridges;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::{Forwarder, RouteExchange, Validity};
 use tidemill_contract::config::{Config, Coordination};
@@ -59,6 +60,7 @@ pub struct DataPath {
     pub gate: Arc<AccessControl>,
     pub reloads: Arc<Reloads>,
     pub streams: Arc<Streams>,
+    pub bridges: Arc<Bridges>,
     /// What the status tells, beside the troubles of the log.
     pub troubles: Arc<Troubles>,
 }
@@ -116,6 +118,7 @@ impl DataPath {
         let streams = Streams::open(config, parts, &reloads)?;
         Ok(Self {
             config: LiveConfig::new(config),
+            bridges: Bridges::new(Arc::clone(&router), Arc::clone(&troubles))?,
             lifecycle: Lifecycle::default(),
             own,
             validity,
@@ -141,6 +144,7 @@ impl DataPath {
             self.router.join_cluster();
         }
         self.router.configure_groups(config);
+        self.bridges.configure(config);
         self.streams.prepare().await;
         self.router.serve_retained(config.limits.retained_bytes, retained).await
     }

@@ -247,6 +247,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Memory => (Named::Memory, None),
         Affected::Streams => (Named::Streams, None),
         Affected::Config => (Named::Config, None),
+        Affected::Bridges => (Named::Bridges, None),
     }
 }
 

@@ -4,6 +4,7 @@ use super::{Running, descriptors, queues};
 use crate::config_file::{self, Environment, Overrides};
 use std::path::PathBuf;
 use std::sync::Arc;
+use tidemill_bridges::Bridges;
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::config::Config;
 use tidemill_contract::error_chain::with_causes;
@@ -69,6 +70,7 @@ impl Running {
             source,
             live: self.data_path.config.clone(),
             services: Arc::clone(&self.services),
+            bridges: Arc::clone(&self.data_path.bridges),
             connections: Arc::clone(&self.connections),
             troubles: Arc::clone(&self.data_path.troubles),
         };
@@ -82,6 +84,7 @@ struct Reloader {
     may_be_empty: bool,
     live: LiveConfig,
     services: Arc<Services>,
+    bridges: Arc<Bridges>,
     connections: Arc<ConnectionLimiter>,
     troubles: Arc<Troubles>,
 }
@@ -128,6 +131,7 @@ impl Reloader {
         }
         self.live.queue_rules.send_replace(queues::rules(&next));
         self.services.configure(&next);
+        self.bridges.configure(&next);
         // Last, because it announces the new hash.
         self.live.config.send_replace(Arc::new(next));
     }

@@ -100,6 +100,7 @@ impl Running {
         self.threads.stop(CLIENTS_WAIT).await;
 
         self.leave.await;
+        self.data_path.bridges.close().await;
 
         self.data_path.lifecycle.advance(Phase::Stopping);
         if tokio::time::timeout(LOG_WAIT, self.logs.close()).await.is_err() {

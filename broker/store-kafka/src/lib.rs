@@ -25,6 +25,7 @@ use futures::future::BoxFuture;
 use index::KafkaIndex;
 use log::KafkaLog;
 pub use metrics::KafkaMetrics;
+pub use producer::TopicWriter;
 use prometheus::Registry;
 use rdkafka::error::KafkaError;
 use reach::Reach;

@@ -12,8 +12,12 @@ mod inquiry;
 mod pipeline;
 mod pump;
 mod queue;
+mod settings;
 mod signals;
+mod topic_writer;
 mod watch;
+
+pub use topic_writer::TopicWriter;
 
 use super::KafkaSettings;
 use super::metrics::KafkaMetrics;
@@ -21,9 +25,10 @@ use findings::Findings;
 use parking_lot::Mutex;
 use pipeline::Pipeline;
 use pump::Pump;
-use queue::{Append, Queue};
+use queue::{Append, Content, Queue};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use signals::{Phase, Signals};
+use settings::ProducerSettings;
+use signals::{Cause, Phase, Signals};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -38,6 +43,13 @@ use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
 use watch::Patience;
 
+/// The errors with which Kafka permanently rejects the content of a batch.
+const INVALID_BATCH: [RDKafkaErrorCode; 3] = [
+    RDKafkaErrorCode::InvalidRecord,
+    RDKafkaErrorCode::MessageSizeTooLarge,
+    RDKafkaErrorCode::MessageBatchTooLarge,
+];
+
 /// Appends to one topic.
 pub(super) struct Appender {
     shared: Arc<Shared>,
@@ -47,7 +59,7 @@ pub(super) struct Appender {
 
 /// What callers, the pump and the reports of the client share.
 struct Shared {
-    settings: Arc<KafkaSettings>,
+    settings: Arc<ProducerSettings>,
     topic: String,
     /// One for each partition. Locked while a record is built and sent, which keeps the partition's order. Locked before the
     /// signals.
@@ -72,6 +84,10 @@ struct Lane {
     producer_from: u64,
     /// `None` while the client is replaced. It owns its reports, which own all lanes: the pump takes it away at the end.
     client: Option<Arc<Client>>,
+    /// The number of the client that has records of the queue, or 0.
+    client_number: u32,
+    /// Kafka rejected a timestamp, so external records below this sequence number get the current time.
+    restamp_below: u64,
 }
 
 /// One producer.
@@ -102,7 +118,7 @@ impl Appender {
         metrics: KafkaMetrics,
         patience: Patience,
     ) -> KafkaResult<Self> {
-        let shared = Self::share(settings, topic, metrics);
+        let shared = Self::share(ProducerSettings::of_log(&settings), topic, metrics);
         let client = Client::start(&shared, 1)?;
         Self::pump(shared, Some(client), patience)
     }
@@ -113,21 +129,31 @@ impl Appender {
         topic: String,
         metrics: KafkaMetrics,
     ) -> KafkaResult<Self> {
-        Self::pump(Self::share(settings, topic, metrics), None, Patience::USUAL)
+        Self::pump(Self::share(ProducerSettings::of_log(&settings), topic, metrics), None, Patience::USUAL)
     }
 
-    fn share(settings: Arc<KafkaSettings>, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
-        let lane =
-            |_| Mutex::new(Lane { queue: Queue::default(), producer: 1, producer_from: 0, client: None });
+    fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
+        let settings = Arc::new(settings);
+        let lane = |_| {
+            let queue = if settings.is_external { Queue::probing() } else { Queue::default() };
+            Mutex::new(Lane {
+                queue,
+                producer: 1,
+                producer_from: 0,
+                client: None,
+                client_number: 0,
+                restamp_below: 0,
+            })
+        };
         Arc::new(Shared {
             topic,
-            lanes: settings.partitioning.partitions().map(lane).collect(),
+            lanes: (0..settings.partitions).map(lane).collect(),
             signals: Signals::new(),
             congestion: Congestion::new(),
             pipeline: Pipeline::default(),
             findings: Mutex::default(),
             metrics,
-            record_bytes_max: AtomicUsize::new(settings.record_bytes_max()),
+            record_bytes_max: AtomicUsize::new(settings.record_bytes_max),
             is_released: AtomicBool::new(false),
             settings,
         })
@@ -155,7 +181,7 @@ impl Appender {
         build: BuildRecord<'_>,
         done: AppendDone,
     ) {
-        self.shared.append(partition, key, build, done);
+        self.shared.append(partition, |sequence| Content::Log { key, record: build(sequence) }, done);
     }
 
     /// Lets a dormant appender append: its topic is as it must be.
@@ -216,19 +242,13 @@ impl Client {
         let reports = Reports { number, shared: Arc::clone(shared) };
         let settings = &shared.settings;
         let (producer, end) =
-            GaplessProducer::start(&settings.client, "log", settings.message_bytes_max(), reports)?;
+            GaplessProducer::start(&settings.client, &settings.role, settings.message_bytes_max, reports)?;
         Ok(Arc::new(Self { number, producer, end }))
     }
 }
 
 impl Shared {
-    fn append(
-        &self,
-        partition: Partition,
-        key: Option<Box<CompactionKey>>,
-        build: BuildRecord<'_>,
-        done: AppendDone,
-    ) {
+    fn append(&self, partition: Partition, build: impl FnOnce(Sequence) -> Content, done: AppendDone) {
         let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
         let Some(lane) = self.lanes.get(usize::from(partition.0)) else {
             return self.signals.answer(done, refused(0, "the partition does not exist".to_owned()));
@@ -238,14 +258,14 @@ impl Shared {
             return self.signals.answer(done, AppendError::Closed);
         }
         let sequence = lane.queue.next() - lane.producer_from;
-        let record = build(Sequence { producer: lane.producer, sequence });
-        let bytes = record.len();
+        let content = build(Sequence { producer: lane.producer, sequence });
+        let bytes = content.bytes();
         let bytes_max = self.record_bytes_max.load(Ordering::Relaxed);
-        if bytes + key.as_ref().map_or(0, |key| key.topic.as_str().len()) > bytes_max {
+        if bytes + content.compaction_key_bytes() > bytes_max {
             return self.signals.answer(done, refused(bytes, format!("larger than {bytes_max} bytes")));
         }
         self.congestion.add(bytes);
-        lane.queue.push(Append { key, record, done });
+        lane.queue.push(Append { content, done });
         self.hand_over(partition, &mut lane);
         if sequence == 0 {
             // The pump may be dormant.
@@ -261,22 +281,21 @@ impl Shared {
 
     /// Gives the client what it may have.
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
-        let Lane { queue, client: Some(client), .. } = lane else { return };
+        let Lane { queue, client: Some(client), restamp_below, .. } = lane else { return };
         let id = i32::from(partition.0);
-        let handed =
-            queue.hand_over(self.pipeline.room(), Instant::now, |sequence, Append { key, record, .. }| {
-                match key {
-                    None => client.producer.send(&self.topic, id, sequence as usize, record),
-                    Some(key) => client.producer.send_keyed(
-                        &self.topic,
-                        id,
-                        sequence as usize,
-                        key.topic.as_str(),
-                        record,
-                        key.deletes,
-                    ),
+        let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, append| {
+            let (producer, topic, number) = (&client.producer, &self.topic, sequence as usize);
+            match &append.content {
+                Content::Log { key: None, record } => producer.send(topic, id, number, record),
+                Content::Log { key: Some(key), record } => {
+                    producer.send_keyed(topic, id, number, key.topic.as_str(), record, key.deletes)
                 }
-            });
+                Content::External(record) => {
+                    let timestamp_ms = (sequence >= *restamp_below).then(|| record.timestamp_ms());
+                    producer.send_external(topic, id, number, &**record, timestamp_ms)
+                }
+            }
+        });
         self.pipeline.note_partition(partition, queue.is_with_client());
         if let Err(error) = handed {
             self.signals.fail(client.number, &error.to_string());
@@ -286,7 +305,7 @@ impl Shared {
     }
 
     fn answer(&self, append: Append, outcome: Result<u64, AppendError>) {
-        self.congestion.remove(1, append.record.len());
+        self.congestion.remove(1, append.content.bytes());
         (append.done)(outcome);
     }
 }
@@ -296,6 +315,33 @@ impl Reports {
         let partition = Partition(u16::try_from(partition).ok()?);
         Some((partition, self.shared.lanes.get(usize::from(partition.0))?))
     }
+
+    /// Kafka rejects a whole batch because of one invalid record. The next producer sends the records of that batch
+    /// one at a time, and only a record that Kafka rejects alone is refused.
+    fn handle_invalid_batch(
+        &self,
+        partition: Partition,
+        lane: &Mutex<Lane>,
+        sequence: u64,
+        code: RDKafkaErrorCode,
+    ) {
+        let mut lane = lane.lock();
+        if lane.client_number != self.number {
+            return;
+        }
+        lane.client = None;
+        let invalid = lane.queue.take_if_sent_alone(sequence);
+        drop(lane);
+        self.shared.signals.replace(self.number, Cause::InvalidRecord);
+        if let Some(append) = invalid {
+            let error = AppendError::Refused {
+                partition: partition.0,
+                bytes: append.content.bytes(),
+                reason: code.to_string(),
+            };
+            self.shared.answer(append, Err(error));
+        }
+    }
 }
 
 impl RecordReports for Reports {
@@ -303,6 +349,9 @@ impl RecordReports for Reports {
         let Some((partition, lane)) = self.lane(partition) else { return };
         let mut lane = lane.lock();
         let offset = lane.queue.locate(offset);
+        if lane.client_number == self.number {
+            lane.queue.end_probe();
+        }
         if let Some(append) = lane.queue.take(id as u64) {
             self.shared.hand_over(partition, &mut lane);
             drop(lane);
@@ -312,8 +361,17 @@ impl RecordReports for Reports {
 
     fn given_up(&self, partition: i32, id: usize, error: &KafkaError) {
         let Some((partition, lane)) = self.lane(partition) else { return };
+        let code = error.rdkafka_error_code();
+        if let Some(code) =
+            code.filter(|code| self.shared.settings.is_external && INVALID_BATCH.contains(code))
+        {
+            return self.handle_invalid_batch(partition, lane, id as u64, code);
+        }
         let mut lane = lane.lock();
-        let is_too_large = error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge);
+        if code == Some(RDKafkaErrorCode::InvalidTimestamp) {
+            lane.restamp_below = lane.queue.next();
+        }
+        let is_too_large = code == Some(RDKafkaErrorCode::MessageSizeTooLarge);
         // A smaller record may only have shared a request that was too large.
         let refused =
             lane.queue.bytes(id as u64).filter(|bytes| is_too_large && *bytes > SHARED_REQUEST_BYTES_MAX);

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
 
@@ -19,6 +19,8 @@ pub struct Congestion {
 
 #[derive(Default)]
 struct Load {
+    records_high: usize,
+    bytes_high: usize,
     records: usize,
     bytes: usize,
     /// When the first of the waiting appends came, or the last one before them was answered.
@@ -31,7 +33,7 @@ impl Load {
     /// Compares the load with the marks; returns whether the log has just become congested or relieved.
     fn judge(&mut self) -> bool {
         let above = |share: usize| {
-            self.records > RECORDS_HIGH / share || self.bytes > BYTES_HIGH / share || self.stalled
+            self.records > self.records_high / share || self.bytes > self.bytes_high / share || self.stalled
         };
         let congested = if self.congested { above(2) } else { above(1) };
         let changed = congested != self.congested;
@@ -48,7 +50,19 @@ impl Default for Congestion {
 
 impl Congestion {
     pub fn new() -> Self {
-        Self { load: Mutex::default(), congested: watch::Sender::new(false) }
+        Self::with_marks(RECORDS_HIGH, BYTES_HIGH)
+    }
+
+    /// Congested above `records_high` appends or `bytes_high` bytes.
+    pub fn with_marks(records_high: usize, bytes_high: usize) -> Self {
+        let load = Load { records_high, bytes_high, ..Load::default() };
+        Self { load: Mutex::new(load), congested: watch::Sender::new(false) }
+    }
+
+    /// Whether it is congested, and no append has completed for `duration`.
+    pub fn is_blocked_for(&self, duration: Duration) -> bool {
+        let load = self.load.lock();
+        load.congested && load.waits_since.is_some_and(|since| since.elapsed() >= duration)
     }
 
     /// One more append of `bytes` waits.

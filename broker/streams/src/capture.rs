@@ -14,8 +14,9 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
 use tidemill_core::stream::rules::KeyRule;
 use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_core::topic::TopicName;
 use tidemill_server::mailbox::monotonic_us;
-use tidemill_server::router::{Confirmation, Publisher, Sink};
+use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
 use tidemill_store::{AppendError, Log, Sequence};
 
 /// QoS 0 waits for a log that is only slower than its publishers, and passes one that has committed nothing for so long.
@@ -65,16 +66,16 @@ struct CaptureStats {
 }
 
 impl Sink for Capture {
-    fn accept(&self, message: &Arc<Message>, unique_id: Option<u128>, confirmation: Confirmation) {
+    fn accept(&self, message: &Arc<Message>, context: PublishContext<'_>, confirmation: Confirmation) {
         if message.qos == QoS::AtMostOnce && self.is_stalled() {
             confirmation.confirm(Ok(()));
             return self.stats.parts.not_captured.inc();
         }
-        let unique_id = unique_id.map(|id| UniqueId { id, covers_content: false });
+        let unique_id = context.unique_id.map(|id| UniqueId { id, covers_content: false });
         self.append(message, unique_id, move |outcome| confirmation.confirm(outcome.map(drop)));
     }
 
-    fn back_pressure(&self, qos: QoS) -> Option<BoxFuture<'static, ()>> {
+    fn back_pressure(&self, _: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
         if qos == QoS::AtMostOnce && self.is_stalled() { None } else { self.relief() }
     }
 

@@ -24,6 +24,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("owner", &["runtime", "cluster-api", "store"]),
     ("server", &["runtime", "cluster-api", "store"]),
     ("streams", &["runtime", "cluster-api", "store", "owner", "server"]),
+    ("mapping", &[]),
+    ("bridges", &["runtime", "store", "store-kafka", "server", "mapping"]),
 ];
 
 /// The modules of the server, from the top layer down. Each may import only those below it.
@@ -50,6 +52,7 @@ const CONTROLLER: &[&str] = &[
     "status",
     "apply",
     "build",
+    "bridges",
     "plan",
     "streams",
     "users",

@@ -142,7 +142,7 @@ async fn every_path_that_is_described_answers_as_described() {
     let mut errors = Vec::new();
     for (path, item) in paths.iter().filter(|(path, _)| !path.starts_with("/v1/streams")) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
-        let filled = filled.replace("{name}", "$share/g/t");
+        let filled = filled.replace("{name}", "$share/g/t").replace("{bridge}", "b");
         // GET runs before DELETE, which would remove what GET shows.
         let mut operations: Vec<_> = operations(item).collect();
         operations.sort_by_key(|(name, _)| *name != "get");

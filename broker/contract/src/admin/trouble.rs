@@ -50,11 +50,13 @@ pub enum Affected {
     Streams,
     /// The changed config file is invalid, or it changes a key that needs a restart.
     Config,
+    /// A bridge cannot write to its target.
+    Bridges,
 }
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 11] = [
+    pub const NAMES: [(Self, &str); 12] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
@@ -66,6 +68,7 @@ impl Affected {
         (Self::Memory, "memory"),
         (Self::Streams, "streams"),
         (Self::Config, "config"),
+        (Self::Bridges, "bridges"),
     ];
 }
 
@@ -81,6 +84,7 @@ impl fmt::Display for Trouble {
             | Affected::Access
             | Affected::Memory
             | Affected::Config
+            | Affected::Bridges
             | Affected::Streams => {}
             Affected::Appends => formatter.write_str("durable publishes are blocked: ")?,
             Affected::PartitionGroups => {

@@ -87,6 +87,20 @@ pub enum ConfigError {
         /// The address of the listener.
         address: String,
     },
+    /// An error in an entry of a list.
+    #[error("{parent}.{error}")]
+    Within {
+        /// The entry, such as `bridges[backend]`.
+        parent: String,
+        /// The error, with a key that is relative to the entry.
+        error: Box<ConfigError>,
+    },
+}
+
+impl ConfigError {
+    pub(crate) fn within(self, parent: String) -> Self {
+        Self::Within { parent, error: Box::new(self) }
+    }
 }
 
 impl Config {
@@ -113,6 +127,7 @@ impl Config {
         if let Some(kafka) = &self.kafka {
             kafka.check()?;
         }
+        self.check_bridges()?;
         self.check_membership()?;
         self.drain.check()?;
         self.check_paths()?;

@@ -209,7 +209,7 @@ impl Kafka {
         }
     }
 
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if self.bootstrap_servers.trim().is_empty() {
             return Err(missing("kafka.bootstrapServers", "set it to the addresses of the Kafka brokers"));
         }

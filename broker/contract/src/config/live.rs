@@ -13,6 +13,7 @@ impl Config {
             // Peer links and the Kafka client are sized for the largest packet.
             limits: Limits { maximum_packet_bytes: self.limits.maximum_packet_bytes, ..other.limits.clone() },
             sessions: other.sessions.clone(),
+            bridges: other.bridges.clone(),
             mqtt: other.mqtt.clone(),
             shared_subscriptions: other.shared_subscriptions.clone(),
             // The grace period of the pod depends on the other keys.
@@ -54,7 +55,7 @@ impl Config {
 
 /// All values by their dotted key. A list is one value.
 fn values(config: &Config) -> BTreeMap<String, Value> {
-    // Only a path that is not UTF-8 fails, and a path is never a live setting.
+    // Only a path that is not UTF-8 fails, and a config file cannot contain one.
     let mut document = serde_json::to_value(config).unwrap_or_default();
     document.sort_all_objects();
     let (mut values, mut pending) = (BTreeMap::new(), vec![(String::new(), document)]);

@@ -110,11 +110,13 @@ impl Countdown {
 
     /// Releases the part of the publishing thread.
     pub(super) fn end_here(&self, reason: ReasonCode, batch: &mut WriteBatch) {
-        self.reason.store(reason.0, Ordering::Release);
+        // An error from a sink has a higher code than any success.
+        self.reason.fetch_max(reason.0, Ordering::AcqRel);
         if !self.release() {
             return;
         }
         self.forget_unsettled();
+        let reason = ReasonCode(self.reason.load(Ordering::Acquire));
         match &self.waits {
             Waits::Ticket { mailbox, ticket, .. } => mailbox.complete(*ticket, reason, batch),
             Waits::Internal(end) => end.ended(Ok(())),
@@ -138,6 +140,14 @@ impl Countdown {
         if self.release() {
             self.end(ReasonCode(self.reason.load(Ordering::Acquire)));
         }
+    }
+
+    /// Releases the part of a sink that rejected the message. MQTT 3 has no reason codes.
+    pub(super) fn reject(&self) {
+        if matches!(&self.waits, Waits::Ticket { mailbox, .. } if mailbox.version().is_v5()) {
+            self.reason.fetch_max(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR.0, Ordering::AcqRel);
+        }
+        self.release_elsewhere();
     }
 
     fn end(&self, reason: ReasonCode) {

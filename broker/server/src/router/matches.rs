@@ -4,6 +4,7 @@ use super::shared::ShareGroup;
 use super::sink::Sink;
 use super::tables::{Entry, MatchVersion, Receiver, Tables};
 use crate::mailbox::Mailbox;
+use bytestring::ByteString;
 use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -135,6 +136,8 @@ impl Gathered {
 #[derive(Debug)]
 pub struct RouteCache {
     pub(super) publisher: Publisher,
+    /// The authenticated username. The `Arc` keeps anonymous connections small.
+    pub(super) username: Option<Arc<ByteString>>,
     /// The place of its last message in the line of those that wait for the retained log; 0 once that is known to be routed.
     pub(super) place_in_line: u64,
     last: Option<(TopicName, Arc<Matches>)>,
@@ -147,7 +150,13 @@ impl RouteCache {
     /// An empty cache for one publisher.
     #[must_use]
     pub fn new(publisher: Publisher) -> Self {
-        Self { publisher, place_in_line: 0, last: None, topics: None }
+        Self { publisher, username: None, place_in_line: 0, last: None, topics: None }
+    }
+
+    /// Sets the authenticated username, which sinks receive with each message.
+    #[must_use]
+    pub fn with_username(self, username: Option<ByteString>) -> Self {
+        Self { username: username.map(Arc::new), ..self }
     }
 
     pub(super) fn look_up(&mut self, tables: &Tables, topic: &TopicName) -> Arc<Matches> {

@@ -6,7 +6,7 @@ use super::countdown::{Countdown, PublishDone};
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
 use super::shared::{GroupsOfPeers, past_queues};
-use super::sink::Confirmation;
+use super::sink::{Confirmation, PublishContext};
 use super::unsettled::Joined;
 use super::{Router, partitions_of};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
@@ -178,7 +178,9 @@ impl Router {
             self.links.get().inspect(|links| batch.add_links(&links.flush));
         }
         for sink in sinks {
-            sink.accept(message, stored.map(|stored| stored.unique_id), Confirmation(countdown.clone()));
+            let unique_id = stored.map(|stored| stored.unique_id);
+            let context = PublishContext { publisher, username: cache.username.as_deref(), unique_id };
+            sink.accept(message, context, Confirmation(countdown.clone()));
         }
         if durable != 0 {
             let unique_id = stored

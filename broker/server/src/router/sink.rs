@@ -1,8 +1,9 @@
-//! Sinks receive the messages of topic filters without being MQTT subscribers. A stream is a sink.
+//! Sinks receive the messages of topic filters without being MQTT subscribers. Streams and bridges are sinks.
 
 use super::countdown::Countdown;
 use super::tables::Entry;
 use super::{Publisher, RouteCache, Router};
+use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::any::Any;
 use std::fmt;
@@ -16,13 +17,12 @@ use tidemill_store::AppendError;
 /// A destination that takes part in the acknowledgement of a publish. The router calls it on the publish path, so no
 /// method may block.
 pub trait Sink: Any + fmt::Debug + Send + Sync {
-    /// Accepts a message, and calls [`Confirmation::confirm`] when it is stored or has failed. All attempts of one QoS 2
-    /// publish have the same `unique_id`.
-    fn accept(&self, message: &Arc<Message>, unique_id: Option<u128>, confirmation: Confirmation);
+    /// Accepts a message, and calls [`Confirmation::confirm`] when it is stored or has failed.
+    fn accept(&self, message: &Arc<Message>, context: PublishContext<'_>, confirmation: Confirmation);
 
     /// Applies back-pressure. `None` if the sink accepts a message at `qos` now. Otherwise the publisher waits for the
     /// future and asks again.
-    fn back_pressure(&self, qos: QoS) -> Option<BoxFuture<'static, ()>>;
+    fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>>;
 
     /// Whether the router passes the messages of `publisher` to this sink.
     fn accepts_from(&self, _publisher: Publisher) -> bool {
@@ -30,11 +30,26 @@ pub trait Sink: Any + fmt::Debug + Send + Sync {
     }
 }
 
+/// The facts about a publish that are not part of its message.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishContext<'a> {
+    pub publisher: Publisher,
+    /// The authenticated username of an MQTT connection.
+    pub username: Option<&'a ByteString>,
+    /// The same for all attempts of one QoS 2 publish.
+    pub unique_id: Option<u128>,
+}
+
 /// Delays the acknowledgement of a publish until one sink has confirmed it.
 #[must_use = "the publisher is not acknowledged until this is confirmed"]
 pub struct Confirmation(pub(super) Option<Arc<Countdown>>);
 
 impl Confirmation {
+    /// Acknowledges a QoS 1 message that the sink can never store. An MQTT 5 publisher gets the reason code 0x83.
+    pub fn reject(self) {
+        self.0.inspect(|countdown| countdown.reject());
+    }
+
     /// Reports the outcome. After an error the publisher is disconnected without an acknowledgement.
     pub fn confirm(self, outcome: Result<(), AppendError>) {
         match (self.0, outcome) {
@@ -81,6 +96,7 @@ impl Router {
         if !self.has_sinks.load(Ordering::Acquire) {
             return None;
         }
-        cache.look_up(&self.tables, &topic()?).sinks.iter().find_map(|sink| sink.back_pressure(qos))
+        let topic = topic()?;
+        cache.look_up(&self.tables, &topic).sinks.iter().find_map(|sink| sink.back_pressure(&topic, qos))
     }
 }

@@ -1,6 +1,6 @@
 //! Asks Kafka which partitions take appends, with a client of its own: the fault may be in any that runs.
 
-use crate::KafkaSettings;
+use super::settings::ProducerSettings;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::KafkaResult;
 use std::collections::BTreeMap;
@@ -21,7 +21,11 @@ pub(super) struct Inquiry {
 
 impl Inquiry {
     /// `None` if there is no thread for it.
-    pub(super) fn begin(settings: Arc<KafkaSettings>, topic: String, asked: Vec<Partition>) -> Option<Self> {
+    pub(super) fn begin(
+        settings: Arc<ProducerSettings>,
+        topic: String,
+        asked: Vec<Partition>,
+    ) -> Option<Self> {
         let partitions = asked.clone();
         let asking = std::thread::Builder::new()
             .name("kafka-inquiry".to_owned())
@@ -41,8 +45,8 @@ impl Inquiry {
 }
 
 /// Those of `partitions` that have a leader which answers, and enough replicas.
-fn taking(settings: &KafkaSettings, topic: &str, partitions: &[Partition]) -> KafkaResult<Vec<Partition>> {
-    let probe = watermark_probe(&settings.client, settings.message_bytes_max())?;
+fn taking(settings: &ProducerSettings, topic: &str, partitions: &[Partition]) -> KafkaResult<Vec<Partition>> {
+    let probe = watermark_probe(&settings.client, settings.message_bytes_max)?;
     let metadata = probe.fetch_metadata(Some(topic), ASK_MAX)?;
     let replicas_min = usize::try_from(settings.min_in_sync_replicas).unwrap_or_default();
     // One question to each leader is enough.

@@ -128,6 +128,7 @@ impl Pump {
         let farewell = match &self.cause {
             Some(Cause::Renewed) => RENEWAL_MAX,
             Some(Cause::Failed { .. }) => FAREWELL_MAX,
+            Some(Cause::InvalidRecord) => return self.replace(now, FAREWELL_MAX),
             None => return self.look_for_standstill(now, &standstills),
         };
         if self.failures.is_due(now) {
@@ -195,6 +196,7 @@ impl Pump {
     fn attach(&self) {
         for (partition, lane) in (0..).map(Partition).zip(&self.shared.lanes) {
             let mut lane = lane.lock();
+            lane.client_number = self.client.number;
             lane.client = Some(Arc::clone(&self.client));
             self.shared.hand_over(partition, &mut lane);
         }
@@ -208,12 +210,16 @@ impl Pump {
         while Instant::now() < ends && lanes.iter().any(|lane| lane.lock().queue.is_with_client()) {
             std::thread::sleep(REPORTS_PAUSE);
         }
-        lanes.iter().for_each(|lane| lane.lock().queue.take_back());
+        for lane in lanes {
+            let mut lane = lane.lock();
+            lane.client_number = 0;
+            lane.queue.take_back();
+        }
     }
 
     /// After a while a size that was refused is tried again: somebody may have changed the topic.
     fn forget_size(&mut self, now: Instant) {
-        let configured = self.shared.settings.record_bytes_max();
+        let configured = self.shared.settings.record_bytes_max;
         if self.shared.record_bytes_max.load(Ordering::Relaxed) == configured {
             return;
         }

@@ -3,9 +3,10 @@
 use super::pipeline::Room;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Instant;
 use tidemill_core::partition::Offset;
-use tidemill_kafka::{LINGER, UNCONFIRMED_RECORDS_MAX};
+use tidemill_kafka::{ExternalRecord, LINGER, UNCONFIRMED_RECORDS_MAX};
 use tidemill_store::AppendDone;
 use tidemill_store::retained::CompactionKey;
 
@@ -15,10 +16,31 @@ const HANDED_BYTES_MAX: usize = 2 << 20;
 
 /// An append that Kafka has not confirmed.
 pub(super) struct Append {
-    /// Only records of a compacted topic have one.
-    pub(super) key: Option<Box<CompactionKey>>,
-    pub(super) record: Bytes,
+    pub(super) content: Content,
     pub(super) done: AppendDone,
+}
+
+pub(super) enum Content {
+    /// Only records of a compacted topic have a key.
+    Log {
+        key: Option<Box<CompactionKey>>,
+        record: Bytes,
+    },
+    External(Arc<dyn ExternalRecord>),
+}
+
+impl Content {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Log { record, .. } => record.len(),
+            Self::External(record) => record.bytes(),
+        }
+    }
+
+    /// [`Self::bytes`] does not include these.
+    pub(super) fn compaction_key_bytes(&self) -> usize {
+        if let Self::Log { key: Some(key), .. } = self { key.topic.as_str().len() } else { 0 }
+    }
 }
 
 /// The appends of one partition. Their sequence numbers have no gap.
@@ -35,9 +57,33 @@ pub(super) struct Queue {
     collects_until: Option<Instant>,
     /// The lowest offset that the next one can get, as far as Kafka told.
     next_offset: Offset,
+    /// See [`Self::probing`].
+    needs_probe: bool,
+    /// Kafka has stored a record of the current client.
+    is_probed: bool,
+    /// Records below this sequence number may have been in an invalid batch. They are sent one at a time.
+    suspect_below: u64,
+    /// The record that the current client last sent alone.
+    sent_alone: Option<u64>,
 }
 
 impl Queue {
+    /// A queue whose clients send their first record alone. Kafka accepts any sequence number from a producer that has
+    /// stored nothing yet, so a second batch could overtake a rejected first one.
+    pub(super) fn probing() -> Self {
+        Self { needs_probe: true, ..Self::default() }
+    }
+
+    pub(super) fn end_probe(&mut self) {
+        self.is_probed = true;
+    }
+
+    /// Removes a record of an invalid batch if it was the only one. Otherwise the next client sends it alone.
+    pub(super) fn take_if_sent_alone(&mut self, sequence: u64) -> Option<Append> {
+        self.suspect_below = self.suspect_below.max(sequence + 1);
+        self.sent_alone.filter(|alone| *alone == sequence).and_then(|alone| self.take(alone))
+    }
+
     /// The sequence number of the next append.
     pub(super) fn next(&self) -> u64 {
         self.first + self.appends.len() as u64
@@ -74,13 +120,18 @@ impl Queue {
             }
             self.collects_until = Some(now + LINGER);
         }
-        while self.handed < HANDED_RECORDS_MAX
+        let is_alone = self.first < self.suspect_below || (self.needs_probe && !self.is_probed);
+        if is_alone && self.handed == 0 {
+            self.sent_alone = self.oldest();
+        }
+        let records_max = if is_alone { 1 } else { HANDED_RECORDS_MAX };
+        while self.handed < records_max
             && self.handed_bytes < HANDED_BYTES_MAX
             && let Some(append) = self.appends.get(self.handed)
         {
             if let Some(append) = append {
                 send(self.first + self.handed as u64, append)?;
-                self.handed_bytes += append.record.len();
+                self.handed_bytes += append.content.bytes();
             }
             self.handed += 1;
         }
@@ -96,12 +147,14 @@ impl Queue {
     pub(super) fn take_back(&mut self) {
         self.handed = 0;
         self.handed_bytes = 0;
+        self.is_probed = false;
+        self.sent_alone = None;
     }
 
     /// Length of the record, while it waits.
     pub(super) fn bytes(&self, sequence: u64) -> Option<usize> {
         let place = usize::try_from(sequence.checked_sub(self.first)?).ok()?;
-        self.appends.get(place)?.as_ref().map(|append| append.record.len())
+        self.appends.get(place)?.as_ref().map(|append| append.content.bytes())
     }
 
     /// Takes an append out to answer it. `None` if that has happened: a record can be reported by two clients.
@@ -109,7 +162,7 @@ impl Queue {
         let place = usize::try_from(sequence.checked_sub(self.first)?).ok()?;
         let append = self.appends.get_mut(place)?.take()?;
         if place < self.handed {
-            self.handed_bytes -= append.record.len();
+            self.handed_bytes -= append.content.bytes();
         }
         while let Some(None) = self.appends.front() {
             self.appends.pop_front();
@@ -140,7 +193,10 @@ mod tests {
     use std::convert::Infallible;
 
     fn append() -> Append {
-        Append { key: None, record: Bytes::from_static(b"x"), done: Box::new(|_| {}) }
+        Append {
+            content: Content::Log { key: None, record: Bytes::from_static(b"x") },
+            done: Box::new(|_| {}),
+        }
     }
 
     fn queue(records: u64) -> Queue {

@@ -24,6 +24,8 @@ pub(super) enum Cause {
     Failed { reason: String },
     /// Its settings have changed.
     Renewed,
+    /// Kafka rejected the content of a batch. The next producer starts without a delay.
+    InvalidRecord,
 }
 
 pub(super) struct Signals {
@@ -37,6 +39,8 @@ struct State {
     cause: Option<Cause>,
     /// The newest producer that failed or was replaced.
     retired: u32,
+    /// The newest producer that was replaced.
+    replaced: u32,
     answers: Vec<(AppendDone, AppendError)>,
     given_up: Option<String>,
 }
@@ -52,8 +56,14 @@ pub(super) struct Work {
 
 impl Signals {
     pub(super) fn new() -> Self {
-        let state =
-            State { phase: Phase::Open, cause: None, retired: 0, answers: Vec::new(), given_up: None };
+        let state = State {
+            phase: Phase::Open,
+            cause: None,
+            retired: 0,
+            replaced: 0,
+            answers: Vec::new(),
+            given_up: None,
+        };
         Self { is_open: AtomicBool::new(true), state: Mutex::new(state), wake: Condvar::new() }
     }
 
@@ -76,10 +86,16 @@ impl Signals {
 
     /// Producer `number` failed. Only the first failure counts, and none after it was replaced.
     pub(super) fn fail(&self, number: u32, reason: &str) {
+        self.replace(number, Cause::Failed { reason: reason.to_owned() });
+    }
+
+    /// Requests a successor of producer `number`.
+    pub(super) fn replace(&self, number: u32, cause: Cause) {
         let mut state = self.state.lock();
-        if state.retired < number {
+        // The failures that an invalid record causes can be reported before the record.
+        if state.retired < number || (state.replaced < number && cause == Cause::InvalidRecord) {
             state.retired = number;
-            state.cause = Some(Cause::Failed { reason: reason.to_owned() });
+            state.cause = Some(cause);
             self.wake.notify_one();
         }
     }
@@ -105,6 +121,8 @@ impl Signals {
     pub(super) fn retire(&self, number: u32) {
         let mut state = self.state.lock();
         state.retired = state.retired.max(number);
+        state.replaced = number;
+        state.cause.take_if(|cause| *cause == Cause::InvalidRecord);
     }
 
     pub(super) fn is_retired(&self, number: u32) -> bool {

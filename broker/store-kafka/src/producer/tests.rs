@@ -217,3 +217,50 @@ fn a_closed_log_gives_up_what_kafka_does_not_take() {
 
     assert_eq!(waiting.recv().unwrap(), Err(AppendError::Closed));
 }
+
+struct EmptyRecord;
+
+impl tidemill_kafka::ExternalRecord for EmptyRecord {
+    fn key(&self) -> Option<&[u8]> {
+        None
+    }
+
+    fn value(&self) -> Option<&[u8]> {
+        None
+    }
+
+    fn timestamp_ms(&self) -> i64 {
+        1
+    }
+
+    fn for_each_header(&self, _: &mut dyn FnMut(&str, &[u8])) {}
+
+    fn bytes(&self) -> usize {
+        100
+    }
+}
+
+#[test]
+fn an_external_record_is_refused_only_because_of_its_content() {
+    for (error, is_stored) in [
+        (RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD, false),
+        (RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, false),
+        (RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP, true),
+        (RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED, true),
+    ] {
+        let scene = Scene::new();
+        scene.cluster.request_errors(RDKafkaApiKey::Produce, &[error]);
+        let client = scene.appender.shared.settings.client.clone();
+        let writer = TopicWriter::start(client, "test", "t.log", 2, 1 << 20).unwrap();
+
+        let outcomes = [(); 3].map(|()| {
+            let (sender, outcome) = mpsc::sync_channel(1);
+            let done = Box::new(move |result: Answer| sender.send(result.is_ok()).unwrap());
+            writer.write(PARTITION, Arc::new(EmptyRecord), done);
+            outcome
+        });
+
+        let outcomes = outcomes.map(|outcome| outcome.recv_timeout(Duration::from_secs(60)).unwrap());
+        assert_eq!(outcomes, [is_stored, true, true], "{error:?}");
+    }
+}

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_core::packet::QoS;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::stream::call::{Appended, Refusal, Reply, Request};
 use tidemill_core::stream::repeats::content_id;
@@ -57,7 +58,7 @@ pub(super) async fn send(
     while let Some(relief) = relief(asking, messages, &mut cache)? {
         timeout_at(deadline, relief)
             .await
-            .map_err(|_| unavailable("the message log is congested; nothing was stored"))?;
+            .map_err(|_| unavailable("the message log or a bridge is congested; nothing was stored"))?;
     }
     let batch = Arc::new(Batch::default());
     let places = publish(asking, messages, &mut cache, &batch);
@@ -70,7 +71,7 @@ pub(super) async fn send(
     };
     match failure {
         Some(error) => Err(unknown(&error.to_string())),
-        None if !is_done => Err(unknown("the message log timed out")),
+        None if !is_done => Err(unknown("the message log or a bridge timed out")),
         None if !asking.parts.validity.is_valid() || asking.stream.capture.intake() == Intake::Deleted => {
             Err(unknown("this broker has lost its lease"))
         }
@@ -108,9 +109,8 @@ fn relief(
                 "the stream is full or its log is unusable; see the stream status for the cause".into();
             return Err(StreamError::Unavailable { stream: full.name().into(), reason });
         }
-        let relief = streams
-            .iter()
-            .find_map(|stream| stream.relief())
+        let relief = router
+            .sink_back_pressure(QoS::AtLeastOnce, || Some(topic.clone()), cache)
             .or_else(|| (is_congested && router.needs_log(topic, cache)).then(|| router.log().relieved()))
             .or_else(|| router.peer_relief(|| Some(topic.clone()), cache));
         if relief.is_some() {

@@ -185,7 +185,12 @@ fn blocks_users(trouble: &Trouble) -> bool {
         | Affected::PartitionGroups
         | Affected::Partitions
         | Affected::Streams => true,
-        Affected::Storage | Affected::Clock | Affected::Access | Affected::Memory | Affected::Config => false,
+        Affected::Storage
+        | Affected::Clock
+        | Affected::Access
+        | Affected::Memory
+        | Affected::Config
+        | Affected::Bridges => false,
     }
 }
 

@@ -7,6 +7,7 @@ use super::copy::SharedLog;
 use super::{Publisher, RouteCache, Router};
 use crate::mailbox::WriteBatch;
 use crate::metrics::DropReason;
+use bytestring::ByteString;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -45,6 +46,7 @@ struct Entries {
 struct Entry {
     message: Arc<Message>,
     publisher: Publisher,
+    username: Option<Arc<ByteString>>,
     stored: Option<IncomingPublish>,
     countdown: Option<Arc<Countdown>>,
     /// Its version, if it has one. Not set while it is being appended.
@@ -117,6 +119,7 @@ impl Router {
         let entry = Entry {
             message: Arc::clone(message),
             publisher: cache.publisher,
+            username: cache.username.clone(),
             stored,
             countdown: Countdown::begin(done, self),
             outcome: Arc::clone(&outcome),
@@ -176,7 +179,7 @@ impl Router {
 
     fn route_entries(&self, entries: Vec<Entry>, shared: &SharedLog) {
         let (mut batch, mut cache) = (WriteBatch::begin(&self.metrics), RouteCache::new(Publisher::Other));
-        for Entry { message, publisher, stored, countdown, outcome } in entries {
+        for Entry { message, publisher, username, stored, countdown, outcome } in entries {
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
                 (Ok(Some(version)), _) if shared.is_overtaken(version) => {
                     let error = AppendError::ProducerFailed {
@@ -201,6 +204,7 @@ impl Router {
             if cache.publisher != publisher {
                 cache = RouteCache::new(publisher);
             }
+            cache.username = username;
             let waiting = countdown.map_or(Waiting::Done(PublishDone::Nobody), Waiting::Counted);
             self.route(
                 Publication { message: &message, stored: stored.as_ref(), version },

@@ -1,0 +1,130 @@
+//! One Kafka topic of a bridge. Each topic has its own producer, because a producer fails as a whole.
+
+mod backlog;
+
+pub(crate) use backlog::SizedRecord;
+
+use crate::pending::Pending;
+use crate::target::Layout;
+use backlog::{Backlog, Entry};
+use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidemill_contract::admin::bridges::{BridgeState, BridgeTopic};
+use tidemill_core::partition::Partition;
+use tidemill_store::congestion::Congestion;
+use tidemill_store_kafka::TopicWriter;
+
+/// The time in which a replaced producer may finish its records. Later records can be written twice.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The state is `failing` while a record is older.
+const BACKLOG_AGE_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) struct Outlet {
+    backlog: Arc<Backlog>,
+    mode: RwLock<Mode>,
+    /// The records that arrived in [`Mode::Holding`]. Locked after `mode`.
+    held: Mutex<Vec<Entry>>,
+    /// Locked while the mode changes.
+    switching: tokio::sync::Mutex<()>,
+    error: Mutex<Option<String>>,
+}
+
+pub(crate) enum Mode {
+    /// There is no producer yet.
+    Holding,
+    Writing(TopicWriter, Layout),
+    /// The topic was removed from the bridge. This mode is final.
+    Closed,
+}
+
+impl Outlet {
+    pub(crate) fn new(topic: &str) -> Arc<Self> {
+        let (held, switching, error) = Default::default();
+        Arc::new(Self {
+            backlog: Arc::new(Backlog::new(topic)),
+            mode: RwLock::new(Mode::Holding),
+            held,
+            switching,
+            error,
+        })
+    }
+
+    pub(crate) fn topic(&self) -> &str {
+        &self.backlog.topic
+    }
+
+    pub(crate) fn congestion(&self) -> &Congestion {
+        &self.backlog.congestion
+    }
+
+    pub(crate) fn send(&self, record: SizedRecord, pending: Pending) {
+        self.dispatch(&self.mode.read(), self.backlog.add(record, pending));
+    }
+
+    fn dispatch(&self, mode: &Mode, entry: Entry) {
+        let (writer, layout) = match mode {
+            Mode::Writing(writer, layout) => (writer, layout),
+            Mode::Holding => return self.held.lock().push(entry),
+            Mode::Closed => return self.backlog.remove(entry).abandon(),
+        };
+        if let Some(reason) = layout.rejection(&entry.record.record) {
+            return self.backlog.reject(entry, &reason);
+        }
+        let partition = Partition(entry.record.record.partition(layout.partitions));
+        let (record, backlog) = (Arc::clone(&entry.record), Arc::clone(&self.backlog));
+        writer.write(partition, record, Box::new(move |outcome| backlog.complete(entry, outcome)));
+    }
+
+    /// Closes the current producer, and passes the backlog to `next` in the order of each key.
+    pub(crate) async fn switch(&self, next: Mode) {
+        let _switching = self.switching.lock().await;
+        if matches!(*self.mode.read(), Mode::Closed) {
+            return;
+        }
+        let previous = std::mem::replace(&mut *self.mode.write(), Mode::Holding);
+        if let Mode::Writing(writer, _) = previous {
+            writer.close(CLOSE_TIMEOUT).await;
+        }
+        let mut mode = self.mode.write();
+        *mode = next;
+        let held = std::mem::take(&mut *self.held.lock());
+        for entry in self.backlog.take_returned().into_iter().chain(held) {
+            self.dispatch(&mode, entry);
+        }
+    }
+
+    /// The layout for which the current producer was started.
+    pub(crate) fn layout(&self) -> Option<Layout> {
+        if let Mode::Writing(_, layout) = &*self.mode.read() { Some(layout.clone()) } else { None }
+    }
+
+    pub(crate) fn set_error(&self, error: Option<String>) {
+        *self.error.lock() = error;
+    }
+
+    pub(crate) fn status(&self) -> BridgeTopic {
+        let (backlog, age) = self.backlog.size_and_age();
+        let error = self.error.lock().clone();
+        let error = error.or_else(|| (age > BACKLOG_AGE_MAX).then(|| self.describe_delay(age)));
+        let partitions = self.layout().map(|layout| layout.partitions);
+        let state = match (&error, partitions) {
+            (Some(_), _) => BridgeState::Failing,
+            (None, None) => BridgeState::Connecting,
+            (None, Some(_)) => BridgeState::Running,
+        };
+        let backlog_age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        BridgeTopic { name: self.topic().to_owned(), state, partitions, backlog, backlog_age_ms, error }
+    }
+
+    fn describe_delay(&self, age: Duration) -> String {
+        let failure = match &*self.mode.read() {
+            Mode::Writing(writer, _) => {
+                Instant::now().checked_sub(age).and_then(|since| writer.failure_after(since))
+            }
+            Mode::Holding | Mode::Closed => None,
+        };
+        let cause = failure.as_deref().unwrap_or("check its partition leaders and in-sync replicas");
+        format!("Kafka has not acknowledged records of topic {} in time: {cause}", self.topic())
+    }
+}

@@ -1,0 +1,157 @@
+//! The task of one bridge. It replaces producers when topics, connection settings or credential files change.
+
+use crate::bridge::Plan;
+use crate::outlet::{Mode, Outlet};
+use crate::pending::BridgeContext;
+use crate::target::{Layout, Target, TargetError};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::config::Kafka;
+use tidemill_kafka::ClientSettings;
+use tidemill_store_kafka::TopicWriter;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of topics that are checked concurrently. Each check occupies a thread.
+const CONCURRENT_CHECKS: usize = 4;
+
+struct Supervisor {
+    bridge: Arc<BridgeContext>,
+    connection: Kafka,
+    client: ClientSettings,
+    target: Option<Target>,
+}
+
+/// Runs until the bridge is removed.
+pub(crate) async fn run(
+    bridge: Arc<BridgeContext>,
+    mut plans: watch::Receiver<Option<Arc<Plan>>>,
+    member: Option<String>,
+) {
+    let Some(connection) = plans.borrow().as_ref().map(|plan| plan.connection.clone()) else { return };
+    let client = client_settings(&bridge, &connection, member.as_deref());
+    let mut supervisor = Supervisor { bridge, connection, client, target: None };
+    loop {
+        let Some(plan) = plans.borrow_and_update().clone() else { break };
+        if supervisor.update_connection(&plan) || supervisor.update_credentials(&plan).await {
+            supervisor.disconnect();
+            join_all(plan.outlets.iter().map(|outlet| outlet.switch(Mode::Holding))).await;
+        }
+        let interval = match supervisor.check_topics(&plan).await {
+            Ok(interval) => interval,
+            Err(error) => {
+                plan.outlets.iter().for_each(|outlet| outlet.set_error(Some(error.to_string())));
+                // A client that has lost all Kafka brokers may never reconnect.
+                supervisor.disconnect();
+                RETRY_INTERVAL
+            }
+        };
+        if let Ok(Err(_)) = tokio::time::timeout(interval, plans.changed()).await {
+            break;
+        }
+    }
+    supervisor.disconnect();
+}
+
+impl Supervisor {
+    /// Returns whether the connection settings have changed.
+    fn update_connection(&mut self, plan: &Plan) -> bool {
+        let has_changed = self.connection != plan.connection;
+        if has_changed {
+            self.connection = plan.connection.clone();
+            self.client = client_settings(&self.bridge, &self.connection, self.client.member.as_deref());
+        }
+        has_changed
+    }
+
+    /// Returns whether changed credential files were adopted. Working credentials are kept until Kafka accepts the new ones.
+    async fn update_credentials(&self, plan: &Plan) -> bool {
+        let (client, topic, is_connected) =
+            (self.client.clone(), plan.outlets[0].topic().to_owned(), self.target.is_some());
+        let update = move || {
+            let Some(credentials) = client.security.read_changes().map_err(|error| error.to_string())? else {
+                return Ok(false);
+            };
+            if is_connected {
+                client
+                    .with_credentials(credentials.clone())
+                    .check_admission(&topic)
+                    .map_err(|error| error.reason)?;
+            }
+            client.security.adopt(credentials);
+            Ok::<_, String>(true)
+        };
+        spawn_blocking(update).await.unwrap_or(Ok(false)).unwrap_or_else(|reason| {
+            self.bridge.monitor.record_error(format!("cannot use the credential files: {reason}"));
+            false
+        })
+    }
+
+    /// Dropping a Kafka client blocks.
+    fn disconnect(&mut self) {
+        if let Some(target) = self.target.take() {
+            spawn_blocking(move || drop(target));
+        }
+    }
+
+    /// Returns the time until the next check, or an error that affects all topics.
+    async fn check_topics(&mut self, plan: &Plan) -> Result<Duration, TargetError> {
+        let target = match self.target.take() {
+            Some(target) => target,
+            None => Target::connect(&self.client).await?,
+        };
+        let target = &*self.target.insert(target);
+        let role = format!("bridge-{}", self.bridge.monitor.name);
+        let mut interval = CHECK_INTERVAL;
+        for outlets in plan.outlets.chunks(CONCURRENT_CHECKS) {
+            let checks = outlets.iter().map(|outlet| async {
+                let layout = target.describe_or_create(outlet.topic(), plan.create_topics).await?;
+                apply_layout(outlet, layout, &self.client, &role).await
+            });
+            for (outlet, outcome) in outlets.iter().zip(join_all(checks).await) {
+                match outcome {
+                    Ok(()) => outlet.set_error(None),
+                    Err(error @ TargetError::Unreachable { .. }) => return Err(error),
+                    Err(error) => {
+                        outlet.set_error(Some(error.to_string()));
+                        outlet.switch(Mode::Holding).await;
+                        interval = RETRY_INTERVAL;
+                    }
+                }
+            }
+        }
+        Ok(interval)
+    }
+}
+
+fn client_settings(bridge: &BridgeContext, connection: &Kafka, member: Option<&str>) -> ClientSettings {
+    if connection.sends_secrets_openly() {
+        tracing::warn!(
+            bridge = bridge.monitor.name,
+            "kafka.sasl: the password or token is sent over an unencrypted connection"
+        );
+    }
+    ClientSettings::new(connection, member)
+}
+
+async fn apply_layout(
+    outlet: &Outlet,
+    mut layout: Layout,
+    client: &ClientSettings,
+    role: &str,
+) -> Result<(), TargetError> {
+    if let Some(current) = outlet.layout() {
+        layout.complete(&current);
+        if layout == current {
+            return Ok(());
+        }
+    }
+    let writer =
+        TopicWriter::start(client.clone(), role, outlet.topic(), layout.partitions, layout.batch_bytes_max());
+    let writer = writer.map_err(|error| TargetError::Unusable(error.to_string()))?;
+    outlet.switch(Mode::Writing(writer, layout)).await;
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! The documents of `/v1/bridges`. They describe one broker.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The bridges of this broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BridgeList {
+    /// The bridges, sorted by name.
+    pub bridges: Vec<BridgeStatus>,
+}
+
+/// The status of a bridge on this broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeStatus {
+    /// The name of the bridge.
+    pub name: String,
+    /// The worst state of its topics.
+    pub state: BridgeState,
+    /// The number of messages that Kafka has not acknowledged.
+    pub backlog: u64,
+    /// The age of the oldest of these messages in milliseconds, or 0.
+    pub backlog_age_ms: u64,
+    /// The most recent error. It remains after the bridge has recovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<BridgeError>,
+    /// The Kafka topics, sorted by name.
+    pub topics: Vec<BridgeTopic>,
+    /// The last 10 dead letters, oldest first.
+    pub dead_letters: Vec<BridgeDeadLetter>,
+}
+
+/// The state of a bridge or of one of its Kafka topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(inline)]
+pub enum BridgeState {
+    /// Messages are written to Kafka.
+    Running,
+    /// Kafka has not responded yet.
+    Connecting,
+    /// Messages cannot be written. The bridge retries.
+    Failing,
+}
+
+/// An error of a bridge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BridgeError {
+    /// The time at which the error was last observed (RFC 3339).
+    pub time: String,
+    /// The cause.
+    pub reason: String,
+}
+
+/// A Kafka topic of a bridge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeTopic {
+    /// The name of the Kafka topic.
+    pub name: String,
+    /// The state of the topic.
+    pub state: BridgeState,
+    /// The number of partitions in use. Absent until the topic is found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u16>,
+    /// The number of messages that Kafka has not acknowledged.
+    pub backlog: u64,
+    /// The age of the oldest of these messages in milliseconds, or 0.
+    pub backlog_age_ms: u64,
+    /// The cause of the state `failing`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A message that could not be mapped, or that Kafka rejected permanently.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeDeadLetter {
+    /// The time of the rejection (RFC 3339).
+    pub time: String,
+    /// The MQTT topic of the message.
+    pub topic: String,
+    /// The client ID of the publisher.
+    pub client_id: String,
+    /// The cause.
+    pub reason: String,
+}

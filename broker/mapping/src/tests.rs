@@ -1,0 +1,114 @@
+use super::*;
+use tidemill_contract::bridges::SampleMessage;
+use tidemill_contract::yaml::parse_config;
+use tidemill_core::topic::TopicName;
+
+fn load(routes: &str, expect: &str) -> Result<Mapping, String> {
+    let text = format!(
+        "kafka: {{bootstrapServers: 'k:9092', topicPrefix: own}}\n\
+         bridges: [{{name: b, kafka: {{}}, out: [{routes}], expect: [{expect}]}}]"
+    );
+    let config = parse_config(&text).unwrap();
+    config.check().map_err(|error| error.to_string())?;
+    check(&config.bridges).map_err(|error| error.to_string())?;
+    Ok(Mapping::compile(&config.bridges[0]).unwrap())
+}
+
+fn map(keys: &str, topic: &str, payload: &str) -> Result<KafkaRecord, Unmappable> {
+    let properties = [("MQTT-Username", "root"), ("Site", "forged"), ("trace", "${topic}")];
+    let properties = properties.map(|(name, value)| (name.into(), value.into())).into();
+    let sample = SampleMessage {
+        topic: topic.into(),
+        payload: payload.into(),
+        properties,
+        ..SampleMessage::default()
+    };
+    let sample = Sample::new(sample).unwrap();
+    let mapping = load(&format!("{{filter: 'p/+/#', {keys}}}"), "").unwrap();
+    mapping.route(&sample.message.topic).unwrap().map(&sample.source())
+}
+
+#[test]
+fn the_hash_matches_the_java_client() {
+    assert_eq!(record::positive_murmur2(b"a"), 584_102_524);
+    assert_eq!(record::positive_murmur2(b"pump-7"), 360_457_152);
+}
+
+#[test]
+fn placeholders_yield_a_value_or_a_cause() {
+    let json = r#"{"a": {"b": 7, "c": ["x"], "d": null}}"#;
+    let long = format!(r#"{{"a": "{}"}}"#, "x".repeat(40_000));
+    for (template, topic, payload, expected) in [
+        ("${clientid}:${level:2}:${topic}", "p/7", "", Ok("client:7:p/7")),
+        ("x/${rest}", "p/7/a/b", "", Ok("x/a/b")),
+        ("x/${rest}", "p/7", "", Ok("x")),
+        ("$a$${topic}$", "p/7", "", Ok("$a${topic}$")),
+        ("${property:trace}", "p/7", "", Ok("${topic}")),
+        ("${payload.a.b}${payload.a.c.0}", "p/7", json, Ok("7x")),
+        ("${payload.a.d}", "p/7", json, Err(Unmappable::NoField("a.d".into()))),
+        ("${payload.a}", "p/7", "{", Err(Unmappable::NotJson)),
+        ("${payload.a}${payload.a}", "p/7", &long, Err(Unmappable::TooLong)),
+        ("${level:3}", "p/7", "", Err(Unmappable::NoLevel(3))),
+        ("${username}", "p/7", "", Err(Unmappable::NoUsername)),
+        ("${property:x}", "p/7", "", Err(Unmappable::NoProperty("x".into()))),
+    ] {
+        let key =
+            map(&format!("topic: t, key: '{template}'"), topic, payload).map(|record| record.key.unwrap());
+        assert_eq!(key, expected.map(Into::into), "{template}");
+    }
+}
+
+#[test]
+fn a_client_cannot_forge_a_header() {
+    let mut headers = Vec::new();
+    let record = map("topic: t, headers: {site: north}", "p/7", "").unwrap();
+    record.for_each_header(|name, value| headers.push(format!("{name}={}", value.escape_ascii())));
+    assert_eq!(
+        headers,
+        ["mqtt-topic=p/7", "mqtt-client-id=client", "mqtt-qos=1", "site=north", "trace=${topic}"]
+    );
+}
+
+#[test]
+fn a_route_selects_only_its_own_allowed_topics() {
+    let routes = "{filter: 'p/+', topic: '${level:2}', allowed: [a, b]}, {filter: '#', topic: c}";
+    let mapping = load(routes, "{out: {topic: p/c}, gives: {deadLetter: true}}").unwrap();
+    let topic = TopicName::parse("p/b").unwrap();
+    assert_eq!(
+        [0, 1, 2].map(|to| mapping.route(&topic).unwrap().may_select(&topic, to)),
+        [false, true, false]
+    );
+}
+
+#[test]
+fn an_invalid_route_is_rejected_with_its_key() {
+    for (route, key) in [
+        ("filter: 'a/#/b', topic: t", "out[0].filter"),
+        ("filter: a, topic: a/b", "out[0].topic"),
+        ("filter: a, topic: own.log", "out[0].topic"),
+        ("filter: a, topic: '${topic}'", "out[0].allowed"),
+        ("filter: a, topic: '${topic}', allowed: [own.stream-x]", "out[0].allowed"),
+        ("filter: a, topic: t, key: '${level:2}'", "out[0].key"),
+        ("filter: a, topic: t, key: '${rest}'", "out[0].key"),
+        ("filter: a, topic: t, key: '${clientId}'", "out[0].key"),
+        ("filter: a, topic: t, key: '${topic'", "out[0].key"),
+        ("filter: a, topic: t, headers: {mqtt-username: x}", "out[0].headers"),
+        ("filter: a, topic: t, key: none, tombstones: true", "out[0].tombstones"),
+        ("filter: a, topic: t}, {filter: a, topic: u", "out[1].filter"),
+    ] {
+        let error = load(&format!("{{{route}}}"), "").unwrap_err();
+        assert!(error.starts_with(&format!("bridges[b].{key}")), "{route}: {error}");
+    }
+}
+
+#[test]
+fn an_expect_case_passes_only_with_the_actual_result() {
+    let run =
+        |gives: &str| load("{filter: a, topic: t}", &format!("{{out: {{topic: a}}, gives: {{{gives}}}}}"));
+    run("topic: t, key: client, headers: {mqtt-topic: a}").unwrap();
+    for wrong in
+        ["", "topic: u", "topic: t, key: x", "topic: t, headers: {a: b}", "deadLetter: true", "noRoute: true"]
+    {
+        assert!(run(wrong).unwrap_err().starts_with("bridges[b].expect[0]: "), "{wrong}");
+    }
+}
