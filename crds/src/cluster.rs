@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod auth;
+pub(crate) mod bridge;
 pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
@@ -18,6 +19,7 @@ pub(crate) mod stream;
 use acl::Acl;
 use admin::Admin;
 use auth::Auth;
+use bridge::Bridge;
 use drain::Drain;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
@@ -152,6 +154,12 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<Stream>,
+    /// Bridges that write MQTT messages to Kafka topics, at most 32. Brokers apply a change without a restart. Default:
+    /// none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub bridges: Vec<Bridge>,
     /// Protocol options that the MQTT specification leaves to the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Mqtt>,

@@ -1,6 +1,7 @@
 //! Watches MqttClusters, their users and the objects they own, and reconciles each cluster that changed.
 
 pub mod apply;
+mod bridges;
 pub(crate) mod broker_config;
 pub mod build;
 pub mod certificates;

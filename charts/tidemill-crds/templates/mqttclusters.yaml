@@ -618,6 +618,228 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+              bridges:
+                description: "Bridges that write MQTT messages to Kafka topics, at most 32. Brokers apply a change without a restart. Default: none."
+                items:
+                  description: A bridge writes MQTT messages to Kafka topics.
+                  properties:
+                    createTopics:
+                      description: "Makes the brokers create missing Kafka topics. They never alter or delete a topic of a bridge. Default: the topics must exist."
+                      properties:
+                        partitions:
+                          description: The number of partitions of a new topic.
+                          maximum: 65535
+                          minimum: 0
+                          type: integer
+                        replicationFactor:
+                          description: The number of replicas of a new topic. The default is `default.replication.factor` of the Kafka cluster.
+                          maximum: 255
+                          minimum: 0
+                          type: integer
+                      required:
+                      - partitions
+                      type: object
+                    expect:
+                      description: "Tests of the routes, at most 256. If a test fails, the previous bridges stay in use. Default: none."
+                      items:
+                        description: A test of the routes.
+                        properties:
+                          gives:
+                            description: The expected result.
+                            properties:
+                              deadLetter:
+                                description: The message must become a dead letter.
+                                type: boolean
+                              headers:
+                                additionalProperties:
+                                  type: string
+                                description: Headers that the record must have. Other headers are not compared.
+                                type: object
+                              key:
+                                description: The key of the record. By default, the key is not compared.
+                                type: string
+                              noRoute:
+                                description: No route must match the message.
+                                type: boolean
+                              topic:
+                                description: The Kafka topic of the record.
+                                type: string
+                            type: object
+                          out:
+                            description: The MQTT message.
+                            properties:
+                              clientId:
+                                description: The client ID of the publisher. The default is `client`.
+                                type: string
+                              payload:
+                                description: The payload. The default is empty.
+                                type: string
+                              properties:
+                                additionalProperties:
+                                  type: string
+                                description: The user properties.
+                                type: object
+                              topic:
+                                description: The MQTT topic.
+                                type: string
+                              username:
+                                description: The authenticated username. The default is an anonymous client.
+                                type: string
+                            required:
+                            - topic
+                            type: object
+                        required:
+                        - gives
+                        - out
+                        type: object
+                      maxItems: 256
+                      type: array
+                    kafka:
+                      description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Required.
+                      properties:
+                        bootstrapServers:
+                          description: "Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from `spec.kafka`. Required with `embedded`. Default: the cluster's own Kafka."
+                          maxLength: 2048
+                          minLength: 3
+                          pattern: ^[^,\s]+:[0-9]+(,[^,\s]+:[0-9]+)*$
+                          type: string
+                        client:
+                          additionalProperties:
+                            description: Value of a librdkafka property.
+                            maxLength: 1024
+                            minLength: 0
+                            type: string
+                          description: "Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected. Default: inherited, or none."
+                          maxProperties: 64
+                          type: object
+                        compression:
+                          description: "Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`."
+                          enum:
+                          - none
+                          - gzip
+                          - snappy
+                          - lz4
+                          - zstd
+                          type: string
+                        sasl:
+                          description: "SASL authentication of the brokers to the target. Default: inherited, or none."
+                          properties:
+                            caSecretName:
+                              description: "Name of the Secret with the CA certificate of the token endpoint in the key `ca.crt`. Requires `OAUTHBEARER`. Default: public CAs."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            clientId:
+                              description: OAuth 2.0 client ID. Required with `OAUTHBEARER`, and not allowed otherwise.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            mechanism:
+                              description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required."
+                              enum:
+                              - PLAIN
+                              - SCRAM-SHA-256
+                              - SCRAM-SHA-512
+                              - OAUTHBEARER
+                              type: string
+                            scope:
+                              description: "OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope."
+                              maxLength: 1024
+                              minLength: 1
+                              type: string
+                            secretName:
+                              description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            tokenEndpoint:
+                              description: URL of the OAuth 2.0 token endpoint for the client credentials grant, as `https://host/path`. Required with `OAUTHBEARER`, and not allowed otherwise.
+                              maxLength: 2048
+                              minLength: 1
+                              pattern: ^https?://[^/]
+                              type: string
+                            username:
+                              description: "SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - mechanism
+                          - secretName
+                          type: object
+                          x-kubernetes-validations:
+                          - message: OAUTHBEARER requires tokenEndpoint and clientId
+                            rule: self.mechanism != 'OAUTHBEARER' || (has(self.tokenEndpoint) && has(self.clientId))
+                          - message: "tokenEndpoint, clientId, scope and caSecretName require mechanism: OAUTHBEARER"
+                            rule: self.mechanism == 'OAUTHBEARER' || !(has(self.tokenEndpoint) || has(self.clientId) || has(self.scope) || has(self.caSecretName))
+                          - fieldPath: .username
+                            message: username is not allowed with OAUTHBEARER; use clientId
+                            rule: self.mechanism != 'OAUTHBEARER' || !has(self.username)
+                        tls:
+                          description: "Enables TLS for connections to the target. `{}` trusts public CAs. Default: inherited, or plaintext."
+                          properties:
+                            caSecretName:
+                              description: "Name of the Secret with Kafka's CA certificate in the key `ca.crt`. Strimzi names it `<kafka>-cluster-ca-cert`. Default: public CAs."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            secretName:
+                              description: "Name of the Secret with a client certificate in the key `user.crt` and its private key in `user.key`. Strimzi names it after the `KafkaUser`. Default: no client certificate."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          type: object
+                      type: object
+                    name:
+                      description: "Unique name of the bridge: at most 56 characters from a-z, 0-9 and '-'. Required."
+                      maxLength: 56
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    out:
+                      description: Routes from MQTT to Kafka, 1 to 64. The first route that matches a message applies. Required.
+                      items:
+                        description: A route from an MQTT topic filter to a Kafka topic.
+                        properties:
+                          allowed:
+                            description: The Kafka topics that the template may produce. Any other result makes the message a dead letter.
+                            items:
+                              type: string
+                            type: array
+                          filter:
+                            description: The MQTT topic filter of the messages.
+                            type: string
+                          headers:
+                            additionalProperties:
+                              type: string
+                            description: Additional record headers. Each value is a template.
+                            type: object
+                          key:
+                            description: The template of the record key, or `none` for records without a key. The default is `${clientid}`.
+                            type: string
+                          tombstones:
+                            description: Writes a null value when a client clears a retained message. The default is false.
+                            type: boolean
+                          topic:
+                            description: The template of the Kafka topic. A template with placeholders requires `allowed`.
+                            type: string
+                        required:
+                        - filter
+                        - topic
+                        type: object
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                  required:
+                  - kafka
+                  - name
+                  - out
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               drain:
                 description: Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus `timeoutSecs` plus 30 s. It has no effect with `embedded`.
                 properties:
@@ -1231,7 +1453,7 @@ spec:
                     maxItems: 64
                     type: array
                   egress:
-                    description: "Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
+                    description: "Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API, the targets of bridges and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true

@@ -18,8 +18,8 @@ pub struct NetworkPolicySettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub admin: Option<Vec<KubernetesObject>>,
-    /// Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API and every other service that the
-    /// spec uses. DNS and the other brokers are always allowed. Default: all destinations.
+    /// Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API, the targets of bridges and every
+    /// other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub egress: Option<Vec<KubernetesObject>>,

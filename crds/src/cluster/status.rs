@@ -25,6 +25,8 @@ pub mod condition {
     pub const ACCESS_READY: &str = "AccessReady";
     /// Every broker captures the streams of the spec.
     pub const STREAMS_READY: &str = "StreamsReady";
+    /// Every broker runs the bridges of the spec and reports no problem with them.
+    pub const BRIDGES_READY: &str = "BridgesReady";
     /// Present and false while the PersistentVolumeClaim does not have the size of the spec.
     pub const VOLUME_RESIZED: &str = "VolumeResized";
     /// `spec.paused` is set, and the operator changes nothing.

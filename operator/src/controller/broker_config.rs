@@ -6,6 +6,7 @@
 //! differ between broker images.
 
 pub(crate) mod access;
+pub(crate) mod bridges;
 pub(crate) mod hash;
 pub(crate) mod kafka;
 mod settings;

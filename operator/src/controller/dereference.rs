@@ -142,7 +142,8 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
         of_admin(cluster.admin_server_secret()),
         of_admin(cluster.admin_client_secret()),
         cluster.access_secret(),
-        (!cluster.streams.credentials.is_empty()).then(|| cluster.archives_secret()),
+        (!cluster.streams.credentials.is_empty() || !cluster.bridges.credentials.is_empty())
+            .then(|| cluster.archives_secret()),
         cluster.default_user_secret(),
     ];
     let secrets = try_join_all(secrets.map(|name| get_named::<Secret>(client, cluster, name)));

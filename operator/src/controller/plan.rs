@@ -103,8 +103,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
     let membership = Membership::from_leases(&cluster.name, &observed.leases);
     let current = observed.stateful_set.as_ref();
     let ready_image = current.and_then(|set| rollout::ready_image(set, &observed.pods));
-    let image =
-        cluster.image.as_ref().or(ready_image.as_ref()).map_or(default_image, String::as_str).to_owned();
+    let image = wanted_image(cluster, observed, default_image);
     let (config_hash, config_files) = config_files::plan_config(cluster, observed, &image, default_image);
     let pod_defaults = current.map_or(PodDefaults::Applied, |set| {
         rollout::pod_defaults(set, has_config_and_image(set, &config_hash, &image))
@@ -143,6 +142,12 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         streams: None,
         surplus: surplus(cluster, observed),
     }
+}
+
+/// The image of the pod template after this pass.
+pub(crate) fn wanted_image(cluster: &ValidatedCluster, observed: &Observed, default_image: &str) -> String {
+    let ready_image = || rollout::ready_image(observed.stateful_set.as_ref()?, &observed.pods);
+    cluster.image.clone().or_else(ready_image).unwrap_or_else(|| default_image.to_owned())
 }
 
 impl Plan {

@@ -13,6 +13,7 @@ mod volume;
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
 use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus, describe};
+use crate::controller::bridges::{SECRET_MISSING, select_bridges};
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
@@ -164,7 +165,8 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         return Ok((Outcome::Done, Some(Duration::ZERO)));
     }
     let volume = volume::resize(&context.client, &mut validated, &observed).await;
-    if let Err(refusal) = check_groups(&validated, &observed) {
+    let bridges = select_bridges(&mut validated, &observed, status, &context.default_image);
+    if let Err(refusal) = check_groups(&validated, &observed).and(bridges) {
         refuse(cluster, context, &refusal, now).await?;
         return Ok((Outcome::Refused, None));
     }
@@ -231,7 +233,9 @@ fn early_pass(
 /// The time after which the plan or the status can change although no watched object does.
 fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now: Timestamp) -> Duration {
     let is_steady = plan.operation == Operation::Steady;
-    let has_access = refused_users == 0 && plan.unusable_files.is_empty();
+    // Secrets are not watched.
+    let lacks_secret = status.conditions.iter().any(|condition| condition.reason == SECRET_MISSING);
+    let has_access = refused_users == 0 && !lacks_secret && plan.unusable_files.is_empty();
     let regular = if is_true(status, condition::PROGRESSING)
         || !is_true(status, condition::MEMBERSHIP_HEALTHY)
     {

@@ -1,6 +1,7 @@
 //! Builds the status of a cluster from what was read and planned. Pure. Nothing in it changes by itself, because every
 //! write of the status triggers another pass.
 
+mod bridges;
 mod conditions;
 pub mod events;
 mod kafka;
@@ -57,6 +58,7 @@ pub fn build_report(
     let mut findings = conditions::findings(&facts, kafka_ready);
     let streams = plan.streams.as_ref().map(|streams| streams.statuses.clone()).unwrap_or_default();
     add_streams(&mut findings, &streams);
+    findings.extend(bridges::bridges_ready(&facts));
     let mut status = MqttClusterStatus {
         kafka_recovered_at: recovered_at.flatten().map(Time),
         reported: None,

@@ -68,7 +68,9 @@ pub(crate) fn take_up(
             volumes.into_iter().flatten().any(|volume| volume.name == ARCHIVES_VOLUME)
         }
     };
-    if next.revision == 0 && !is_prepared {
+    // The credentials of bridges are in the volume that pods get together with the catalog.
+    let needs_volume = cluster.bridges.rejection.is_none() && !cluster.bridges.credentials.is_empty();
+    if next.revision == 0 && !is_prepared && !needs_volume {
         return Ok(None);
     }
     cluster.config.streams_file = Some(Path::new(CONFIG_DIRECTORY).join(STREAMS_FILE));

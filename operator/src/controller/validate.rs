@@ -4,6 +4,7 @@
 mod network_policy;
 
 use crate::controller::broker_config::access::{Mounts, sections};
+use crate::controller::broker_config::bridges::{BridgeSetup, BridgesError, add_bridges};
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
@@ -36,6 +37,8 @@ pub enum Refusal {
     Value { key: &'static str, reason: String },
     #[error(transparent)]
     Streams(#[from] StreamsError),
+    #[error(transparent)]
+    Bridges(#[from] BridgesError),
     #[error(transparent)]
     Pod(#[from] PodError),
     #[error("acl: {0}")]
@@ -97,6 +100,7 @@ pub struct ValidatedCluster {
     pub config: Config,
     pub mounts: Mounts,
     pub streams: WantedStreams,
+    pub bridges: BridgeSetup,
     /// `acl.rules` and `acl.expect`.
     pub rules: RulesFile,
     /// Whether `MqttUser` resources count.
@@ -142,7 +146,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
     let coordination = choose_coordination(&store, spec.replicas)?;
     let mut mounts = Mounts::default();
     let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
-    let config = broker_config(&namespace, &name, spec, coordination, access);
+    let mut config = broker_config(&namespace, &name, spec, coordination, access);
     config.check()?;
     check_placeholders(&config.auth)?;
     Ok(ValidatedCluster {
@@ -158,6 +162,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,
+        bridges: add_bridges(&mut config, &spec.bridges),
         config,
         mounts,
         takes_users: spec.takes_users(),

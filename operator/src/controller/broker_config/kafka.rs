@@ -1,6 +1,7 @@
 //! The section `kafka` of the config file. Where the file names files, the spec names Secrets, and each pod has their
 //! keys as files.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tidemill_contract::config::{self, Compression, KafkaSasl, KafkaTls, SaslMechanism};
 use tidemill_crds::Kafka;
@@ -26,17 +27,24 @@ pub(crate) const CLIENT_SECRET: &str = "clientSecret";
 pub(crate) const TOKEN_CA: &str = "token-ca.crt";
 
 /// Every key that the spec needs of a Secret.
-pub(crate) fn secret_files<'a>(kafka: &'a Kafka) -> Vec<SecretFile<'a>> {
+pub(crate) fn secret_files(kafka: &Kafka) -> Vec<SecretFile<'_>> {
+    secret_files_of(kafka.tls.as_ref(), kafka.sasl.as_ref())
+}
+
+pub(super) fn secret_files_of<'a>(
+    tls: Option<&'a tidemill_crds::KafkaTls>,
+    sasl: Option<&'a tidemill_crds::KafkaSasl>,
+) -> Vec<SecretFile<'a>> {
     let mut files = Vec::new();
     let mut add = |secret: Option<&'a String>, key, file| {
         files.extend(secret.map(|secret| SecretFile { secret, key, file }));
     };
-    if let Some(tls) = &kafka.tls {
+    if let Some(tls) = tls {
         add(tls.ca_secret_name.as_ref(), CA, CA);
         add(tls.secret_name.as_ref(), CERTIFICATE, CERTIFICATE);
         add(tls.secret_name.as_ref(), KEY, KEY);
     }
-    if let Some(sasl) = &kafka.sasl {
+    if let Some(sasl) = sasl {
         let key = match sasl.mechanism {
             tidemill_crds::SaslMechanism::OAuthBearer => CLIENT_SECRET,
             tidemill_crds::SaslMechanism::Plain
@@ -56,9 +64,11 @@ pub(crate) fn needs_zone(kafka: &Kafka) -> bool {
 
 /// Everything but the numbers that all topics share.
 pub(super) fn access(kafka: &Kafka) -> config::Kafka {
+    let files = secret_files(kafka).into_iter();
+    let paths = files.map(|it| (it.file, PathBuf::from(KAFKA_DIRECTORY).join(it.file))).collect();
     config::Kafka {
-        tls: kafka.tls.as_ref().map(tls),
-        sasl: kafka.sasl.as_ref().map(sasl),
+        tls: kafka.tls.as_ref().map(|_| tls(&paths)),
+        sasl: kafka.sasl.as_ref().map(|wanted| sasl(wanted, &paths)),
         rack: kafka.rack.clone().filter(|_| !needs_zone(kafka)),
         compression: kafka.compression.map_or_else(Compression::default, compression),
         client: kafka.client.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
@@ -66,45 +76,42 @@ pub(super) fn access(kafka: &Kafka) -> config::Kafka {
     }
 }
 
-fn file<T>(secret: Option<&T>, name: &str) -> Option<PathBuf> {
-    secret.map(|_| PathBuf::from(KAFKA_DIRECTORY).join(name))
-}
+/// The path of each [`SecretFile::file`] in a pod.
+type Paths = BTreeMap<&'static str, PathBuf>;
 
-fn tls(tls: &tidemill_crds::KafkaTls) -> KafkaTls {
+pub(super) fn tls(paths: &Paths) -> KafkaTls {
     KafkaTls {
-        ca_file: file(tls.ca_secret_name.as_ref(), CA),
-        certificate_file: file(tls.secret_name.as_ref(), CERTIFICATE),
-        key_file: file(tls.secret_name.as_ref(), KEY),
+        ca_file: paths.get(CA).cloned(),
+        certificate_file: paths.get(CERTIFICATE).cloned(),
+        key_file: paths.get(KEY).cloned(),
         key_password_file: None,
     }
 }
 
-fn sasl(sasl: &tidemill_crds::KafkaSasl) -> KafkaSasl {
+pub(super) fn sasl(sasl: &tidemill_crds::KafkaSasl, paths: &Paths) -> KafkaSasl {
     let mechanism = match sasl.mechanism {
         tidemill_crds::SaslMechanism::Plain => SaslMechanism::Plain,
         tidemill_crds::SaslMechanism::ScramSha256 => SaslMechanism::ScramSha256,
         tidemill_crds::SaslMechanism::ScramSha512 => SaslMechanism::ScramSha512,
         tidemill_crds::SaslMechanism::OAuthBearer => SaslMechanism::OAuthBearer,
     };
-    let secret = Some(&sasl.secret_name);
-    let (of_password, of_token) = match mechanism {
-        SaslMechanism::OAuthBearer => (None, secret),
-        SaslMechanism::Plain | SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => (secret, None),
-    };
     KafkaSasl {
         mechanism,
-        username: sasl.username.clone().or_else(|| of_password.cloned()),
+        username: sasl
+            .username
+            .clone()
+            .or_else(|| paths.contains_key(PASSWORD).then(|| sasl.secret_name.clone())),
         username_file: None,
-        password_file: file(of_password, PASSWORD),
+        password_file: paths.get(PASSWORD).cloned(),
         token_endpoint: sasl.token_endpoint.clone(),
         client_id: sasl.client_id.clone(),
-        client_secret_file: file(of_token, CLIENT_SECRET),
+        client_secret_file: paths.get(CLIENT_SECRET).cloned(),
         scope: sasl.scope.clone(),
-        ca_file: file(sasl.ca_secret_name.as_ref(), TOKEN_CA),
+        ca_file: paths.get(TOKEN_CA).cloned(),
     }
 }
 
-fn compression(wanted: tidemill_crds::Compression) -> Compression {
+pub(super) fn compression(wanted: tidemill_crds::Compression) -> Compression {
     match wanted {
         tidemill_crds::Compression::None => Compression::None,
         tidemill_crds::Compression::Gzip => Compression::Gzip,

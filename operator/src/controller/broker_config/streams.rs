@@ -10,7 +10,8 @@ use tidemill_crds::{FileSource, MqttClusterSpec};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The volume with copies of the credentials of all archives. Mounting their own Secrets would restart the brokers for a new
-/// one, and take the credentials of a deleted stream away before its archive is emptied.
+/// one, and take the credentials of a deleted stream away before its archive is emptied. It also has the credentials
+/// of bridges.
 pub(crate) const ARCHIVES_VOLUME: &str = "archives";
 pub(crate) const ARCHIVES_DIRECTORY: &str = "/etc/tidemill-archives";
 /// Of all definitions as JSON. A ConfigMap has 1 MiB for two catalogs with their deleted streams.

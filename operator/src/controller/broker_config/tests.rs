@@ -94,6 +94,11 @@ fn chosen_failover_cluster() -> MqttCluster {
     )
 }
 
+fn chosen_bridges_cluster() -> MqttCluster {
+    let spec = serde_saphyr::from_str(include_str!("../../../tests/specs/bridges.yaml")).unwrap();
+    crate::controller::fixtures::with(kafka_cluster(), spec)
+}
+
 fn spec_document(cluster: &MqttCluster) -> Value {
     serde_json::to_value(&cluster.spec).unwrap()
 }
@@ -106,12 +111,14 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_access_cluster(),
         chosen_trusting_cluster(),
         chosen_streams_cluster(),
+        chosen_bridges_cluster(),
         chosen_kafka_cluster(),
         chosen_token_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
     ] {
         let validated = validate(&cluster).unwrap();
+        assert_eq!(validated.bridges.rejection, None);
         // Streams have a file of their own.
         let config = Config { streams: validated.streams.definitions, ..validated.config };
         let written = keys::values(&config_document(&config));

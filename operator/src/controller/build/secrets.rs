@@ -1,6 +1,7 @@
 //! The Secrets: the cluster's certificate authority, the certificates that it has signed, and what users need.
 
 use super::metadata;
+use crate::controller::bridges::copies_in_use;
 use crate::controller::broker_config::access::Source;
 use crate::controller::broker_config::streams::copy_name;
 use crate::controller::certificates::{ClusterIdentity, SINGLE, SignedCredential, authority_hash};
@@ -79,7 +80,8 @@ pub(crate) fn build_secret(cluster: &ValidatedCluster, content: &SecretContent) 
     }
 }
 
-/// Copies of the credentials that the catalogs name; the last copy stays of one that is gone. `None` if nothing changes.
+/// Copies of the credentials that the catalogs and the bridges name. A copy stays if its source is deleted.
+/// `None` if nothing changes.
 pub(crate) fn build_archives_secret(
     cluster: &ValidatedCluster,
     Catalogs { released, next }: &Catalogs,
@@ -92,10 +94,13 @@ pub(crate) fn build_archives_secret(
     let named: Vec<_> =
         streams.filter_map(|made| made.definition.archive.as_ref()?.credentials_file.as_ref()).collect();
     let mut data = present.clone();
-    data.retain(|name, _| named.iter().any(|path| path.ends_with(name)));
-    for file in cluster.streams.credentials.values() {
+    let is_used_by_bridge = copies_in_use(cluster, observed);
+    data.retain(|name, _| is_used_by_bridge(name) || named.iter().any(|path| path.ends_with(name)));
+    let of_streams = cluster.streams.credentials.values().map(|file| (copy_name(file), file));
+    let of_bridges = cluster.bridges.credentials.iter().map(|(name, file)| (name.clone(), file));
+    for (name, file) in of_streams.chain(of_bridges.filter(|(name, _)| is_used_by_bridge(name))) {
         if let Ok(bytes) = observed.file(&Source::of(file), &file.key) {
-            data.insert(copy_name(file), ByteString(bytes.to_vec()));
+            data.insert(name, ByteString(bytes.to_vec()));
         }
     }
     let empty = SecretContent { name: cluster.archives_secret(), keys: Vec::new() };

@@ -60,12 +60,13 @@ pub(super) async fn observe_access(
     let mut names: BTreeSet<_> = observed.users.iter().filter_map(user_secret).collect();
     names.extend(cluster.access_secret().into_iter().chain(cluster.default_user_secret()));
     let config_maps = Api::<ConfigMap>::namespaced(client.clone(), &cluster.namespace);
-    let of_streams = cluster.streams.credentials.values().map(Source::of).chain([
+    let credentials = cluster.streams.credentials.values().chain(cluster.bridges.credentials.values());
+    let others = credentials.map(Source::of).chain([
         Source::Secret(cluster.archives_secret()),
         Source::ConfigMap(cluster.streams_record()),
         Source::ConfigMap(cluster.config_map()),
     ]);
-    let sources: BTreeSet<_> = cluster.mounts.keys.keys().cloned().chain(of_streams).collect();
+    let sources: BTreeSet<_> = cluster.mounts.keys.keys().cloned().chain(others).collect();
     for source in &sources {
         match source {
             Source::Secret(name) => {

@@ -12,6 +12,7 @@ use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeMap;
+use tidemill_contract::config::Config;
 use tidemill_contract::yaml::parse_config;
 
 /// The file of a new cluster. It always exists: while no pod names it, it is a copy of the template's file.
@@ -73,6 +74,13 @@ pub(super) fn plan_config(
     (hash, ConfigFiles { name, contents })
 }
 
+/// The stored config that the pod template names. `None` if it is missing or cannot be parsed.
+pub(crate) fn template_config(cluster: &ValidatedCluster, observed: &Observed) -> Option<Config> {
+    let template = &observed.stateful_set.as_ref()?.spec.as_ref()?.template;
+    let file = reference(template.metadata.as_ref()?, template.spec.as_ref()?)?.file;
+    parse_config(observed.access.config_maps.get(&cluster.config_map())?.data.as_ref()?.get(file)?).ok()
+}
+
 enum Difference {
     None,
     LiveSettings,
@@ -127,7 +135,10 @@ pub(crate) fn members_with_other_settings(cluster: &ValidatedCluster, observed: 
 }
 
 /// A broker that was killed and then removed by a scale-in still holds its Lease, but has no pod.
-fn running_members(cluster: &ValidatedCluster, observed: &Observed) -> BTreeMap<String, MemberObservation> {
+pub(crate) fn running_members(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+) -> BTreeMap<String, MemberObservation> {
     let mut members = Membership::from_leases(&cluster.name, &observed.leases).members;
     members.retain(|name, member| {
         member.state.is_some() && observed.pods.iter().any(|pod| pod.metadata.name.as_ref() == Some(name))
@@ -141,7 +152,7 @@ fn reference<'a>(metadata: &'a ObjectMeta, pod: &'a PodSpec) -> Option<Reference
     Some(Reference { file, hash: metadata.annotations.as_ref()?.get(ANNOTATION_CONFIG)? })
 }
 
-fn broker(pod: &PodSpec) -> Option<&Container> {
+pub(crate) fn broker(pod: &PodSpec) -> Option<&Container> {
     pod.containers.iter().find(|container| container.name == "broker")
 }
 

@@ -21,6 +21,13 @@ pub(super) async fn write_streams(
     observed: &Observed,
     context: &Context,
 ) -> Result<StreamPlan, ApplyError> {
+    let (client, namespace) = (&context.client, &cluster.namespace);
+    // Bridges need this Secret even if the cluster has no streams.
+    if !cluster.paused
+        && let Some(secret) = build_archives_secret(cluster, catalogs, &observed.access)
+    {
+        apply_object(client, namespace, &secret).await?;
+    }
     let mut situation = Situation { cluster, observed, catalogs, topics: Ok(BTreeMap::new()), failure: None };
     if catalogs.next.revision == 0 {
         return Ok(situation.plan());
@@ -29,11 +36,7 @@ pub(super) async fn write_streams(
     if cluster.paused {
         return Ok(situation.plan());
     }
-    let (client, namespace) = (&context.client, &cluster.namespace);
     apply_object(client, namespace, &build_streams_record(cluster, catalogs)).await?;
-    if let Some(secret) = build_archives_secret(cluster, catalogs, &observed.access) {
-        apply_object(client, namespace, &secret).await?;
-    }
     if let (Some(access), Some(changes)) = (&observed.kafka_access, situation.changes()) {
         situation.failure = context.kafka.change(access, changes).await.err().map(|error| error.to_string());
         situation.topics = look(&situation, context).await;

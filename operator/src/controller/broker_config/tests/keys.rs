@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 30] = [
+const OF_THE_OPERATOR: [&str; 38] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -34,6 +34,14 @@ const OF_THE_OPERATOR: [&str; 30] = [
     // The resource has `topicManagement`: topics are the operator's business.
     "kafka.createTopics",
     // The resource has Secrets instead of files.
+    "bridges[].kafka.tls.caFile",
+    "bridges[].kafka.tls.certificateFile",
+    "bridges[].kafka.tls.keyFile",
+    "bridges[].kafka.tls.keyPasswordFile",
+    "bridges[].kafka.sasl.usernameFile",
+    "bridges[].kafka.sasl.passwordFile",
+    "bridges[].kafka.sasl.clientSecretFile",
+    "bridges[].kafka.sasl.caFile",
     "kafka.tls.caFile",
     "kafka.tls.certificateFile",
     "kafka.tls.keyFile",
@@ -55,11 +63,15 @@ const OF_THE_OPERATOR: [&str; 30] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 22] = [
+const OF_KUBERNETES: [&str; 26] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
     "admin.tls.port",
+    "bridges[].kafka.sasl.caSecretName",
+    "bridges[].kafka.sasl.secretName",
+    "bridges[].kafka.tls.caSecretName",
+    "bridges[].kafka.tls.secretName",
     "image",
     "kafka.sasl.caSecretName",
     "kafka.sasl.secretName",
@@ -81,13 +93,17 @@ const OF_KUBERNETES: [&str; 22] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 10] = [
+const WHOLE: [&str; 14] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
     "auth.http.rights.body",
     "auth.http.rights.headers",
     "auth.jwt.claims",
+    "bridges[].expect[].gives.headers",
+    "bridges[].expect[].out.properties",
+    "bridges[].kafka.client",
+    "bridges[].out[].headers",
     "kafka.client",
     "listeners[].service",
     "pod",

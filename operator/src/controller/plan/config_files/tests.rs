@@ -1,3 +1,6 @@
+mod bridges;
+
+use crate::controller::bridges::select_bridges;
 use crate::controller::build::build;
 use crate::controller::dereference::Observed;
 use crate::controller::fixtures::{embedded_cluster, identity, kafka_cluster, lease, now, ready_pod, with};
@@ -37,8 +40,9 @@ impl World {
 
     /// Applies the base spec with the keys of `change`. A second pass must leave the template alone.
     fn pass(&mut self, change: Value) {
-        self.cluster = validate(&with(self.base.clone(), change)).unwrap();
         let templates = [(); 2].map(|()| {
+            self.cluster = validate(&with(self.base.clone(), change.clone())).unwrap();
+            select_bridges(&mut self.cluster, &self.observed, None, &self.default_image).unwrap();
             let plan = plan(&self.cluster, &self.observed, &self.default_image, now());
             let objects =
                 build(&self.cluster, &plan, self.cluster.has_leases().then(|| identity(&[])).as_ref());
