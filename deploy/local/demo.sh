@@ -82,6 +82,10 @@ A subscriber that was away gets its message, although the broker that took it is
   kubectl delete pod $(kubectl get pods --namespace "$namespace" --field-selector "status.podIP=${addresses[1]}" -o name | cut -d/ -f2) --grace-period=0 --force
   mosquitto_sub -h ${addresses[2]} -i keeper -c -q 1 -t 'keep/#' -C 1 -v
 
+Publish over MQTT, and read the record that the bridge writes to Kafka (docs/bridges.md):
+  mosquitto_pub -h $service -i pump-7 -q 1 -t telemetry/temp -m 21.5
+  java -cp '$TIDEMILL_E2E_KAFKA_JARS/*' -Dorg.slf4j.simpleLogger.defaultLogLevel=error org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server $TIDEMILL_E2E_KAFKA --topic telemetry --from-beginning --max-messages 1 --property print.key=true
+
 Any broker, through the Service $name-mqtt:
   mosquitto_sub -h $service -t 'demo/#' -v
 

@@ -12,3 +12,9 @@ spec:
     minInSyncReplicas: 1
   auth:
     anonymous: true
+  bridges:
+    - name: backend
+      kafka: {}
+      createTopics: {partitions: 4}
+      out:
+        - {filter: "telemetry/#", topic: telemetry}
