@@ -8,8 +8,6 @@ use tidemill_kafka::{Admin, ClientSettings, DescribeError, FailureLog};
 use tidemill_mapping::KafkaRecord;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kafka's default `max.message.bytes`, for topics whose configuration cannot be read.
-const BATCH_BYTES_DEFAULT: usize = 1_048_588;
 /// Kafka closes the connection after a request above 100 MiB.
 const BATCH_BYTES_MAX: usize = 99 << 20;
 
@@ -136,7 +134,7 @@ impl Layout {
     }
 
     pub(crate) fn batch_bytes_max(&self) -> usize {
-        self.rules.map_or(BATCH_BYTES_DEFAULT, |rules| rules.batch_bytes_max.min(BATCH_BYTES_MAX))
+        self.rules.map_or(BATCH_BYTES_MAX, |rules| rules.batch_bytes_max.min(BATCH_BYTES_MAX))
     }
 
     /// Why Kafka would reject `record`. Each rejection by Kafka itself requires a new producer.
@@ -148,5 +146,22 @@ impl Layout {
         }
         let needs_key = self.rules.is_some_and(|rules| rules.is_compacted);
         (needs_key && record.key.is_none()).then(|| "a compacted topic requires a key".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_topic_configuration_limits_the_record_size() {
+        let layout = |settings| {
+            Layout::new("t", ObservedTopic { partitions: 1, settings, ..ObservedTopic::default() }).unwrap()
+        };
+        let mut unknown = layout(BTreeMap::new());
+        assert_eq!(unknown.batch_bytes_max(), BATCH_BYTES_MAX);
+
+        unknown.complete(&layout([("max.message.bytes".into(), "2000".into())].into()));
+        assert_eq!(unknown.batch_bytes_max(), 2_000);
     }
 }
