@@ -14,6 +14,7 @@ fn root() -> PathBuf {
 fn every_cluster_of_the_manual_and_the_samples_is_read() {
     let pages = [
         "README.md",
+        "docs/bridges.md",
         "docs/install-kubernetes.md",
         "docs/reference/mqttcluster.md",
         "docs/security/kubernetes.md",

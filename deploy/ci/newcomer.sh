@@ -119,6 +119,9 @@ check_demo() {
   until_ok 30 has_line "$work/story1.log" "demo/hello hi"
   kill "$subscriber"
   wait "$subscriber" || true
+  timeout 120 bash -c "$(printed 'mosquitto_pub .*telemetry/temp')"
+  timeout 120 bash -c "$(printed 'java .*--topic telemetry')" > "$work/bridge.log"
+  has_line "$work/bridge.log" $'pump-7\t21.5' || die "the bridged record is not in Kafka"
   bash -c "$(printed 'mosquitto_sub .*keeper.* -E')"
   bash -c "$(printed 'mosquitto_pub .*keep/this')"
   bash -c "$(printed 'eval .*env'); $(printed 'kubectl delete pod')"
