@@ -2,7 +2,12 @@
 //! but a message that is lost, repeated or out of order ends it with an error. docs/contributing/benchmarks.md explains
 //! the rows.
 
+mod bench {
+    pub(crate) mod bridge;
+}
+
 use anyhow::{Context, Result, bail, ensure};
+use bench::bridge;
 use clap::Parser;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,7 +48,7 @@ struct Arguments {
     /// Another build of the broker, to be measured instead of mosquitto.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
-    /// The Kafka of the rows "on Kafka" and "cluster", instead of one that is started for each of them.
+    /// The Kafka of the rows "on Kafka", "direct bridge" and "cluster", instead of one that is started for each of them.
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
     #[command(flatten)]
@@ -219,6 +224,12 @@ async fn main() -> Result<()> {
         let kafka = if row.is_on_kafka() { Some(arguments.kafka().await?) } else { None };
         let servers = kafka.as_ref().map(|kafka| kafka.servers.as_str());
         println!("{}", row.measure(arguments.streams, arguments.runs, servers).await.context(row.name)?);
+    }
+    if arguments.chooses(bridge::ROW) {
+        begin_table(head(Some("librdkafka alone")));
+        let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));
+        let runs = arguments.runs.unwrap_or(3);
+        println!("{}", bridge::measure(&kafka.servers, runs, duration).await.context(bridge::ROW)?);
     }
     for row in cluster::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
         begin_table(head(None));
