@@ -1,0 +1,137 @@
+//! Creates, alters and reads the target topic of a bridge.
+
+use super::fixture::{LIMIT, kafka};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
+};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{Consumer, StreamConsumer};
+use rdkafka::error::KafkaError;
+use rdkafka::message::{BorrowedMessage, Headers};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use std::collections::{BTreeMap, BTreeSet};
+use tidemill_e2e::processes::unique;
+use tidemill_e2e::wait::until;
+
+#[derive(Debug)]
+pub(crate) struct Record {
+    pub(crate) partition: i32,
+    pub(crate) key: Option<String>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) timestamp_ms: i64,
+}
+
+impl Record {
+    pub(crate) fn new(message: &BorrowedMessage<'_>) -> Self {
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+        let mut headers = BTreeMap::new();
+        for header in message.headers().into_iter().flat_map(Headers::iter) {
+            let previous = headers.insert(header.key.to_owned(), text(header.value.unwrap()));
+            assert_eq!(previous, None, "duplicate header {}", header.key);
+        }
+        Self {
+            partition: message.partition(),
+            key: message.key().map(text),
+            value: message.payload().map(<[u8]>::to_vec),
+            headers,
+            timestamp_ms: message.timestamp().to_millis().unwrap(),
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8(self.value.clone().unwrap()).unwrap()
+    }
+}
+
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    pub(crate) servers: String,
+    admin: AdminClient<DefaultClientContext>,
+}
+
+impl Topic {
+    /// Chooses a new name and does not create the topic.
+    pub(crate) fn missing(servers: String) -> Self {
+        let admin = ClientConfig::new().set("bootstrap.servers", &servers).create().unwrap();
+        Self { name: unique("bridged"), servers, admin }
+    }
+
+    pub(crate) async fn new(partitions: i32) -> Self {
+        let topic = Self::missing(kafka().await.bootstrap_servers());
+        topic.create(partitions).await;
+        topic
+    }
+
+    pub(crate) async fn create(&self, partitions: i32) {
+        let topic = NewTopic::new(&self.name, partitions, TopicReplication::Fixed(1));
+        self.admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+        until("the new topic", LIMIT, || async { Ok((!self.partitions().is_empty()).then_some(())) })
+            .await
+            .unwrap();
+    }
+
+    pub(crate) async fn set_partitions(&self, count: usize) {
+        let change = NewPartitions::new(&self.name, count);
+        self.admin.create_partitions([&change], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+    }
+
+    /// Changes a setting and waits until Kafka enforces it.
+    pub(crate) async fn set(&self, key: &str, value: &str) {
+        let change = AlterConfig::new(ResourceSpecifier::Topic(&self.name)).set(key, value);
+        self.admin.alter_configs([&change], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+        // Kafka applies metadata changes in order. When it lists a later topic, it has applied the setting.
+        Self::missing(self.servers.clone()).create(1).await;
+    }
+
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", &self.servers);
+        config
+    }
+
+    pub(crate) fn consumer_config(&self) -> ClientConfig {
+        let mut config = self.client_config();
+        config.set("group.id", unique("readers")).set("enable.auto.commit", "false");
+        config.set("auto.offset.reset", "earliest").set("fetch.wait.max.ms", "100");
+        config
+    }
+
+    /// Reads all partitions up to their current end.
+    pub(crate) async fn records(&self) -> Vec<Record> {
+        let consumer: StreamConsumer =
+            self.consumer_config().set("enable.partition.eof", "true").create().unwrap();
+        let mut unfinished = self.partitions();
+        let mut assignment = TopicPartitionList::new();
+        for partition in &unfinished {
+            assignment.add_partition_offset(&self.name, *partition, Offset::Beginning).unwrap();
+        }
+        consumer.assign(&assignment).unwrap();
+        let mut records = Vec::new();
+        while !unfinished.is_empty() {
+            match tokio::time::timeout(LIMIT, consumer.recv()).await.unwrap() {
+                Ok(message) => records.push(Record::new(&message)),
+                Err(KafkaError::PartitionEOF(partition)) => {
+                    unfinished.remove(&partition);
+                }
+                Err(error) => panic!("cannot read {}: {error}", self.name),
+            }
+        }
+        records
+    }
+
+    pub(crate) async fn values(&self) -> Vec<String> {
+        self.records().await.iter().map(Record::text).collect()
+    }
+
+    /// The values without the duplicates that a retry can cause.
+    pub(crate) async fn distinct_values(&self) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        self.values().await.into_iter().filter(|value| seen.insert(value.clone())).collect()
+    }
+
+    fn partitions(&self) -> BTreeSet<i32> {
+        let metadata = self.admin.inner().fetch_metadata(Some(&self.name), LIMIT).unwrap();
+        metadata.topics()[0].partitions().iter().map(|partition| partition.id()).collect()
+    }
+}
