@@ -332,6 +332,9 @@ impl Reports {
         lane.client = None;
         let invalid = lane.queue.take_if_sent_alone(sequence);
         drop(lane);
+        let reason =
+            format!("each record that Kafka rejects delays the topic ({code}); see the dead letters");
+        self.shared.findings.lock().failure = Some((Instant::now(), reason));
         self.shared.signals.replace(self.number, Cause::InvalidRecord);
         if let Some(append) = invalid {
             let error = AppendError::Refused {

@@ -253,6 +253,7 @@ fn an_external_record_is_refused_only_because_of_its_content() {
         let client = scene.appender.shared.settings.client.clone();
         let writer = TopicWriter::start(client, "test", "t.log", 2, 1 << 20).unwrap();
 
+        let started = Instant::now();
         let outcomes = [(); 3].map(|()| {
             let (sender, outcome) = mpsc::sync_channel(1);
             let done = Box::new(move |result: Answer| sender.send(result.is_ok()).unwrap());
@@ -262,5 +263,6 @@ fn an_external_record_is_refused_only_because_of_its_content() {
 
         let outcomes = outcomes.map(|outcome| outcome.recv_timeout(Duration::from_secs(60)).unwrap());
         assert_eq!(outcomes, [is_stored, true, true], "{error:?}");
+        assert!(writer.failure_after(started).is_some(), "{error:?}");
     }
 }
