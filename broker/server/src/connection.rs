@@ -6,6 +6,7 @@ mod authorization;
 mod closing;
 mod drain;
 mod exactly_once;
+mod fairness;
 mod feeds;
 mod handshake;
 mod input;
@@ -325,7 +326,7 @@ impl Connection {
                 Poll::Pending => return Poll::Pending,
             }
         }
-        context.waker().wake_by_ref();
+        fairness::wake_after_io(context);
         Poll::Pending
     }
 
