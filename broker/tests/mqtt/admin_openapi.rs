@@ -117,7 +117,10 @@ async fn every_operation_has_a_unique_id_a_success_response_and_its_path_paramet
 
 #[tokio::test]
 async fn every_path_that_is_described_answers_as_described() {
-    let broker = Broker::start().await;
+    // The bridge never connects, because its CA file is missing.
+    let kafka = "{bootstrapServers: '127.0.0.1:1', tls: {caFile: missing.crt}}";
+    let config = format!("bridges: [{{name: b, kafka: {kafka}, out: [{{filter: b, topic: b}}]}}]");
+    let broker = Broker::start_with(&config).await;
     let address = broker.running.admin_address();
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
     let properties = PublishProperties {
