@@ -10,6 +10,7 @@ mod descriptors;
 mod drain;
 mod gap_closer;
 mod health;
+mod homes;
 mod live_settings;
 pub mod membership;
 mod membership_health;
@@ -33,7 +34,6 @@ use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::{Coordination, LocalParts, MemberInfo};
 use tidemill_contract::config::ConfigError;
-use tidemill_owner::stream_state::Home;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
 use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::access::AccessControl;
@@ -45,8 +45,7 @@ use tidemill_server::router::Router;
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
 use tidemill_streams::http::StreamApi;
-use tidemill_streams::owner::StreamOwner;
-use tidemill_streams::service::{Owners, Streams};
+use tidemill_streams::service::Streams;
 
 use crate::admin::survey::Survey;
 use adapters::{BrokerContext, ClusterBridge};
@@ -257,7 +256,7 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format } = storage;
+    let Storage { logs, log, state, retained, directory, format, topic_prefix } = storage;
     let registry = data_path.metrics.registry();
     logs.register_metrics(registry)?;
 
@@ -291,7 +290,7 @@ fn wire(
         metrics: OwnerMetrics::register(registry)?,
         troubles: Arc::clone(&reported),
     };
-    tasks.spawn(serve_streams(&data_path.streams, &parts, opened, &node, &coordination));
+    tasks.spawn(homes::serve(data_path, topic_prefix, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
     let broker = Arc::new(ClusterBridge::new(data_path, GapCloser::start(&mut tasks)));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
@@ -361,28 +360,6 @@ fn start_owner(
     let (owner, requests) = (Arc::clone(owner), Arc::clone(node.requests()));
     tasks.spawn(Arc::clone(&owner).run(commands));
     tasks.spawn(async move { requests.serve_hand_overs(|group| Arc::clone(&owner).prepare(group)).await });
-}
-
-fn serve_streams(
-    streams: &Arc<Streams>,
-    parts: &OwnerParts,
-    opened: mpsc::Receiver<Home>,
-    node: &Arc<ClusterNode>,
-    coordination: &Arc<dyn Coordination>,
-) -> impl Future<Output = ()> + use<> {
-    let (monitor, definitions) = streams.for_owner();
-    let local = StreamOwner::new(parts.clone(), monitor, definitions);
-    let owning = Arc::clone(&local).run(opened);
-    let following = streams.connect(Owners {
-        local,
-        peers: Arc::clone(node.requests()) as _,
-        coordination: Arc::clone(coordination),
-        partitioning: parts.partitioning,
-        runtime: tokio::runtime::Handle::current(),
-    });
-    async {
-        tokio::join!(owning, following);
-    }
 }
 
 fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
@@ -545,6 +522,10 @@ async fn sweep_shared(router: Arc<Router>) {
 fn watch_stream_access(data_path: &DataPath, config: &Config) -> impl Future<Output = ()> + use<> {
     let (streams, checked) = (Arc::clone(&data_path.streams), config.streams.clone());
     Arc::clone(&data_path.gate).watch_streams(move || {
-        streams.definitions().into_iter().filter(|stream| !checked.contains(stream)).collect()
+        streams
+            .definitions()
+            .into_iter()
+            .filter(|stream| !checked.contains(stream) && stream.buffer_of().is_none())
+            .collect()
     })
 }

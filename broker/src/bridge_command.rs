@@ -1,14 +1,14 @@
-//! `tidemill-broker check-bridge`: shows how a bridge maps a message. It never writes to Kafka.
+//! `tidemill-broker check-bridge`: shows how a bridge maps a message. It never sends the message.
 
 use crate::config_file::{self, Environment, Overrides};
 use anyhow::{Context, anyhow, bail};
 use std::io::Write;
 use std::path::PathBuf;
-use tidemill_bridges::{Layout, Target, TargetError};
-use tidemill_contract::bridges::SampleMessage;
+use tidemill_bridges::{Layout, Target, TargetError, check_mqtt_files, check_mqtt_login};
+use tidemill_contract::bridges::{Bridge, SampleMessage, SampleRecord};
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_kafka::ClientSettings;
-use tidemill_mapping::{Mapping, Sample};
+use tidemill_mapping::{Mapping, Outcome, Trial};
 
 #[derive(Debug, clap::Args)]
 pub struct CheckBridge {
@@ -17,7 +17,10 @@ pub struct CheckBridge {
     /// The broker's config file.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// The MQTT topic of the message.
+    /// Test the inbound routes instead of the outbound routes.
+    #[arg(long = "in", conflicts_with_all = ["client_id", "username"])]
+    inbound: bool,
+    /// The MQTT topic of the message. With --in, the Kafka topic or the topic on the remote broker.
     #[arg(long)]
     topic: String,
     /// The client ID of the publisher. The default is `client`.
@@ -26,13 +29,16 @@ pub struct CheckBridge {
     /// The authenticated username. The default is an anonymous client.
     #[arg(long)]
     username: Option<String>,
+    /// The key of an inbound Kafka record. The default is no key.
+    #[arg(long, requires = "inbound", conflicts_with_all = ["client_id", "username"], allow_hyphen_values = true)]
+    key: Option<String>,
     /// The payload. The default is empty.
     #[arg(long, allow_hyphen_values = true)]
     payload: Option<String>,
-    /// A user property. Can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
+    /// A user property, or a header of an inbound Kafka record. Can be repeated.
+    #[arg(long, visible_alias = "header", value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<(String, String)>,
-    /// Also connect to Kafka, check the topic and print the partition.
+    /// Also connect to the target. Checks the Kafka topic, or the login at the remote MQTT broker.
     #[arg(long)]
     connect: bool,
 }
@@ -40,43 +46,135 @@ pub struct CheckBridge {
 impl CheckBridge {
     /// # Errors
     ///
-    /// If the config is invalid, or if the bridge would not write a record.
+    /// If the config is invalid, or if the bridge would not forward the message.
     pub fn run(self, output: &mut impl Write) -> anyhow::Result<()> {
-        let Self { name, config, topic, client_id, username, payload, property, connect } = self;
-        let config = config_file::load(Some(&config), &Overrides::default(), &Environment::read())?;
-        let Some(bridge) = config.bridges.iter().find(|bridge| bridge.name == name) else {
+        let config = config_file::load(Some(&self.config), &Overrides::default(), &Environment::read())?;
+        let Some(bridge) = config.bridges.iter().find(|bridge| bridge.name == self.name) else {
             let names: Vec<_> = config.bridges.iter().map(|bridge| &bridge.name).collect();
-            bail!("bridge {name:?} does not exist; the config has {names:?}");
+            bail!("bridge {:?} does not exist; the config has {names:?}", self.name);
         };
-        // A template uses the first property of a name.
-        let (payload, properties) = (payload.unwrap_or_default(), property.into_iter().rev().collect());
-        let sample = Sample::new(SampleMessage { topic, client_id, username, payload, properties })
-            .context("--topic is invalid")?;
         let mapping = Mapping::compile(bridge)?;
-        let route = mapping.route(&sample.message.topic).context("no route matches the topic")?;
-        writeln!(output, "route: out[{}] ({})", route.index, route.filter.as_str().escape_debug())?;
-        let record = route.map(&sample.source()).context("the message becomes a dead letter")?;
-        let topic = &mapping.topics()[record.topic];
-        let key = record.key.as_deref().map_or("none".to_owned(), |key| format!("{key:?}"));
-        let mut lines = vec![format!("topic: {topic}"), format!("key: {key}")];
-        record.for_each_header(|name, value| {
-            lines.push(format!("header: {name:?} = {:?}", String::from_utf8_lossy(value)))
-        });
-        writeln!(output, "{}", lines.join("\n"))?;
+        let Trial { route, outcome } = self.map(bridge, &mapping)?;
+        self.print_route(bridge, route, output)?;
+        let outcome = outcome.context("the message becomes a dead letter")?;
+        print_outcome(&outcome, &mapping, output)?;
+        if self.connect {
+            let topic = if self.inbound { &self.topic } else { outcome.topic(&mapping) };
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            writeln!(output, "{}", runtime.block_on(check_target(&config, bridge, topic, &outcome))?)?;
+        }
+        Ok(())
+    }
 
-        let Some(kafka) = bridge.connection(config.kafka.as_ref()).filter(|_| connect) else { return Ok(()) };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (partitions, remark) = match (runtime.block_on(describe(&kafka, topic)), bridge.create_topics) {
-            (Ok(layout), _) => match layout.rejection(&record) {
-                Some(reason) => bail!("the message becomes a dead letter: {reason}"),
-                None => (layout.partitions, ""),
-            },
-            (Err(TargetError::Missing(_)), Some(create)) => {
-                (create.partitions, " (the broker will create the topic)")
-            }
-            (Err(error), _) => return Err(error.into()),
+    fn map(&self, bridge: &Bridge, mapping: &Mapping) -> anyhow::Result<Trial> {
+        let is_record = self.inbound && bridge.kafka.is_some();
+        if self.key.is_some() && !is_record {
+            bail!("--key applies only to the inbound routes of a Kafka bridge");
+        }
+        let (topic, payload) = (self.topic.clone(), self.payload.clone().unwrap_or_default());
+        // A template uses the last header of a name, but the first user property.
+        let pairs = self.property.iter().cloned();
+        let properties = if is_record { pairs.collect() } else { pairs.rev().collect() };
+        let trial = if self.inbound {
+            mapping.try_inbound(SampleRecord { topic, key: self.key.clone(), payload, headers: properties })
+        } else {
+            let (client_id, username) = (self.client_id.clone(), self.username.clone());
+            mapping.try_outbound(SampleMessage { topic, client_id, username, payload, properties })
         };
-        Ok(writeln!(output, "partition: {} of {partitions}{remark}", record.partition(partitions))?)
+        let hint = if bridge.out.is_empty() && !self.inbound { "; use --in for inbound routes" } else { "" };
+        trial.context("--topic is invalid")?.with_context(|| format!("no route matches the topic{hint}"))
+    }
+
+    fn print_route(&self, bridge: &Bridge, index: usize, output: &mut impl Write) -> std::io::Result<()> {
+        let (list, source, is_paused) = if self.inbound {
+            let route = &bridge.inbound[index];
+            ("in", route.filter.as_ref().unwrap_or(&self.topic), route.paused)
+        } else {
+            ("out", &bridge.out[index].filter, bridge.out[index].paused)
+        };
+        writeln!(output, "route: {list}[{index}] ({})", source.escape_debug())?;
+        if is_paused {
+            writeln!(output, "paused: true (the result applies after the route is resumed)")?;
+        }
+        Ok(())
+    }
+}
+
+fn print_outcome(outcome: &Outcome, mapping: &Mapping, output: &mut impl Write) -> std::io::Result<()> {
+    writeln!(output, "topic: {}", outcome.topic(mapping))?;
+    let label = match outcome {
+        Outcome::Record(record) => {
+            let key = record.key.as_deref().map_or("none".to_owned(), |key| format!("{key:?}"));
+            writeln!(output, "key: {key}")?;
+            "header"
+        }
+        Outcome::Message(message) => {
+            writeln!(output, "qos: {}\nretain: {}", message.qos as u8, message.retain)?;
+            let properties = message.properties.clone().unwrap_or_default();
+            let optional = [
+                ("expiry", properties.message_expiry_secs.map(|secs| format!("{secs}s"))),
+                ("content type", properties.content_type.map(|text| text.to_string())),
+                ("response topic", properties.response_topic.map(|text| text.to_string())),
+                ("correlation data", properties.correlation_data.map(|data| data.escape_ascii().to_string())),
+            ];
+            for (name, value) in optional {
+                value.map_or(Ok(()), |value| writeln!(output, "{name}: {value}"))?;
+            }
+            "property"
+        }
+    };
+    outcome.headers().iter().try_for_each(|(name, value)| writeln!(output, "{label}: {name:?} = {value:?}"))
+}
+
+/// Connects to the target, and returns the line to print.
+async fn check_target(
+    config: &Config,
+    bridge: &Bridge,
+    topic: &str,
+    outcome: &Outcome,
+) -> anyhow::Result<String> {
+    if let Some(mqtt) = &bridge.mqtt {
+        Box::pin(check_mqtt_login(mqtt)).await.map_err(anyhow::Error::msg)?;
+        return Ok(format!("login: accepted by {}", mqtt.url));
+    }
+    let kafka = bridge.connection(config.kafka.as_ref()).context("the bridge has no Kafka address")?;
+    let (partitions, remark) = match (describe(&kafka, topic).await, bridge.create_topics) {
+        (Ok(layout), _) => {
+            if let Outcome::Record(record) = outcome
+                && let Some(reason) = layout.rejection(record, record.bytes())
+            {
+                bail!("the message becomes a dead letter: {reason}");
+            }
+            (layout.partitions, "")
+        }
+        (Err(TargetError::Missing(_)), Some(create)) => {
+            (create.partitions, " (the broker will create the topic)")
+        }
+        (Err(error), _) => return Err(error.into()),
+    };
+    Ok(match outcome {
+        Outcome::Record(record) => {
+            format!("partition: {} of {partitions}{remark}", record.partition(partitions))
+        }
+        Outcome::Message(_) => format!("partitions: {partitions}{remark}"),
+    })
+}
+
+/// Warns about each direct bridge that writes to a Kafka cluster other than the broker's own.
+pub fn recommend_buffers(config: &Config) {
+    let own = config.kafka.as_ref();
+    let is_external = |kafka: Kafka| own.is_none_or(|own| own.bootstrap_servers != kafka.bootstrap_servers);
+    for bridge in &config.bridges {
+        if bridge.buffer.is_none()
+            && !bridge.out.is_empty()
+            && bridge.connection(own).is_some_and(is_external)
+        {
+            tracing::warn!(
+                "bridges[{}] has no buffer, so its publishers wait while the target Kafka cluster is \
+                 unavailable; consider adding `buffer: {{}}`",
+                bridge.name
+            );
+        }
     }
 }
 
@@ -88,6 +186,9 @@ impl CheckBridge {
 /// The first invalid property or unusable file.
 pub fn check_clients(config: &Config) -> anyhow::Result<()> {
     for bridge in &config.bridges {
+        if let Some(mqtt) = &bridge.mqtt {
+            check_mqtt_files(mqtt).map_err(|reason| anyhow!("bridges[{}]: {reason}", bridge.name))?;
+        }
         let Some(kafka) = bridge.connection(config.kafka.as_ref()) else { continue };
         let (client, name) = (ClientSettings::new(&kafka, None), &bridge.name);
         client.check_further().map_err(|reason| anyhow!("bridges[{name}].kafka.client: {reason}"))?;

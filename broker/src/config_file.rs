@@ -114,7 +114,7 @@ impl Environment {
                 [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
             }
         }
-        for tls in config.bridges.iter_mut().flat_map(|bridge| &mut bridge.kafka.tls) {
+        for tls in config.bridges.iter_mut().filter_map(|bridge| bridge.kafka.as_mut()?.tls.as_mut()) {
             [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
         }
         if let Some(tls) = &mut config.admin.tls {

@@ -51,14 +51,15 @@ enum Command {
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
-    /// Show the Kafka record that a bridge writes for a message. Exits with 1 if there is none.
+    /// Show how a bridge maps a message or a Kafka record. Exits with 1 if no route matches, if the result is a
+    /// dead letter, or if --connect fails.
     CheckBridge(CheckBridge),
     /// Validate a config file and the certificate, user and ACL files that it references.
     CheckConfig {
         /// The config file.
         file: PathBuf,
     },
-    /// Convert the users and ACLs of another MQTT broker.
+    /// Convert the users, ACLs or bridges of another MQTT broker.
     Import(tidemill_import::Import),
     /// Inspect the embedded log of a stopped broker. Exits with 0 if the log is intact, 1 if it is corrupt,
     /// and 2 if it cannot be inspected.
@@ -168,6 +169,7 @@ fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     let config = config_file::load(Some(file), &Overrides::default(), &Environment::read())?;
     assembly::check_files(&config)?;
     bridge_command::check_clients(&config)?;
+    bridge_command::recommend_buffers(&config);
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 

@@ -154,7 +154,7 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<Stream>,
-    /// Bridges that write MQTT messages to Kafka topics, at most 32. Brokers apply a change without a restart. Default:
+    /// Bridges to Kafka clusters and other MQTT brokers, at most 32. Brokers apply a change without a restart. Default:
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]

@@ -17,7 +17,7 @@ pub use cluster::admin::{Admin, AdminTls};
 pub use cluster::auth::{
     Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, TokenPlace,
 };
-pub use cluster::bridge::{Bridge, BridgeKafka};
+pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
 pub use cluster::drain::Drain;
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls, SaslMechanism};

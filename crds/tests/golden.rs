@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -45,18 +45,24 @@ fn the_definition_has_nothing_that_a_chart_would_expand() {
 
 #[test]
 fn the_reference_lists_every_key_of_the_spec() {
-    assert_reference("docs/reference/mqttcluster.md", &tidemill_crds::mqtt_cluster_definition());
-    assert_reference("docs/reference/mqttuser.md", &tidemill_crds::mqtt_user_definition());
+    let spec = |mut definition: Value| {
+        definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
+    };
+    let mut cluster = spec(tidemill_crds::mqtt_cluster_definition());
+    let bridge = std::mem::replace(&mut cluster["properties"]["bridges"]["items"], json!({}));
+
+    assert_reference("docs/reference/mqttcluster.md", &cluster);
+    assert_reference("docs/reference/mqttcluster-bridges.md", &bridge);
+    assert_reference("docs/reference/mqttuser.md", &spec(tidemill_crds::mqtt_user_definition()));
 }
 
-fn assert_reference(page: &str, definition: &Value) {
+fn assert_reference(page: &str, spec: &Value) {
     const BEGIN: &str = "<!-- generated from the definition by `make crds`: begin spec -->\n";
     const END: &str = "<!-- end spec -->";
     let path = root().join(page);
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
-    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let mut table = String::from("| Field | Default | Description |\n|---|---|---|\n");
     list_keys("", spec, &mut table);
 

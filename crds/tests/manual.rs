@@ -17,6 +17,7 @@ fn every_cluster_of_the_manual_and_the_samples_is_read() {
         "docs/bridges.md",
         "docs/install-kubernetes.md",
         "docs/reference/mqttcluster.md",
+        "docs/reference/mqttcluster-bridges.md",
         "docs/security/kubernetes.md",
     ];
     let mut shown: Vec<String> = Vec::new();

@@ -38,10 +38,6 @@ fn every_number_text_and_list_of_the_spec_has_bounds() {
         let bounds: &[&str] = match schema["type"].as_str() {
             _ if path.starts_with("spec.resources") => &[],
             Some("integer") => &["minimum", "maximum"],
-            // These types are shared with the config file. They have no CEL rules, and the operator limits their size.
-            _ if path.starts_with("spec.bridges[].out[]") || path.starts_with("spec.bridges[].expect[]") => {
-                &[]
-            }
             Some("string") if schema.get("enum").is_none() => &["minLength", "maxLength"],
             Some("array") => &["maxItems"],
             _ => &[],

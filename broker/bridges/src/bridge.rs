@@ -1,27 +1,37 @@
-//! A bridge as a sink of the router: it maps messages and applies back-pressure.
+//! A configured bridge. A direct bridge is a sink of the router, which maps messages and applies back-pressure.
 
 use crate::dead_letter::Reason;
+use crate::host::Host;
 use crate::outlet::{Outlet, SizedRecord};
-use crate::pending::{BridgeContext, Pending};
+use crate::pending::{BridgeContext, Pending, Waiter};
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::admin::bridges::BridgeStatus;
-use tidemill_contract::bridges::CreateTopics;
+use tidemill_contract::bridges::{self as contract, buffer_name};
 use tidemill_contract::config::Kafka;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_core::topic::TopicName;
-use tidemill_mapping::{Mapping, Source};
+use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_mapping::{KafkaRecord, Mapping, Route, Source, Unmappable};
 use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
 use tidemill_store::congestion::Congestion;
+use tidemill_streams::buffer_sink::BufferSink;
+use tidemill_streams::capture::Intake;
 use tokio::sync::watch;
 
 /// QoS 0 messages are dropped when a full backlog has made no progress for this time.
 const STALL: Duration = Duration::from_secs(1);
 
+/// The configured bridges by name. Its channel also notifies when a plan has changed.
+pub(crate) type BridgeMap = BTreeMap<String, Arc<Bridge>>;
+
 pub(crate) struct Bridge {
+    /// The sink of the router if the bridge has a buffer.
+    pub(crate) buffer: Arc<BufferSink>,
     pub(crate) context: Arc<BridgeContext>,
     /// `None` after the bridge was removed.
     pub(crate) plan: watch::Sender<Option<Arc<Plan>>>,
@@ -29,8 +39,12 @@ pub(crate) struct Bridge {
 
 /// The compiled definition of a bridge.
 pub(crate) struct Plan {
-    pub(crate) connection: Kafka,
-    pub(crate) create_topics: Option<CreateTopics>,
+    pub(crate) definition: contract::Bridge,
+    /// `None` for an MQTT bridge.
+    pub(crate) connection: Option<Kafka>,
+    pub(crate) is_buffered: bool,
+    /// The outbound filters of the previous definition.
+    pub(crate) previous_filters: Vec<TopicFilter>,
     pub(crate) mapping: Mapping,
     /// One for each of [`Mapping::topics`].
     pub(crate) outlets: Vec<Arc<Outlet>>,
@@ -45,20 +59,71 @@ impl Bridge {
         self.plan().map(|plan| plan.outlets.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn status(&self) -> BridgeStatus {
-        self.context.monitor.status(self.outlets().iter().map(|outlet| outlet.status()).collect())
+    pub(crate) fn status(&self, host: Option<&Host>) -> BridgeStatus {
+        let (plan, topics) = (self.plan(), self.outlets().iter().map(|outlet| outlet.status()).collect());
+        let error = plan.as_deref().zip(host).and_then(|(plan, host)| self.error(plan, host));
+        self.context.monitor.status(topics, plan.is_some_and(|plan| plan.is_buffered), error)
+    }
+
+    fn error(&self, plan: &Plan, host: &Host) -> Option<String> {
+        if let Some(peer) = (host.peer_without_bridges)() {
+            return Some(format!("broker {peer} does not support bridges; upgrade it"));
+        }
+        if (plan.is_buffered || !plan.definition.inbound.is_empty())
+            && host.format.current() < StorageFormat::V2
+        {
+            return Some(
+                "the bridge requires storage format 2; upgrade all brokers and unset allowRollback"
+                    .to_owned(),
+            );
+        }
+        match plan.is_buffered.then(|| self.buffer.intake())? {
+            Some(Intake::Open) => None,
+            Some(Intake::Full) => {
+                Some("publishers wait because the buffer is full or unavailable".to_owned())
+            }
+            Some(Intake::Deleted) | None => Some(format!(
+                "the stream catalog does not have the buffer {}",
+                buffer_name(&plan.definition.name)
+            )),
+        }
+    }
+}
+
+impl Plan {
+    fn active_route(&self, topic: &TopicName) -> Option<&Route> {
+        self.mapping.route(topic).filter(|route| !route.is_paused)
+    }
+
+    /// Queues the record of `message` for its Kafka topic, or publishes a dead letter.
+    pub(crate) fn send(
+        &self,
+        bridge: &Arc<BridgeContext>,
+        message: &Arc<Message>,
+        mapped: Result<KafkaRecord, Unmappable>,
+        waiter: Option<Waiter>,
+    ) {
+        match mapped {
+            Ok(record) => {
+                let (bytes, outlet) = (record.bytes(), &self.outlets[record.topic]);
+                outlet.send(SizedRecord { record, bytes }, Pending::new(bridge, message, bytes, waiter));
+            }
+            Err(cause) => {
+                Pending::new(bridge, message, 0, waiter).reject(Reason::Unmappable, cause.to_string())
+            }
+        }
     }
 }
 
 impl Sink for Bridge {
     fn accept(&self, message: &Arc<Message>, publish: PublishContext<'_>, confirmation: Confirmation) {
         let Some(plan) = self.plan() else { return confirmation.confirm(Ok(())) };
-        let Some(route) = plan.mapping.route(&message.topic) else { return confirmation.confirm(Ok(())) };
+        let Some(route) = plan.active_route(&message.topic) else { return confirmation.confirm(Ok(())) };
         let mapped = route.map(&Source::new(message, publish.username, publish.unique_id));
 
         // Owners and CONNECT packets wait for wills and dead letters, so these must not wait for the target.
         let is_internal = publish.publisher == Publisher::Other;
-        let confirmation = if is_internal || message.qos == QoS::AtMostOnce {
+        let waiter = if is_internal || message.qos == QoS::AtMostOnce {
             confirmation.confirm(Ok(()));
             let patience = if is_internal { Duration::ZERO } else { STALL };
             let of_topic = mapped.iter().map(|record| plan.outlets[record.topic].congestion());
@@ -67,24 +132,18 @@ impl Sink for Bridge {
             }
             None
         } else {
-            Some(confirmation)
+            Some(Waiter::Publisher(confirmation))
         };
-        match mapped {
-            Ok(record) => {
-                let (bytes, outlet) = (record.bytes(), &plan.outlets[record.topic]);
-                outlet.send(
-                    SizedRecord { record, bytes },
-                    Pending::new(&self.context, message, bytes, confirmation),
-                );
-            }
-            Err(cause) => Pending::new(&self.context, message, 0, confirmation)
-                .reject(Reason::Unmappable, cause.to_string()),
-        }
+        plan.send(&self.context, message, mapped, waiter);
+    }
+
+    fn accepts_from(&self, publisher: Publisher) -> bool {
+        publisher != self.context.publisher
     }
 
     fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
         let plan = self.plan()?;
-        let route = plan.mapping.route(topic)?;
+        let route = plan.active_route(topic)?;
         let must_wait = |limit: &Congestion| {
             limit.is_congested() && (qos != QoS::AtMostOnce || !limit.is_blocked_for(STALL))
         };

@@ -1,16 +1,28 @@
-//! Bridges write MQTT messages to Kafka topics. See `docs/decisions/0033-direct-bridges.md`.
+//! Bridges exchange messages with Kafka and with other MQTT brokers. See decisions 0033 and 0034 in `docs/decisions`.
 //!
-//! The router passes a message to a `bridge`, which maps it and queues it in the `outlet` of its Kafka topic. The
+//! A direct `bridge` maps a message on the publisher's broker and queues it in the `outlet` of its Kafka topic. The
 //! `supervisor` inspects the `target` and gives each outlet a producer.
+//!
+//! The owners of partition groups run all other parts. `sender` passes buffered messages to outlets, to transactions or
+//! to the `mqtt` connection. `inbound` reads Kafka topics. `ingress` publishes the inbound messages.
 
+mod blocking;
 mod bridge;
 mod dead_letter;
+mod host;
+mod inbound;
+mod ingress;
 mod monitor;
+mod mqtt;
 mod outlet;
 mod pending;
+mod sender;
 mod service;
 mod supervisor;
 mod target;
+mod task;
 
+pub use host::Host;
+pub use mqtt::{check_mqtt_files, check_mqtt_login};
 pub use service::Bridges;
 pub use target::{Layout, Target, TargetError};

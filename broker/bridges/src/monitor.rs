@@ -1,9 +1,11 @@
 //! The metrics and the status of bridges.
 
+use crate::task::TaskStatus;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{GaugeVec, IntCounter, IntCounterVec, Opts, Registry};
 use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::{
     BridgeDeadLetter, BridgeError, BridgeState, BridgeStatus, BridgeTopic,
@@ -19,6 +21,10 @@ pub(crate) struct BridgeMetrics {
     sent: IntCounterVec,
     dead_letters: IntCounterVec,
     dropped: IntCounterVec,
+    received: IntCounterVec,
+    expired: IntCounterVec,
+    unrouted: IntCounterVec,
+    offset_resets: IntCounterVec,
     up: GaugeVec,
     backlog: GaugeVec,
     backlog_age: GaugeVec,
@@ -30,6 +36,11 @@ pub(crate) struct Monitor {
     pub(crate) sent: IntCounter,
     pub(crate) dead_letters: IntCounter,
     pub(crate) dropped: IntCounter,
+    pub(crate) received: IntCounter,
+    pub(crate) expired: IntCounter,
+    pub(crate) unrouted: IntCounter,
+    pub(crate) offset_resets: IntCounter,
+    tasks: Mutex<Vec<Weak<TaskStatus>>>,
     history: Mutex<History>,
 }
 
@@ -54,13 +65,20 @@ impl BridgeMetrics {
             )?,
             dropped: counter(
                 "tidemill_bridge_dropped_total",
-                "QoS 0 messages, wills and dead letters that were dropped",
+                "Messages that were dropped because a backlog or a buffer was full",
             )?,
-            up: gauge("tidemill_bridge_up", "1 if the state of the bridge is running")?,
-            backlog: gauge(
-                "tidemill_bridge_backlog_messages",
-                "Messages that the target has not acknowledged",
+            received: counter("tidemill_bridge_received_total", "Inbound messages that were published")?,
+            expired: counter(
+                "tidemill_bridge_expired_total",
+                "Messages that expired before they were bridged",
             )?,
+            unrouted: counter("tidemill_bridge_unrouted_total", "Inbound messages without a subscriber")?,
+            offset_resets: counter(
+                "tidemill_bridge_offset_resets_total",
+                "Positions that were outside their Kafka partition",
+            )?,
+            up: gauge("tidemill_bridge_up", "0 if the state of the bridge is connecting or failing")?,
+            backlog: gauge("tidemill_bridge_backlog_messages", "Messages that wait to be bridged")?,
             backlog_age: gauge(
                 "tidemill_bridge_backlog_age_seconds",
                 "Age of the oldest message in the backlog",
@@ -74,19 +92,32 @@ impl BridgeMetrics {
             sent: self.sent.with_label_values(&[name]),
             dead_letters: self.dead_letters.with_label_values(&[name]),
             dropped: self.dropped.with_label_values(&[name]),
+            received: self.received.with_label_values(&[name]),
+            expired: self.expired.with_label_values(&[name]),
+            unrouted: self.unrouted.with_label_values(&[name]),
+            offset_resets: self.offset_resets.with_label_values(&[name]),
+            tasks: Mutex::default(),
             history: Mutex::default(),
         }
     }
 
     pub(crate) fn update(&self, status: &BridgeStatus) {
         let labels = [status.name.as_str()];
-        self.up.with_label_values(&labels).set((status.state == BridgeState::Running).into());
+        self.up.with_label_values(&labels).set((status.state <= BridgeState::Running).into());
         self.backlog.with_label_values(&labels).set(status.backlog as f64);
         self.backlog_age.with_label_values(&labels).set(status.backlog_age_ms as f64 / 1_000.0);
     }
 
     pub(crate) fn remove(&self, name: &str) {
-        for counter in [&self.sent, &self.dead_letters, &self.dropped] {
+        for counter in [
+            &self.sent,
+            &self.dead_letters,
+            &self.dropped,
+            &self.received,
+            &self.expired,
+            &self.unrouted,
+            &self.offset_resets,
+        ] {
             drop(counter.remove_label_values(&[name]));
         }
         for gauge in [&self.up, &self.backlog, &self.backlog_age] {
@@ -113,20 +144,46 @@ impl Monitor {
         history.dead_letters.push_back(BridgeDeadLetter { time: now(), topic, client_id, reason });
     }
 
-    /// Summarizes `topics`, and records their first error.
-    pub(crate) fn status(&self, topics: Vec<BridgeTopic>) -> BridgeStatus {
-        if let Some(error) = topics.iter().find_map(|topic| topic.error.clone()) {
-            self.record_error(error);
+    /// Adds a task to the status, in the state `connecting`.
+    pub(crate) fn task(&self, name: String) -> Arc<TaskStatus> {
+        let (task, mut tasks) = (Arc::new(TaskStatus::new(name)), self.tasks.lock());
+        tasks.retain(|task| task.strong_count() > 0);
+        tasks.push(Arc::downgrade(&task));
+        task
+    }
+
+    /// Summarizes the topics and tasks, and records their first error. `error` affects the whole bridge. The backlog of a
+    /// buffer includes that of the topics.
+    pub(crate) fn status(
+        &self,
+        topics: Vec<BridgeTopic>,
+        is_buffered: bool,
+        error: Option<String>,
+    ) -> BridgeStatus {
+        let mut tasks: Vec<_> =
+            self.tasks.lock().iter().filter_map(|task| Some(task.upgrade()?.document())).collect();
+        tasks.sort_by(|one, other| one.name.cmp(&other.name));
+        let states = topics.iter().map(|topic| topic.state).chain(tasks.iter().map(|task| task.state));
+        let state =
+            states.chain(error.as_ref().map(|_| BridgeState::Failing)).max().unwrap_or(BridgeState::Standby);
+        let mut errors = topics.iter().map(|topic| &topic.error).chain(tasks.iter().map(|task| &task.error));
+        let reasons: Vec<_> = error.into_iter().chain(errors.find_map(Clone::clone)).collect();
+        if !reasons.is_empty() {
+            self.record_error(reasons.join(", and "));
         }
+        let of_topics =
+            topics.iter().filter(|_| !is_buffered).map(|topic| (topic.backlog, topic.backlog_age_ms));
+        let backlogs = of_topics.chain(tasks.iter().map(|task| (task.backlog, task.backlog_age_ms)));
         let history = self.history.lock();
         BridgeStatus {
             name: self.name.clone(),
-            state: topics.iter().map(|topic| topic.state).max().unwrap_or(BridgeState::Connecting),
-            backlog: topics.iter().map(|topic| topic.backlog).sum(),
-            backlog_age_ms: topics.iter().map(|topic| topic.backlog_age_ms).max().unwrap_or(0),
+            state,
+            backlog: backlogs.clone().map(|(messages, _)| messages).sum(),
+            backlog_age_ms: backlogs.map(|(_, age_ms)| age_ms).max().unwrap_or(0),
             last_error: history.last_error.clone(),
             dead_letters: history.dead_letters.iter().cloned().collect(),
             topics,
+            tasks,
         }
     }
 }

@@ -64,11 +64,12 @@ impl Outlet {
 
     fn dispatch(&self, mode: &Mode, entry: Entry) {
         let (writer, layout) = match mode {
+            _ if entry.pending.is_cancelled() => return self.backlog.remove(entry).abandon(),
             Mode::Writing(writer, layout) => (writer, layout),
             Mode::Holding => return self.held.lock().push(entry),
             Mode::Closed => return self.backlog.remove(entry).abandon(),
         };
-        if let Some(reason) = layout.rejection(&entry.record.record) {
+        if let Some(reason) = layout.rejection(&entry.record.record, entry.record.bytes) {
             return self.backlog.reject(entry, &reason);
         }
         let partition = Partition(entry.record.record.partition(layout.partitions));

@@ -3,21 +3,46 @@
 use crate::dead_letter::{DeadLetter, Reason};
 use crate::monitor::Monitor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_server::router::Confirmation;
+use tidemill_server::router::{Confirmation, Publisher};
 use tidemill_store::AppendError;
 use tidemill_store::congestion::Congestion;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Above this size of its pending messages, a bridge applies back-pressure to all its routes.
 const BRIDGE_BYTES_MAX: usize = 128 << 20;
 /// An estimate of the fixed memory of a pending message.
 const MESSAGE_OVERHEAD_BYTES: usize = 768;
 
+static BRIDGE_NUMBERS: AtomicU64 = AtomicU64::new(0);
+
+/// Succeeds when a message is durable at its destination or as a dead letter. After an error, the message must be retried.
+pub(crate) type Completion = oneshot::Receiver<()>;
+
+/// Who waits for a pending message.
+pub(crate) enum Waiter {
+    Publisher(Confirmation),
+    /// The sender of a [`Completion`].
+    Task(oneshot::Sender<()>),
+}
+
+impl Waiter {
+    fn confirm(self) {
+        match self {
+            Self::Publisher(confirmation) => confirmation.confirm(Ok(())),
+            // The task may have ended.
+            Self::Task(done) => drop(done.send(())),
+        }
+    }
+}
+
 /// The parts of a bridge that its pending messages use. They are kept when the definition changes.
 pub(crate) struct BridgeContext {
     pub(crate) monitor: Monitor,
+    /// The publisher of its inbound messages.
+    pub(crate) publisher: Publisher,
     pub(crate) congestion: Congestion,
     dead_letters: mpsc::Sender<DeadLetter>,
 }
@@ -27,8 +52,20 @@ impl BridgeContext {
         Arc::new(Self {
             monitor,
             congestion: Congestion::with_marks(usize::MAX, BRIDGE_BYTES_MAX),
+            publisher: Publisher::Bridge(BRIDGE_NUMBERS.fetch_add(1, Ordering::Relaxed)),
             dead_letters,
         })
+    }
+
+    pub(crate) fn dead_letter(
+        self: &Arc<Self>,
+        message: &Arc<Message>,
+        reason: Reason,
+        detail: String,
+    ) -> Completion {
+        let (done, completion) = oneshot::channel();
+        Pending::new(self, message, 0, Some(Waiter::Task(done))).reject(reason, detail);
+        completion
     }
 }
 
@@ -38,7 +75,7 @@ pub(crate) struct Pending {
     pub(crate) message: Arc<Message>,
     pub(crate) bytes: usize,
     /// `None` if the publisher does not wait.
-    confirmation: Option<Confirmation>,
+    waiter: Option<Waiter>,
 }
 
 impl Pending {
@@ -46,18 +83,18 @@ impl Pending {
         bridge: &Arc<BridgeContext>,
         message: &Arc<Message>,
         record_bytes: usize,
-        confirmation: Option<Confirmation>,
+        waiter: Option<Waiter>,
     ) -> Self {
         let bytes = MESSAGE_OVERHEAD_BYTES + record_bytes.max(message.queue_bytes());
         bridge.congestion.add(bytes);
-        Self { bridge: Arc::clone(bridge), message: Arc::clone(message), bytes, confirmation }
+        Self { bridge: Arc::clone(bridge), message: Arc::clone(message), bytes, waiter }
     }
 
     /// Kafka has stored the record.
     pub(crate) fn acknowledge(mut self) {
         self.bridge.monitor.sent.inc();
-        if let Some(confirmation) = self.confirmation.take() {
-            confirmation.confirm(Ok(()));
+        if let Some(waiter) = self.waiter.take() {
+            waiter.confirm();
         }
     }
 
@@ -72,16 +109,23 @@ impl Pending {
     /// After a PUBREC with an error, a client would reuse a packet ID that the session has stored. A QoS 2 message
     /// therefore gets no error.
     pub(crate) fn acknowledge_rejection(mut self) {
-        match self.confirmation.take() {
-            Some(confirmation) if self.message.qos == QoS::AtLeastOnce => confirmation.reject(),
-            Some(confirmation) => confirmation.confirm(Ok(())),
+        match self.waiter.take() {
+            Some(Waiter::Publisher(confirmation)) if self.message.qos == QoS::AtLeastOnce => {
+                confirmation.reject()
+            }
+            Some(waiter) => waiter.confirm(),
             None => {}
         }
     }
 
+    /// Whether the message is still in a buffer whose task has ended.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        matches!(&self.waiter, Some(Waiter::Task(done)) if done.is_closed())
+    }
+
     /// The message is not written. It counts as dropped unless its publisher can retry it.
     pub(crate) fn abandon(self) {
-        if self.confirmation.is_none() {
+        if self.waiter.is_none() {
             self.bridge.monitor.dropped.inc();
         }
     }
@@ -90,7 +134,7 @@ impl Pending {
 impl Drop for Pending {
     fn drop(&mut self) {
         self.bridge.congestion.remove(1, self.bytes);
-        if let Some(confirmation) = self.confirmation.take() {
+        if let Some(Waiter::Publisher(confirmation)) = self.waiter.take() {
             let reason = format!("bridge {} did not write the message", self.bridge.monitor.name);
             confirmation.confirm(Err(AppendError::ProducerFailed { reason }));
         }

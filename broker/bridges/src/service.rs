@@ -1,23 +1,27 @@
 //! Applies the `bridges` of the config, and reports their health.
 
-use crate::bridge::{Bridge, Plan};
+use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::dead_letter::{self, DeadLetter};
+use crate::host::Host;
 use crate::monitor::BridgeMetrics;
 use crate::outlet::{Mode, Outlet};
 use crate::pending::BridgeContext;
-use crate::supervisor;
+use crate::{inbound, sender, supervisor};
 use futures::future::join_all;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
+use tidemill_contract::bridges as contract;
 use tidemill_contract::config::Config;
 use tidemill_mapping::Mapping;
+use tidemill_owner::stream_state::Home;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
-use tidemill_server::router::Router;
-use tokio::sync::{Notify, mpsc, watch};
+use tidemill_server::router::{Router, Sink};
+use tidemill_streams::buffer_sink::BufferSink;
+use tidemill_streams::owner::buffer::BufferSender;
+use tidemill_streams::service::Streams;
+use tokio::sync::{mpsc, watch};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -26,8 +30,9 @@ pub struct Bridges {
     router: Arc<Router>,
     troubles: Arc<Troubles>,
     metrics: BridgeMetrics,
-    bridges: Mutex<BTreeMap<String, Arc<Bridge>>>,
-    configured: Notify,
+    streams: Arc<Streams>,
+    host: OnceLock<Arc<Host>>,
+    bridges: watch::Sender<BridgeMap>,
     dead_letters: mpsc::Sender<DeadLetter>,
     dead_letter_queue: tokio::sync::Mutex<mpsc::Receiver<DeadLetter>>,
 }
@@ -36,16 +41,21 @@ impl Bridges {
     /// # Errors
     ///
     /// If a metric is registered twice.
-    pub fn new(router: Arc<Router>, troubles: Arc<Troubles>) -> prometheus::Result<Arc<Self>> {
+    pub fn new(
+        router: Arc<Router>,
+        streams: Arc<Streams>,
+        troubles: Arc<Troubles>,
+    ) -> prometheus::Result<Arc<Self>> {
         let metrics = BridgeMetrics::register(router.metrics().registry())?;
         let (dead_letters, queue) = mpsc::channel(dead_letter::QUEUE_MAX);
-        let (bridges, configured) = Default::default();
+        let (bridges, host) = Default::default();
         Ok(Arc::new(Self {
             router,
             troubles,
             metrics,
             bridges,
-            configured,
+            streams,
+            host,
             dead_letters,
             dead_letter_queue: queue.into(),
         }))
@@ -57,54 +67,94 @@ impl Bridges {
     ///
     /// If `config` was not checked, or outside a Tokio runtime.
     pub fn configure(&self, config: &Config) {
-        let mut bridges = self.bridges.lock();
-        for definition in &config.bridges {
-            let is_new = !bridges.contains_key(&definition.name);
-            let bridge = bridges.entry(definition.name.clone()).or_insert_with_key(|name| {
-                let context = BridgeContext::new(self.metrics.monitor(name), self.dead_letters.clone());
-                Arc::new(Bridge { context, plan: watch::Sender::default() })
-            });
-            let (mapping, existing) =
-                (Mapping::compile(definition).expect("the config is checked"), bridge.outlets());
-            let outlet = |topic: &String| {
-                existing
-                    .iter()
-                    .find(|outlet| outlet.topic() == topic)
-                    .cloned()
-                    .unwrap_or_else(|| Outlet::new(topic))
-            };
-            let plan = Plan {
-                connection: definition.connection(config.kafka.as_ref()).expect("the config is checked"),
-                create_topics: definition.create_topics,
-                outlets: mapping.topics().iter().map(outlet).collect(),
-                mapping,
-            };
-            self.replace_plan(bridge, Some(Arc::new(plan)));
-            if is_new {
-                tokio::spawn(supervisor::run(
-                    Arc::clone(&bridge.context),
-                    bridge.plan.subscribe(),
-                    config.member.clone(),
-                ));
-                tracing::info!(bridge = definition.name, "bridge added");
+        self.bridges.send_modify(|bridges| {
+            config.bridges.iter().for_each(|definition| self.apply(bridges, definition, config));
+            // Last, so that a renamed bridge misses no message.
+            for (name, bridge) in
+                bridges.extract_if(.., |name, _| config.bridges.iter().all(|kept| kept.name != *name))
+            {
+                self.replace_plan(&bridge, None);
+                self.metrics.remove(&name);
+                tracing::info!(bridge = name, "bridge removed");
             }
+        });
+    }
+
+    /// Returns the function that sends buffers, and the task that reads Kafka topics for the groups in `homes`.
+    pub fn connect(
+        &self,
+        host: Host,
+        homes: mpsc::Receiver<Home>,
+    ) -> (BufferSender, impl Future<Output = ()> + use<>) {
+        let (host, bridges) =
+            (Arc::clone(self.host.get_or_init(|| Arc::new(host))), self.bridges.subscribe());
+        let reading = inbound::run(Arc::clone(&host), bridges.clone(), homes);
+        (
+            Box::new(move |partition| Box::pin(sender::run(Arc::clone(&host), bridges.clone(), partition))),
+            reading,
+        )
+    }
+
+    fn apply(&self, bridges: &mut BridgeMap, definition: &contract::Bridge, config: &Config) {
+        let bridge = bridges.entry(definition.name.clone()).or_insert_with_key(|name| {
+            let context = BridgeContext::new(self.metrics.monitor(name), self.dead_letters.clone());
+            let buffer =
+                BufferSink::new(name, &self.streams, context.publisher, context.monitor.dropped.clone());
+            Arc::new(Bridge { buffer, context, plan: watch::Sender::default() })
+        });
+        let previous = bridge.plan();
+        if previous.as_ref().is_some_and(|plan| plan.definition == *definition) {
+            return;
         }
-        // Last, so that a renamed bridge misses no message.
-        for (name, bridge) in
-            bridges.extract_if(.., |name, _| config.bridges.iter().all(|kept| kept.name != *name))
-        {
-            self.replace_plan(&bridge, None);
-            self.metrics.remove(&name);
-            tracing::info!(bridge = name, "bridge removed");
+        let (mapping, existing) =
+            (Mapping::compile(definition).expect("the config is checked"), bridge.outlets());
+        let outlet = |topic: &String| {
+            existing
+                .iter()
+                .find(|outlet| outlet.topic() == topic)
+                .cloned()
+                .unwrap_or_else(|| Outlet::new(topic))
+        };
+        bridge
+            .buffer
+            .set_routes(mapping.filters().map(|(filter, is_paused)| (filter.clone(), is_paused)).collect());
+        let previous_filters = previous.iter().flat_map(|plan| plan.mapping.filters());
+        let plan = Plan {
+            definition: definition.clone(),
+            connection: definition.connection(config.kafka.as_ref()),
+            is_buffered: definition.buffer_stream().is_some(),
+            previous_filters: previous_filters.map(|(filter, _)| filter.clone()).collect(),
+            outlets: mapping.topics().iter().map(outlet).collect(),
+            mapping,
+        };
+        self.replace_plan(bridge, Some(Arc::new(plan)));
+        if previous.is_none() {
+            tokio::spawn(supervisor::run(
+                Arc::clone(&bridge.context),
+                bridge.plan.subscribe(),
+                config.member.clone(),
+            ));
+            tracing::info!(bridge = definition.name, "bridge added");
         }
-        self.configured.notify_one();
     }
 
     fn replace_plan(&self, bridge: &Arc<Bridge>, next: Option<Arc<Plan>>) {
-        let filters = || bridge.plan().map(|plan| plan.mapping.filters()).unwrap_or_default();
-        let (previous_filters, mut removed) = (filters(), bridge.outlets());
-        bridge.plan.send_replace(next);
-        self.router.set_sink_filters(Arc::clone(bridge) as _, &previous_filters, &filters());
+        let mut removed = bridge.outlets();
+        let previous = bridge.plan.send_replace(next.clone());
+        // The new sink comes first, so that a bridge that gets a buffer misses no message.
+        let has_buffer = next.as_ref().is_some_and(|plan| plan.is_buffered);
+        for is_buffer in [has_buffer, !has_buffer] {
+            let filters = |plan: &Option<Arc<Plan>>| -> Vec<_> {
+                let all = plan
+                    .iter()
+                    .filter(|plan| plan.is_buffered == is_buffer)
+                    .flat_map(|plan| plan.mapping.filters());
+                all.filter(|(_, is_paused)| !is_paused).map(|(filter, _)| filter.clone()).collect()
+            };
+            let sink: Arc<dyn Sink> =
+                if is_buffer { Arc::clone(&bridge.buffer) as _ } else { Arc::clone(bridge) as _ };
+            self.router.set_sink_filters(sink, &filters(&previous), &filters(&next));
+        }
         let kept = bridge.outlets();
         removed.retain(|outlet| !kept.iter().any(|kept| Arc::ptr_eq(kept, outlet)));
         tokio::spawn(close_all(removed));
@@ -113,15 +163,16 @@ impl Bridges {
     /// The status of each bridge on this broker, sorted by name.
     #[must_use]
     pub fn statuses(&self) -> Vec<BridgeStatus> {
-        self.bridges.lock().values().map(|bridge| bridge.status()).collect()
+        self.bridges.borrow().values().map(|bridge| bridge.status(self.host.get().map(Arc::as_ref))).collect()
     }
 
     /// Publishes dead letters, and updates the metrics and the health issue. Runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
+        let mut changes = self.bridges.subscribe();
         let reporting = async {
             loop {
                 if self.report() == 0 {
-                    self.configured.notified().await;
+                    drop(changes.changed().await);
                 } else {
                     tokio::time::sleep(REPORT_INTERVAL).await;
                 }
@@ -133,15 +184,15 @@ impl Bridges {
 
     /// Returns the number of bridges.
     fn report(&self) -> usize {
-        let (bridges, mut issues) = (self.bridges.lock(), Vec::new());
-        for status in bridges.values().map(|bridge| bridge.status()) {
+        let (bridges, mut issues) = (self.bridges.borrow(), Vec::new());
+        for status in bridges.values().map(|bridge| bridge.status(self.host.get().map(Arc::as_ref))) {
             self.metrics.update(&status);
-            if status.state != BridgeState::Running {
-                let error = status.topics.iter().find_map(|topic| topic.error.as_deref());
+            if status.state > BridgeState::Running {
+                let error = status.last_error.as_ref().filter(|_| status.state == BridgeState::Failing);
                 issues.push(format!(
                     "bridge {}: {}",
                     status.name,
-                    error.unwrap_or("Kafka has not responded yet")
+                    error.map_or("the target has not responded yet", |error| &error.reason)
                 ));
             }
         }
@@ -155,7 +206,7 @@ impl Bridges {
 
     /// Writes the remaining messages, for at most 2 s. Later messages are not acknowledged.
     pub async fn close(&self) {
-        let outlets = self.bridges.lock().values().flat_map(|bridge| bridge.outlets()).collect();
+        let outlets = self.bridges.borrow().values().flat_map(|bridge| bridge.outlets()).collect();
         close_all(outlets).await;
     }
 }

@@ -31,13 +31,30 @@ pub(crate) async fn run(
     mut plans: watch::Receiver<Option<Arc<Plan>>>,
     member: Option<String>,
 ) {
-    let Some(connection) = plans.borrow().as_ref().map(|plan| plan.connection.clone()) else { return };
-    let client = client_settings(&bridge, &connection, member.as_deref());
-    let mut supervisor = Supervisor { bridge, connection, client, target: None };
+    let mut current: Option<Supervisor> = None;
     loop {
         let Some(plan) = plans.borrow_and_update().clone() else { break };
-        if supervisor.update_connection(&plan) || supervisor.update_credentials(&plan).await {
-            supervisor.disconnect();
+        let Some(connection) = plan.connection.as_ref().filter(|_| !plan.outlets.is_empty()) else {
+            current = None;
+            if plans.changed().await.is_err() {
+                break;
+            }
+            continue;
+        };
+        let supervisor = current.get_or_insert_with(|| {
+            let client = client_settings(&bridge, connection, member.as_deref());
+            Supervisor { bridge: Arc::clone(&bridge), connection: connection.clone(), client, target: None }
+        });
+        if supervisor.update_connection(connection)
+            || update_credentials(
+                &bridge,
+                &supervisor.client,
+                plan.outlets[0].topic(),
+                supervisor.target.is_some(),
+            )
+            .await
+        {
+            supervisor.target = None;
             join_all(plan.outlets.iter().map(|outlet| outlet.switch(Mode::Holding))).await;
         }
         let interval = match supervisor.check_topics(&plan).await {
@@ -45,7 +62,7 @@ pub(crate) async fn run(
             Err(error) => {
                 plan.outlets.iter().for_each(|outlet| outlet.set_error(Some(error.to_string())));
                 // A client that has lost all Kafka brokers may never reconnect.
-                supervisor.disconnect();
+                supervisor.target = None;
                 RETRY_INTERVAL
             }
         };
@@ -53,48 +70,17 @@ pub(crate) async fn run(
             break;
         }
     }
-    supervisor.disconnect();
 }
 
 impl Supervisor {
     /// Returns whether the connection settings have changed.
-    fn update_connection(&mut self, plan: &Plan) -> bool {
-        let has_changed = self.connection != plan.connection;
+    fn update_connection(&mut self, connection: &Kafka) -> bool {
+        let has_changed = self.connection != *connection;
         if has_changed {
-            self.connection = plan.connection.clone();
+            self.connection = connection.clone();
             self.client = client_settings(&self.bridge, &self.connection, self.client.member.as_deref());
         }
         has_changed
-    }
-
-    /// Returns whether changed credential files were adopted. Working credentials are kept until Kafka accepts the new ones.
-    async fn update_credentials(&self, plan: &Plan) -> bool {
-        let (client, topic, is_connected) =
-            (self.client.clone(), plan.outlets[0].topic().to_owned(), self.target.is_some());
-        let update = move || {
-            let Some(credentials) = client.security.read_changes().map_err(|error| error.to_string())? else {
-                return Ok(false);
-            };
-            if is_connected {
-                client
-                    .with_credentials(credentials.clone())
-                    .check_admission(&topic)
-                    .map_err(|error| error.reason)?;
-            }
-            client.security.adopt(credentials);
-            Ok::<_, String>(true)
-        };
-        spawn_blocking(update).await.unwrap_or(Ok(false)).unwrap_or_else(|reason| {
-            self.bridge.monitor.record_error(format!("cannot use the credential files: {reason}"));
-            false
-        })
-    }
-
-    /// Dropping a Kafka client blocks.
-    fn disconnect(&mut self) {
-        if let Some(target) = self.target.take() {
-            spawn_blocking(move || drop(target));
-        }
     }
 
     /// Returns the time until the next check, or an error that affects all topics.
@@ -108,7 +94,7 @@ impl Supervisor {
         let mut interval = CHECK_INTERVAL;
         for outlets in plan.outlets.chunks(CONCURRENT_CHECKS) {
             let checks = outlets.iter().map(|outlet| async {
-                let layout = target.describe_or_create(outlet.topic(), plan.create_topics).await?;
+                let layout = target.describe_or_create(outlet.topic(), plan.definition.create_topics).await?;
                 apply_layout(outlet, layout, &self.client, &role).await
             });
             for (outlet, outcome) in outlets.iter().zip(join_all(checks).await) {
@@ -127,7 +113,38 @@ impl Supervisor {
     }
 }
 
-fn client_settings(bridge: &BridgeContext, connection: &Kafka, member: Option<&str>) -> ClientSettings {
+/// Returns whether changed credential files were adopted. Working credentials are kept until Kafka accepts the new ones.
+pub(crate) async fn update_credentials(
+    bridge: &BridgeContext,
+    client: &ClientSettings,
+    topic: &str,
+    is_connected: bool,
+) -> bool {
+    let (client, topic) = (client.clone(), topic.to_owned());
+    let update = move || {
+        let Some(credentials) = client.security.read_changes().map_err(|error| error.to_string())? else {
+            return Ok(false);
+        };
+        if is_connected {
+            client
+                .with_credentials(credentials.clone())
+                .check_admission(&topic)
+                .map_err(|error| error.reason)?;
+        }
+        client.security.adopt(credentials);
+        Ok::<_, String>(true)
+    };
+    spawn_blocking(update).await.unwrap_or(Ok(false)).unwrap_or_else(|reason| {
+        bridge.monitor.record_error(format!("cannot use the credential files: {reason}"));
+        false
+    })
+}
+
+pub(crate) fn client_settings(
+    bridge: &BridgeContext,
+    connection: &Kafka,
+    member: Option<&str>,
+) -> ClientSettings {
     if connection.sends_secrets_openly() {
         tracing::warn!(
             bridge = bridge.monitor.name,

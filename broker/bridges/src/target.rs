@@ -1,5 +1,6 @@
 //! Inspects and creates the topics of a bridge.
 
+use crate::blocking::{self, Blocking};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_contract::bridges::CreateTopics;
@@ -13,11 +14,11 @@ const BATCH_BYTES_MAX: usize = 99 << 20;
 
 /// An admin client for the target of a bridge.
 pub struct Target {
-    admin: Admin,
+    admin: Blocking<Admin>,
     address: String,
 }
 
-/// The properties of a topic on which its producer depends.
+/// The properties of a topic on which its clients depend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
     pub partitions: u16,
@@ -32,7 +33,7 @@ struct Rules {
     is_compacted: bool,
 }
 
-/// Why a topic cannot be written.
+/// Why a topic cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TargetError {
     #[error("cannot connect to Kafka at {address}: {reason}")]
@@ -43,6 +44,15 @@ pub enum TargetError {
     Forbidden(String),
     #[error("{0}")]
     Unusable(String),
+}
+
+impl TargetError {
+    /// The same error for a topic that the bridge reads.
+    #[must_use]
+    pub fn for_reading(self) -> Self {
+        let Self::Forbidden(topic) = self else { return self };
+        Self::Unusable(format!("the Kafka user is not authorized: it needs Read on topic {topic}"))
+    }
 }
 
 impl Target {
@@ -58,12 +68,10 @@ impl Target {
         let address = settings.bootstrap_servers.clone();
         let settings = ClientSettings { failures: FailureLog::Caller, ..settings.clone() };
         let connect = move || Admin::connect(&settings, "bridge-admin", REQUEST_TIMEOUT);
-        let reason = match tokio::task::spawn_blocking(connect).await {
-            Ok(Ok(admin)) => return Ok(Self { admin, address }),
-            Ok(Err(error)) => error.to_string(),
-            Err(error) => error.to_string(),
-        };
-        Err(TargetError::Unreachable { address, reason })
+        match blocking::run(connect).await {
+            Ok(admin) => Ok(Self { admin: Blocking::new(admin), address }),
+            Err(error) => Err(TargetError::Unreachable { address, reason: error.to_string() }),
+        }
     }
 
     /// Describes a topic, and changes nothing.
@@ -128,6 +136,10 @@ impl Layout {
         })
     }
 
+    pub(crate) fn id(&self) -> Option<&str> {
+        self.id.as_ref().map(|id| id.0.as_str())
+    }
+
     /// Keeps the known configuration if one request for it has failed.
     pub(crate) fn complete(&mut self, previous: &Self) {
         self.rules = self.rules.or(previous.rules.filter(|_| previous.id == self.id));
@@ -137,10 +149,10 @@ impl Layout {
         self.rules.map_or(BATCH_BYTES_MAX, |rules| rules.batch_bytes_max.min(BATCH_BYTES_MAX))
     }
 
-    /// Why Kafka would reject `record`. Each rejection by Kafka itself requires a new producer.
+    /// Why Kafka would reject `record`, which has `bytes`. Each rejection by Kafka itself requires a new producer.
     #[must_use]
-    pub fn rejection(&self, record: &KafkaRecord) -> Option<String> {
-        let (bytes, limit) = (record.bytes(), self.batch_bytes_max());
+    pub fn rejection(&self, record: &KafkaRecord, bytes: usize) -> Option<String> {
+        let limit = self.batch_bytes_max();
         if bytes > limit {
             return Some(format!("the record has {bytes} bytes, but max.message.bytes is {limit}"));
         }

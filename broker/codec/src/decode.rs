@@ -80,7 +80,7 @@ pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Re
     if version.is_v5() { v5::decode(header, packet) } else { v3::decode(header, packet) }
 }
 
-fn ack_kind(kind: u8) -> Option<AckKind> {
+pub(crate) fn ack_kind(kind: u8) -> Option<AckKind> {
     match kind {
         kind::PUBACK => Some(AckKind::PubAck),
         kind::PUBREC => Some(AckKind::PubRec),

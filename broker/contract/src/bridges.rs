@@ -1,34 +1,59 @@
 //! The definition of a bridge. The config file and `spec.bridges` share all types except the connection settings.
 
+mod buffer;
 mod check;
+mod expect;
+mod mqtt;
 
+pub use buffer::{Buffer, ExactlyOnce, WhenFull, buffer_name};
 pub use check::is_reserved_header;
+pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
+pub use mqtt::{BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 
 use crate::config::{Compression, Kafka, KafkaSasl, KafkaTls};
+use crate::span::Span;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The start of [`Bridge::client_id`].
+pub const CLIENT_ID_PREFIX: &str = "$bridge/";
 /// The maximum number of bridges.
 pub const BRIDGES_MAX: usize = 32;
 /// The maximum number of routes of one bridge.
 pub const ROUTES_MAX: usize = 64;
 /// The maximum number of Kafka topics of one bridge. Each topic has its own producer.
 pub const TOPICS_MAX: usize = 64;
+/// The durations that the CRD accepts. The number of digits is limited, so that the operator can parse each match.
+pub const SPAN_PATTERN: &str = "^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$";
 
-/// A bridge writes MQTT messages to Kafka topics.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Bridge {
     /// The name of the bridge: 1 to 56 characters from `a-z`, `0-9` and `-`.
     pub name: String,
     /// The target Kafka cluster.
-    pub kafka: BridgeKafka,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<BridgeKafka>,
+    /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mqtt: Option<BridgeMqtt>,
+    /// Stores outbound messages until the target has acknowledged them. An MQTT bridge always has a buffer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub buffer: Option<Buffer>,
+    /// Writes buffered messages to Kafka in transactions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exactly_once: Option<ExactlyOnce>,
     /// Creates missing Kafka topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
-    /// The routes from MQTT to Kafka. The first route that matches a message applies.
+    /// The routes to the target. The first route that matches a message applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub out: Vec<OutRoute>,
+    /// The routes from the target.
+    #[serde(rename = "in", default, skip_serializing_if = "Vec::is_empty")]
+    pub inbound: Vec<InRoute>,
     /// Tests of the routes. A config with a failing test is rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expect: Vec<Expectation>,
@@ -47,6 +72,9 @@ pub struct BridgeKafka {
     /// As `kafka.sasl`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
+    /// As `kafka.rack`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
     /// As `kafka.compression`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
@@ -67,94 +95,121 @@ pub struct CreateTopics {
     pub replication_factor: Option<u8>,
 }
 
-/// A route from an MQTT topic filter to a Kafka topic.
+/// A route from an MQTT topic filter to a topic of the target.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct OutRoute {
     /// The MQTT topic filter of the messages.
+    #[schemars(length(min = 1, max = 256))]
     pub filter: String,
-    /// The template of the Kafka topic. A template with placeholders requires `allowed`.
+    /// The template of the topic. A Kafka topic with placeholders requires `allowed`.
+    #[schemars(length(min = 1, max = 1024))]
     pub topic: String,
-    /// The Kafka topics that the template may produce. Any other result makes the message a dead letter.
+    /// The Kafka topics that the template may produce, or MQTT topic filters for an MQTT bridge. Any other
+    /// result makes the message a dead letter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub allowed: Vec<String>,
     /// The template of the record key, or `none` for records without a key. The default is `${clientid}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
     pub key: Option<String>,
     /// Additional record headers. Each value is a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(transform = bound_headers)]
     pub headers: BTreeMap<String, String>,
     /// Writes a null value when a client clears a retained message. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstones: bool,
+    /// The maximum QoS on an MQTT bridge: 0 or 1. The default is 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1))]
+    pub qos: Option<u8>,
+    /// New messages are not bridged. Buffered messages are still sent. The default is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
-/// A test of the routes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(!deny_unknown_fields)]
-pub struct Expectation {
-    /// The MQTT message.
-    pub out: SampleMessage,
-    /// The expected result.
-    pub gives: ExpectedResult,
-}
-
-/// An MQTT message for a test. Its QoS is 1.
+/// A route from the target to an MQTT topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
-pub struct SampleMessage {
-    /// The MQTT topic.
+pub struct InRoute {
+    /// The Kafka topic to read. A Kafka bridge requires it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 249))]
+    pub from: Option<String>,
+    /// The topic filter on the remote broker. An MQTT bridge requires it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256))]
+    pub filter: Option<String>,
+    /// The template of the MQTT topic. A placeholder in the first level requires `allowed`.
+    #[schemars(length(min = 1, max = 1024))]
     pub topic: String,
-    /// The client ID of the publisher. The default is `client`.
+    /// Topic filters for the result of the template. With them, a value may span several levels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
+    pub allowed: Vec<String>,
+    /// The QoS of Kafka records, or the maximum QoS on an MQTT bridge: 0 or 1. The default is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_id: Option<String>,
-    /// The authenticated username. The default is an anonymous client.
+    #[schemars(range(min = 0, max = 1))]
+    pub qos: Option<u8>,
+    /// Publishes Kafka records as retained messages. The default is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retain: bool,
+    /// The first record of a new route whose consumer group has no offsets. The default is `latest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub username: Option<String>,
-    /// The payload. The default is empty.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub payload: String,
-    /// The user properties.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub properties: BTreeMap<String, String>,
+    pub start: Option<StartOffset>,
+    /// The message expiry interval, counted from the timestamp of the Kafka record. The default is no expiry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 2, max = 32), regex(pattern = SPAN_PATTERN))]
+    pub expiry: Option<Span>,
+    /// The Kafka consumer group that shows the lag. The default is `<prefix>.bridge.<name>`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 249))]
+    pub group: Option<String>,
+    /// Stops reading. The default is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
-/// The expected result of a test. Set exactly one of `topic`, `deadLetter` and `noRoute`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[schemars(!deny_unknown_fields)]
-pub struct ExpectedResult {
-    /// The Kafka topic of the record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub topic: Option<String>,
-    /// The key of the record. By default, the key is not compared.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-    /// Headers that the record must have. Other headers are not compared.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub headers: BTreeMap<String, String>,
-    /// The message must become a dead letter.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dead_letter: bool,
-    /// No route must match the message.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub no_route: bool,
+/// The position at which a new route starts to read a Kafka topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum StartOffset {
+    /// The oldest record.
+    Earliest,
+    /// The next record that is written.
+    #[default]
+    Latest,
+}
+
+/// Declares the limits of a map of headers or user properties in the CRD.
+fn bound_headers(schema: &mut schemars::Schema) {
+    let value = serde_json::json!({"type": "string", "minLength": 0, "maxLength": 1024});
+    schema.insert("additionalProperties".to_owned(), value);
+    schema.insert("maxProperties".to_owned(), 32.into());
 }
 
 impl Bridge {
-    /// The connection settings of the target. `None` if the target is the cluster's own Kafka and there is none.
+    /// The publisher of inbound messages. No client may connect with this ID.
+    #[must_use]
+    pub fn client_id(&self) -> String {
+        format!("{CLIENT_ID_PREFIX}{}", self.name)
+    }
+
+    /// The connection settings of the target. `None` for an MQTT bridge, and if the cluster's own Kafka is missing.
     #[must_use]
     pub fn connection(&self, own: Option<&Kafka>) -> Option<Kafka> {
-        let BridgeKafka { bootstrap_servers, tls, sasl, compression, client } = self.kafka.clone();
+        let BridgeKafka { bootstrap_servers, tls, sasl, rack, compression, client } = self.kafka.clone()?;
         // The cluster's own credentials must never be sent to another Kafka cluster.
         let mut base = bootstrap_servers.map(Kafka::at).or_else(|| own.cloned())?;
         base.client.extend(client);
         Some(Kafka {
             tls: tls.or(base.tls),
             sasl: sasl.or(base.sasl),
+            rack: rack.or(base.rack),
             compression: compression.unwrap_or(base.compression),
             ..base
         })
@@ -163,7 +218,8 @@ impl Bridge {
     /// All Kafka topics that the bridge can write, sorted and without duplicates.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        let mut topics: Vec<_> = self.out.iter().flat_map(OutRoute::topics).cloned().collect();
+        let routes = self.out.iter().filter(|_| self.kafka.is_some());
+        let mut topics: Vec<_> = routes.flat_map(OutRoute::topics).cloned().collect();
         topics.sort();
         topics.dedup();
         topics

@@ -19,6 +19,8 @@ mod ranges;
 mod scan;
 
 #[cfg(test)]
+mod buffer_tests;
+#[cfg(test)]
 mod consumer_model_tests;
 #[cfg(test)]
 mod fixture;

@@ -2,23 +2,38 @@
 
 use crate::input::{Malformed, decode};
 use crate::translation::Translation;
-use crate::{dynamic_security, emqx, hivemq, output, overlaps, rabbitmq, vernemq};
+use crate::{dynamic_security, emqx, hivemq, mosquitto, output, overlaps, rabbitmq, vernemq};
 use clap::{ArgGroup, Args, Subcommand};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Import users and ACLs from another broker.
+/// Import users, ACLs or bridges from another broker.
 #[derive(Debug, Args)]
 pub struct Import {
     #[command(subcommand)]
     source: Source,
-    /// Output directory for `passwords` and `rules.yaml`. Existing files are never overwritten.
+    /// Output directory for password files and `rules.yaml`. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
     out: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Source {
+    #[command(flatten)]
+    Access(AccessSource),
+    /// Convert the connection blocks of a mosquitto.conf to bridges.
+    Mosquitto {
+        /// The file to import. A relative include_dir is resolved from the working directory.
+        file: PathBuf,
+        /// The name of Mosquitto's host, which is part of its default client ID [default: this host].
+        #[arg(long, value_name = "NAME")]
+        hostname: Option<String>,
+    },
+}
+
+/// The sources of users and ACLs.
+#[derive(Debug, Subcommand)]
+enum AccessSource {
     /// Import EMQX users and acl.conf.
     #[command(group(ArgGroup::new("files").required(true).multiple(true)))]
     Emqx {
@@ -83,14 +98,19 @@ impl Import {
     ///
     /// [`ImportError`]: show it. No file is left behind, except with [`ImportError::Report`].
     pub fn run(&self, report: &mut impl Write) -> Result<(), ImportError> {
-        let mut translation = self.source.translate()?;
-        translation.notes.extend(overlaps::find(&translation.rules));
-        let text = output::write(&translation, &self.out)?;
+        let text = match &self.source {
+            Source::Access(source) => {
+                let mut translation = source.translate()?;
+                translation.notes.extend(overlaps::find(&translation.rules));
+                output::write(&translation, &self.out)?
+            }
+            Source::Mosquitto { file, hostname } => mosquitto::import(file, hostname.as_deref(), &self.out)?,
+        };
         report.write_all(text.as_bytes()).map_err(ImportError::Report)
     }
 }
 
-impl Source {
+impl AccessSource {
     fn translate(&self) -> Result<Translation, ImportError> {
         let mut translation = Translation::default();
         let into = &mut translation;

@@ -1,4 +1,5 @@
 //! `tidemill-broker import`: translates the users and rights of other brokers into a password file and a file of rules.
+//! It also converts the bridges of a mosquitto.conf.
 //!
 //! Where a rule has no exact translation, an `allow` gets narrower and a `deny` wider, and a note says so.
 
@@ -8,6 +9,7 @@ mod emqx;
 mod filter;
 mod hivemq;
 mod input;
+mod mosquitto;
 mod output;
 mod overlaps;
 mod rabbitmq;

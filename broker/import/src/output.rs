@@ -3,24 +3,22 @@
 use crate::command::ImportError;
 use crate::translation::{Password, Translation};
 use ring::rand::{SystemRandom, generate};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tidemill_access::hash::hash_chosen;
+use tidemill_contract::bridges::Bridge;
 use tidemill_contract::rules::RulesFile;
 
 /// Writes both files or none. Returns the report, which is YAML: the config, and all else as comments.
 pub(crate) fn write(translation: &Translation, folder: &Path) -> Result<String, ImportError> {
-    let folder = fs::create_dir_all(folder).and_then(|()| folder.canonicalize()).map_err(failed(folder))?;
+    let folder = create_directory(folder)?;
     let rules_file = folder.join("rules.yaml");
     let password_file = (!translation.users.is_empty()).then(|| folder.join("passwords"));
     // Before hashing, which may take minutes.
-    if let Some(file) = password_file.iter().chain([&rules_file]).find(|file| file.symlink_metadata().is_ok())
-    {
-        return Err(ImportError::Exists(file.clone()));
-    }
+    require_absent(password_file.iter().chain([&rules_file]))?;
     let notes = build_notes(&translation.notes);
     let rules = RulesFile { rules: translation.rules.clone(), expect: Vec::new() };
     let rules = serde_saphyr::to_string(&rules).map_err(io::Error::other).map_err(failed(&rules_file))?;
@@ -34,6 +32,39 @@ pub(crate) fn write(translation: &Translation, folder: &Path) -> Result<String, 
         report += &format!("auth:\n  passwordFiles: [{}]\n", quote(file));
     }
     Ok(format!("{report}acl:\n  files: [{}]\n  otherwise: deny\n{notes}", quote(&rules_file)))
+}
+
+/// Writes all password files or none. Returns a report in the format of [`write()`].
+pub(crate) fn write_bridges(
+    bridges: &[Bridge],
+    password_files: &[(PathBuf, String)],
+    notes: &[String],
+    directory: &Path,
+) -> Result<String, ImportError> {
+    let config = serde_saphyr::to_string(&BTreeMap::from([("bridges", bridges)]));
+    let config = config.map_err(io::Error::other).map_err(failed(directory))?;
+    let files = || password_files.iter().map(|(file, _)| file);
+    require_absent(files())?;
+    for (written, (file, password)) in password_files.iter().enumerate() {
+        create(file, 0o600, password)
+            .inspect_err(|_| files().take(written).for_each(|file| drop(fs::remove_file(file))))?;
+    }
+    Ok(format!(
+        "# Bridges: {}. Add this to the broker's config:\n{config}{}",
+        bridges.len(),
+        build_notes(notes)
+    ))
+}
+
+/// Returns the absolute path.
+pub(crate) fn create_directory(directory: &Path) -> Result<PathBuf, ImportError> {
+    fs::create_dir_all(directory).and_then(|()| directory.canonicalize()).map_err(failed(directory))
+}
+
+fn require_absent<'a>(mut files: impl Iterator<Item = &'a PathBuf>) -> Result<(), ImportError> {
+    files
+        .find(|file| file.symlink_metadata().is_ok())
+        .map_or(Ok(()), |file| Err(ImportError::Exists(file.clone())))
 }
 
 fn build_notes(notes: &[String]) -> String {

@@ -3,6 +3,8 @@
 
 #[path = "import/emqx.rs"]
 mod emqx;
+#[path = "import/mosquitto.rs"]
+mod mosquitto;
 #[path = "import/others.rs"]
 mod others;
 
@@ -32,15 +34,20 @@ struct Imported {
     policy: Policy,
 }
 
-/// The file's path is put behind `arguments`. The result is found by way of the printed config.
-fn import_into(folder: &Path, arguments: &str, content: &[u8]) -> Result<Imported, String> {
+/// Appends the path of the file to `arguments`, and returns the report.
+fn run_import(folder: &Path, arguments: &str, content: &[u8]) -> Result<String, String> {
     let file = folder.join("input");
     fs::write(&file, content).unwrap();
     let paths = [file.to_str().unwrap(), "--out", folder.to_str().unwrap()];
     let line = CommandLine::try_parse_from(["import"].into_iter().chain(arguments.split(' ')).chain(paths));
     let mut report = Vec::new();
     line.map_err(|error| error.to_string())?.import.run(&mut report).map_err(|error| error.to_string())?;
-    let report = String::from_utf8(report).unwrap();
+    Ok(String::from_utf8(report).unwrap())
+}
+
+/// Reads the files that the printed config names.
+fn import_into(folder: &Path, arguments: &str, content: &[u8]) -> Result<Imported, String> {
+    let report = run_import(folder, arguments, content)?;
     let config: Config = serde_saphyr::from_str(&report).unwrap();
     let rules = serde_saphyr::from_str(&fs::read_to_string(&config.acl.files[0]).unwrap()).unwrap();
     let files = vec![RuleSet::compile(&rules, "rules").unwrap()];
@@ -83,15 +90,20 @@ impl Imported {
         }
     }
 
-    /// The report has exactly one note for each of `parts`, in this order.
     #[track_caller]
     fn assert_notes(&self, parts: &[&str]) {
-        let notes: Vec<_> = self.report.lines().filter(|line| line.starts_with("# - ")).collect();
-        assert!(
-            notes.len() == parts.len() && notes.iter().zip(parts).all(|(note, part)| note.contains(part)),
-            "{notes:#?}"
-        );
+        assert_notes(&self.report, parts);
     }
+}
+
+/// The report has exactly one note for each of `parts`, in this order.
+#[track_caller]
+fn assert_notes(report: &str, parts: &[&str]) {
+    let notes: Vec<_> = report.lines().filter(|line| line.starts_with("# - ")).collect();
+    assert!(
+        notes.len() == parts.len() && notes.iter().zip(parts).all(|(note, part)| note.contains(part)),
+        "{notes:#?}"
+    );
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub struct ReaderOptions<'a> {
     pub fetch: Fetch,
 }
 
-fn consumer<'a>(
+pub(crate) fn consumer<'a>(
     settings: &'a ClientSettings,
     role: &str,
     isolation: Isolation,

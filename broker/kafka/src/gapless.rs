@@ -1,6 +1,7 @@
 //! A producer whose records are stored in the order in which it gets them, without a gap.
 
 use crate::context::Context;
+use crate::external::{ExternalRecord, to_base_record};
 use crate::producer::durable;
 use crate::settings::ClientSettings;
 use crate::statistics::Statistics;
@@ -53,21 +54,6 @@ pub trait RecordReports: Send + Sync + 'static {
 
     /// Comes each second.
     fn look(&self, _: &Statistics<'_>) {}
-}
-
-/// A record for a topic that other programs read.
-pub trait ExternalRecord: Send + Sync + 'static {
-    fn key(&self) -> Option<&[u8]>;
-
-    fn value(&self) -> Option<&[u8]>;
-
-    /// Milliseconds since the Unix epoch.
-    fn timestamp_ms(&self) -> i64;
-
-    fn for_each_header(&self, visit: &mut dyn FnMut(&str, &[u8]));
-
-    /// An upper limit of the size of a batch with only this record.
-    fn bytes(&self) -> usize;
 }
 
 /// Stores records in the order of the calls, without a gap in any partition. While Kafka is away they wait. If Kafka
@@ -155,19 +141,7 @@ impl<R: RecordReports> GaplessProducer<R> {
         record: &dyn ExternalRecord,
         timestamp_ms: Option<i64>,
     ) -> KafkaResult<()> {
-        let mut headers = Some(OwnedHeaders::new());
-        record.for_each_header(&mut |key, value| {
-            headers = headers.take().map(|headers| headers.insert(Header { key, value: Some(value) }));
-        });
-        let outgoing = BaseRecord {
-            topic,
-            partition: Some(partition),
-            payload: record.value(),
-            key: record.key(),
-            timestamp: timestamp_ms,
-            headers,
-            delivery_opaque: id,
-        };
+        let outgoing = to_base_record(topic, partition, record, timestamp_ms, id);
         self.client.send(outgoing).map_err(|(error, _)| error)
     }
 

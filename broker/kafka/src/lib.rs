@@ -3,8 +3,10 @@
 
 mod admin;
 mod admission;
+mod bridge_consumer;
 mod consumer;
 mod context;
+mod external;
 mod gapless;
 mod native;
 mod news;
@@ -20,15 +22,18 @@ mod transactions;
 
 pub use admin::{Admin, CreateError, DeleteError, DescribeError, TrimError};
 pub use admission::NotAdmitted;
+pub use bridge_consumer::{ExternalConsumer, GroupOffset, OffsetClient, OffsetError, Offsets};
 pub use consumer::{
     Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, meet_leader, restore_sight, serve,
     watermark_probe, watermarks,
 };
 pub use context::Context;
+pub use external::{ExternalRecord, INVALID_BATCH};
 pub use gapless::{
-    ExternalRecord, GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports,
-    SHARED_REQUEST_BYTES_MAX, UNCONFIRMED_RECORDS_MAX,
+    GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports, SHARED_REQUEST_BYTES_MAX,
+    UNCONFIRMED_RECORDS_MAX,
 };
+pub use native::{FetchEvent, FetchedRecord, TopicQueue};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, ask_leaders};
@@ -40,4 +45,5 @@ pub use security::{
 pub use settings::{ClientSettings, FailureLog};
 pub use statistics::{Requests, Statistics};
 pub use topics::{TopicCreation, TopicsError, ensure_topics, observe_topics};
+pub use transactions::cursor::{CursorProducer, CursorSettings, TransactionError};
 pub use transactions::{Stored, TransactionalProducer};

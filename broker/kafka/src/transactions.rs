@@ -1,8 +1,11 @@
 //! Transactions: of their records all are stored, or none.
 
+pub(crate) mod cursor;
+
 use crate::context::Context;
+use crate::external::INVALID_BATCH;
 use crate::producer::{TOKEN_POLL, TOKEN_POLLS_MAX, durable};
-use crate::settings::ClientSettings;
+use crate::settings::{ClientSettings, RoleConfig};
 use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::client::OAuthToken;
@@ -61,13 +64,20 @@ impl TransactionalProducer {
         transactional_id: &str,
     ) -> KafkaResult<Self> {
         let mut config = durable(settings, role, message_bytes_max);
-        config
-            .set("transactional.id", transactional_id)
-            .set("transaction.timeout.ms", TRANSACTION_MAX_MS)
-            .set("linger.ms", "0");
+        config.set("linger.ms", "0");
+        Self::create(settings, config, transactional_id)
+    }
+
+    fn create(
+        settings: &ClientSettings,
+        mut config: RoleConfig<'_>,
+        transactional_id: &str,
+    ) -> KafkaResult<Self> {
+        config.set("transactional.id", transactional_id).set("transaction.timeout.ms", TRANSACTION_MAX_MS);
         let stored = Arc::new(Mutex::new(Stored::default()));
         let context = settings.context();
-        let reports = Reports { context: context.clone(), stored: Arc::clone(&stored) };
+        let reports =
+            Reports { context: context.clone(), stored: Arc::clone(&stored), rejection: Mutex::default() };
         let producer: BaseProducer<Reports> = config.create(reports)?;
         // The client asks for a token when it is polled, and fencing blocks without that.
         for _ in 0..TOKEN_POLLS_MAX {
@@ -166,8 +176,9 @@ impl TransactionalProducer {
                 (left, progress) = (in_flight, Instant::now());
             } else if progress.elapsed() > patience {
                 return Err(KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut));
+            } else {
+                std::thread::sleep(FLUSH_PAUSE);
             }
-            std::thread::sleep(FLUSH_PAUSE);
         }
     }
 }
@@ -175,6 +186,8 @@ impl TransactionalProducer {
 /// Notes where records were stored.
 struct Reports {
     context: Context,
+    /// The first error with which Kafka rejected the content of a batch.
+    rejection: Mutex<Option<RDKafkaErrorCode>>,
     stored: Arc<Mutex<Stored>>,
 }
 
@@ -199,7 +212,16 @@ impl ProducerContext for Reports {
 
     /// A record that was not stored makes the end of its transaction fail.
     fn delivery(&self, report: &DeliveryResult<'_>, (): ()) {
-        let Ok(message) = report else { return };
+        let message = match report {
+            Ok(message) => message,
+            Err((error, _)) => {
+                let is_rejection =
+                    |code: &_| INVALID_BATCH.contains(code) || *code == RDKafkaErrorCode::InvalidTimestamp;
+                let mut first = self.rejection.lock();
+                *first = first.or(error.rdkafka_error_code().filter(is_rejection));
+                return;
+            }
+        };
         let mut stored = self.stored.lock();
         if message.offset() < 0 {
             stored.is_incomplete = true;

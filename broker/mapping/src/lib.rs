@@ -1,11 +1,18 @@
-//! Maps MQTT messages to Kafka records, without I/O. The broker and the operator use it to check bridges.
+//! Maps the messages and records of bridges, without I/O. The broker and the operator use it to check bridges.
 
 mod expect;
+mod hops;
+mod inbound;
+mod mqtt_route;
+mod mqtt_topic;
 mod record;
 mod routes;
 mod template;
 
-pub use expect::Sample;
+pub use expect::{Outcome, Trial};
+pub use inbound::{InboundRecord, Mapped, RecordRoute};
+pub use mqtt_route::MqttRoute;
+pub use mqtt_topic::filters_overlap;
 pub use record::{KafkaRecord, Source};
 pub use routes::{Mapping, MappingError, Route};
 pub use template::Unmappable;

@@ -1,5 +1,6 @@
 //! The input and the output of a mapping, with the headers and the partition of a record.
 
+use crate::InboundRecord;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde_json::Value;
@@ -13,7 +14,7 @@ const JSON_BYTES_MAX: usize = 1 << 20;
 /// Upper limits of the bytes that Kafka's encoding adds to a batch of one record, and to each header.
 const BATCH_OVERHEAD_BYTES: usize = 100;
 const HEADER_OVERHEAD_BYTES: usize = 6;
-const CONTENT_TYPE: &str = "content-type";
+pub(crate) const CONTENT_TYPE: &str = "content-type";
 
 /// A message that is being mapped.
 #[derive(Debug)]
@@ -21,14 +22,16 @@ pub struct Source<'a> {
     pub(crate) message: &'a Arc<Message>,
     pub(crate) username: Option<&'a ByteString>,
     pub(crate) unique_id: Option<u128>,
-    json: OnceCell<Option<Value>>,
+    /// Empty unless the message is a Kafka record.
+    pub(crate) record: InboundRecord<'a>,
+    pub(crate) json: OnceCell<Option<Value>>,
 }
 
 impl<'a> Source<'a> {
     /// `username` must be authenticated. All attempts of one QoS 2 publish have the same `unique_id`.
     #[must_use]
     pub fn new(message: &'a Arc<Message>, username: Option<&'a ByteString>, unique_id: Option<u128>) -> Self {
-        Self { message, username, unique_id, json: OnceCell::new() }
+        Self { message, username, unique_id, record: InboundRecord::default(), json: OnceCell::new() }
     }
 
     pub(crate) fn json(&self) -> Option<&Value> {
@@ -71,7 +74,8 @@ impl KafkaRecord {
             visit("mqtt-retain", b"true");
         }
         if let Some(id) = self.unique_id {
-            visit("mqtt-message-id", format!("{id:032x}").as_bytes());
+            let digit = |index: usize| b"0123456789abcdef"[(id >> (124 - 4 * index)) as usize & 0xf];
+            visit("mqtt-message-id", &std::array::from_fn::<_, 32, _>(digit));
         }
         for (name, value) in &self.route_headers {
             visit(name, value.as_bytes());

@@ -1,16 +1,14 @@
 //! The compiled routes of a bridge.
 
 use crate::record::{KafkaRecord, Source};
-use crate::template::{Template, Unmappable};
+use crate::template::{Input, Template, Unmappable, quote};
+use crate::{MqttRoute, RecordRoute, hops};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidemill_contract::bridges::{Bridge, OutRoute};
+use tidemill_contract::bridges::{Bridge, CLIENT_ID_PREFIX, OutRoute};
 use tidemill_core::message::Message;
 use tidemill_core::topic::{TopicFilter, TopicName};
-
-/// An error quotes at most this many bytes of a topic that a client chose.
-const QUOTED_BYTES_MAX: usize = 256;
 
 /// A template is invalid, or an `expect` case fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -21,19 +19,51 @@ pub struct MappingError {
     pub(crate) reason: String,
 }
 
-/// The routes of one bridge.
-#[derive(Debug)]
+/// The config key of a route.
+#[derive(Clone, Copy)]
+pub(crate) struct RouteKey<'a> {
+    pub(crate) bridge: &'a Bridge,
+    pub(crate) list: &'static str,
+    pub(crate) index: usize,
+}
+
+impl<'a> RouteKey<'a> {
+    pub(crate) fn error(self, key: &str, reason: impl ToString) -> MappingError {
+        let Self { bridge, list, index } = self;
+        MappingError {
+            bridge: bridge.name.clone(),
+            key: format!("{list}[{index}].{key}"),
+            reason: reason.to_string(),
+        }
+    }
+
+    /// Parses the filter of this route. `filter_at` returns the filters of its list.
+    pub(crate) fn filter(self, filter_at: impl Fn(usize) -> &'a str) -> Result<TopicFilter, MappingError> {
+        if (0..self.index).any(|earlier| filter_at(earlier) == filter_at(self.index)) {
+            let reason = "an earlier route has the same filter; use a second bridge to write a second copy";
+            return Err(self.error("filter", reason));
+        }
+        TopicFilter::parse(filter_at(self.index)).map_err(|cause| self.error("filter", cause))
+    }
+}
+
+/// The routes of one bridge. The lists for the other kind of target are empty.
+#[derive(Debug, Default)]
 pub struct Mapping {
+    pub from_kafka: Vec<RecordRoute>,
+    pub to_mqtt: Vec<MqttRoute>,
+    pub from_mqtt: Vec<MqttRoute>,
     routes: Vec<Route>,
     topics: Vec<String>,
 }
 
-/// One entry of `out`.
+/// One entry of `out` of a Kafka bridge.
 #[derive(Debug)]
 pub struct Route {
     /// Its index in `out`.
     pub index: usize,
     pub filter: TopicFilter,
+    pub is_paused: bool,
     topic: Template,
     /// Each topic with its index in [`Mapping::topics`].
     allowed: BTreeMap<String, usize>,
@@ -54,9 +84,22 @@ impl Mapping {
     ///
     /// The first invalid filter or template.
     pub fn compile(bridge: &Bridge) -> Result<Self, MappingError> {
-        let topics = bridge.topics();
-        let routes = (0..bridge.out.len()).map(|index| Route::compile(bridge, index, &topics));
-        Ok(Self { routes: routes.collect::<Result<_, _>>()?, topics })
+        let (out, inbound, topics) = (0..bridge.out.len(), 0..bridge.inbound.len(), bridge.topics());
+        if bridge.mqtt.is_some() {
+            return Ok(Self {
+                to_mqtt: out.map(|index| MqttRoute::outbound(bridge, index)).collect::<Result<_, _>>()?,
+                from_mqtt: inbound
+                    .map(|index| MqttRoute::inbound(bridge, index))
+                    .collect::<Result<_, _>>()?,
+                ..Self::default()
+            });
+        }
+        Ok(Self {
+            routes: out.map(|index| Route::compile(bridge, index, &topics)).collect::<Result<_, _>>()?,
+            from_kafka: inbound.map(|index| RecordRoute::compile(bridge, index)).collect::<Result<_, _>>()?,
+            topics,
+            ..Self::default()
+        })
     }
 
     /// All Kafka topics, sorted.
@@ -65,13 +108,13 @@ impl Mapping {
         &self.topics
     }
 
-    /// The filters of all routes. They are distinct.
-    #[must_use]
-    pub fn filters(&self) -> Vec<TopicFilter> {
-        self.routes.iter().map(|route| route.filter.clone()).collect()
+    /// The filters of the outbound routes in their order, each with whether it is paused. They are distinct.
+    pub fn filters(&self) -> impl Iterator<Item = (&TopicFilter, bool)> {
+        let to_kafka = self.routes.iter().map(|route| (&route.filter, route.is_paused));
+        to_kafka.chain(self.to_mqtt.iter().map(|route| (&route.filter, route.is_paused)))
     }
 
-    /// The first route that matches `topic`.
+    /// The first route to Kafka that matches `topic`.
     #[must_use]
     pub fn route(&self, topic: &TopicName) -> Option<&Route> {
         self.routes.iter().find(|route| route.filter.matches(topic))
@@ -80,19 +123,13 @@ impl Mapping {
 
 impl Route {
     fn compile(bridge: &Bridge, index: usize, topics: &[String]) -> Result<Self, MappingError> {
-        let route @ OutRoute { filter, topic, key, headers, tombstones, .. } = &bridge.out[index];
-        let error = |key: &str, reason| MappingError {
-            bridge: bridge.name.clone(),
-            key: format!("out[{index}].{key}"),
-            reason,
+        let route @ OutRoute { topic, key, headers, tombstones, paused, .. } = &bridge.out[index];
+        let route_key = RouteKey { bridge, list: "out", index };
+        let error = |key: &str, reason: String| route_key.error(key, reason);
+        let filter = route_key.filter(|index| &bridge.out[index].filter)?;
+        let parse = |key: &str, text: &str| {
+            Template::parse(text, Input::Local(&filter)).map_err(|reason| error(key, reason))
         };
-        if bridge.out[..index].iter().any(|earlier| earlier.filter == *filter) {
-            let reason = "an earlier route has the same filter; use a second bridge to write a second copy";
-            return Err(error("filter", reason.to_owned()));
-        }
-        let filter = TopicFilter::parse(filter).map_err(|cause| error("filter", cause.to_string()))?;
-        let parse =
-            |key: &str, text: &str| Template::parse(text, &filter).map_err(|reason| error(key, reason));
         let header = |(name, text): (&String, &String)| {
             Ok((name.as_str().into(), parse(&format!("headers.{name}"), text)?))
         };
@@ -118,6 +155,7 @@ impl Route {
             },
             headers: headers.iter().map(header).collect::<Result<_, _>>()?,
             tombstones: *tombstones,
+            is_paused: *paused,
             filter,
         })
     }
@@ -139,8 +177,7 @@ impl Route {
 
     fn select(&self, source: &Source<'_>) -> Result<usize, Unmappable> {
         let name = self.topic.render(source)?;
-        let rejected =
-            || Unmappable::NotAllowed(name[..name.floor_char_boundary(QUOTED_BYTES_MAX)].to_owned());
+        let rejected = || Unmappable::NotAllowed(quote(&name));
         self.allowed.get(&*name).copied().ok_or_else(rejected)
     }
 
@@ -151,6 +188,10 @@ impl Route {
         let message = source.message;
         let headers =
             self.headers.iter().map(|(name, value)| Ok((name.clone(), value.render(source)?.into_owned())));
+        // Only a message that came through a bridge can be part of a loop.
+        let hops = Some(hops::next(message)?)
+            .filter(|hops| *hops > 1 || message.publisher.starts_with(CLIENT_ID_PREFIX));
+        let headers = headers.chain(hops.map(|hops| Ok((hops::HOPS.into(), hops.to_string()))));
         Ok(KafkaRecord {
             topic: self.select(source)?,
             key: match &self.key {

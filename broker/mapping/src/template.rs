@@ -7,6 +7,9 @@ use tidemill_core::topic::{TopicFilter, levels};
 
 const RESULT_BYTES_MAX: usize = 65_536;
 
+/// An error quotes at most this many bytes of a text that a client chose.
+const QUOTED_BYTES_MAX: usize = 256;
+
 /// Why a message cannot be mapped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unmappable {
@@ -22,8 +25,34 @@ pub enum Unmappable {
     NoField(String),
     #[error("the result of a template exceeds 64 KiB")]
     TooLong,
-    #[error("the Kafka topic {0:?} is not listed in allowed")]
+    #[error("the topic {0:?} is not listed in allowed")]
     NotAllowed(String),
+    #[error("the key of the record is absent, empty or not UTF-8")]
+    NoKey,
+    #[error("the record has no UTF-8 header {0:?}")]
+    NoHeader(String),
+    #[error("the value {0:?} spans several topic levels, which requires allowed")]
+    SeveralLevels(String),
+    #[error("a bridge cannot publish to the MQTT topic {0:?}")]
+    InvalidTopic(String),
+    #[error("tidemill-hops has reached 8; check the bridges for a loop")]
+    Loop,
+    #[error("the route of the buffered message was removed")]
+    NoRoute,
+}
+
+/// The input of a template. It determines the valid placeholders.
+#[derive(Clone, Copy)]
+pub(crate) enum Input<'a> {
+    /// A message of this cluster that matches the filter.
+    Local(&'a TopicFilter),
+    /// A message of a remote MQTT broker that matches the filter.
+    Remote(&'a TopicFilter),
+    Record,
+}
+
+pub(crate) fn quote(text: &str) -> String {
+    text[..text.floor_char_boundary(QUOTED_BYTES_MAX)].to_owned()
 }
 
 #[derive(Debug)]
@@ -42,11 +71,13 @@ enum Part {
     Property(String),
     /// A path with dots.
     Field(String),
+    Key,
+    Header(String),
 }
 
 impl Template {
-    /// Parses a template of the route with `filter`. The error names the cause.
-    pub(crate) fn parse(mut text: &str, filter: &TopicFilter) -> Result<Self, String> {
+    /// The error names the cause.
+    pub(crate) fn parse(mut text: &str, input: Input<'_>) -> Result<Self, String> {
         let (mut parts, mut literal) = (Vec::new(), String::new());
         while let Some((before, after)) = text.split_once('$') {
             literal.push_str(before);
@@ -56,7 +87,7 @@ impl Template {
                 continue;
             };
             let (name, rest) = inside.split_once('}').ok_or("a placeholder has no closing }")?;
-            parts.extend([Part::Text(std::mem::take(&mut literal)), Part::parse(name, filter.as_str())?]);
+            parts.extend([Part::Text(std::mem::take(&mut literal)), Part::parse(name, input)?]);
             text = rest;
         }
         parts.push(Part::Text(literal + text));
@@ -68,14 +99,65 @@ impl Template {
         self.0.iter().all(|part| matches!(part, Part::Text(_) | Part::Topic | Part::Level(_) | Part::Rest(_)))
     }
 
+    pub(crate) fn has_literal_first_level(&self) -> bool {
+        matches!(&self.0[..], [Part::Text(text), rest @ ..] if rest.is_empty() || text.contains('/'))
+    }
+
+    /// Whether the part at `index` is the last one of its topic level.
+    fn ends_level(&self, index: usize) -> bool {
+        self.0.get(index + 1).is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with('/')))
+    }
+
+    /// The result with a letter for each placeholder.
+    pub(crate) fn example(&self) -> String {
+        self.0.iter().map(|part| if let Part::Text(text) = part { text } else { "x" }).collect()
+    }
+
+    /// A filter that matches all results of [`Self::render_levels`] for the topics of the filter `from`.
+    pub(crate) fn result_filter(&self, from: &str) -> String {
+        // The filter a/# matches the topic a, so the text after ${topic} can extend the level a.
+        let extended = from.replace("/#", "#");
+        let parts = self.0.iter().enumerate().map(|(index, part)| match part {
+            Part::Text(text) => text.as_str(),
+            Part::Topic if self.ends_level(index) => from,
+            Part::Topic => &extended,
+            Part::Rest(_) => "#",
+            Part::ClientId
+            | Part::Username
+            | Part::Level(_)
+            | Part::Property(_)
+            | Part::Field(_)
+            | Part::Key
+            | Part::Header(_) => "+",
+        });
+        let pattern: String = parts.collect();
+        let levels = pattern.split('/').take_while(|level| !level.contains('#'));
+        let levels = levels.map(|level| if level.contains('+') { "+" } else { level });
+        levels.chain(pattern.contains('#').then_some("#")).collect::<Vec<_>>().join("/")
+    }
+
+    /// As [`Self::render`], but only `${topic}` and `${rest}` may span several topic levels.
+    pub(crate) fn render_levels<'a>(&'a self, source: &'a Source<'_>) -> Result<Cow<'a, str>, Unmappable> {
+        for part in self.0.iter().filter(|part| !matches!(part, Part::Text(_) | Part::Topic | Part::Rest(_)))
+        {
+            let value = part.value(source)?;
+            if value.contains('/') {
+                return Err(Unmappable::SeveralLevels(quote(&value)));
+            }
+        }
+        self.render(source)
+    }
+
     pub(crate) fn render<'a>(&'a self, source: &'a Source<'_>) -> Result<Cow<'a, str>, Unmappable> {
         let mut result = Cow::Borrowed("");
-        for part in &self.0 {
+        for (index, part) in self.0.iter().enumerate() {
             let value = part.value(source)?;
             if result.len() + value.len() > RESULT_BYTES_MAX {
                 return Err(Unmappable::TooLong);
             }
-            if matches!(part, Part::Rest(_)) && value.is_empty() && result.ends_with('/') {
+            let matched_no_level = value.is_empty()
+                && matches!(part, Part::Rest(skipped) if levels(source.message.topic.as_str()) <= *skipped);
+            if matched_no_level && result.ends_with('/') && self.ends_level(index) {
                 result.to_mut().pop();
             }
             result += value;
@@ -85,7 +167,26 @@ impl Template {
 }
 
 impl Part {
-    fn parse(name: &str, filter: &str) -> Result<Self, String> {
+    fn parse(name: &str, input: Input<'_>) -> Result<Self, String> {
+        if let Some(path) = name.strip_prefix("payload.").filter(|path| !path.split('.').any(str::is_empty)) {
+            return Ok(Self::Field(path.to_owned()));
+        }
+        match input {
+            Input::Remote(_) if matches!(name, "clientid" | "username") => {
+                Err(format!("${{{name}}} is not known for the messages of a remote broker"))
+            }
+            Input::Local(filter) | Input::Remote(filter) => Self::parse_of_message(name, filter.as_str()),
+            Input::Record if name == "key" => Ok(Self::Key),
+            Input::Record => {
+                let header = name.strip_prefix("header:").filter(|header| !header.is_empty());
+                header.map(|header| Self::Header(header.to_owned())).ok_or_else(|| {
+                    format!("unknown placeholder {name:?}; expected key, header:NAME or payload.FIELD")
+                })
+            }
+        }
+    }
+
+    fn parse_of_message(name: &str, filter: &str) -> Result<Self, String> {
         let is_open_ended = filter.ends_with('#');
         if let Some(number) = name.strip_prefix("level:") {
             let last = if is_open_ended { 128 } else { levels(filter) };
@@ -96,9 +197,6 @@ impl Part {
         }
         if let Some(property) = name.strip_prefix("property:").filter(|property| !property.is_empty()) {
             return Ok(Self::Property(property.to_owned()));
-        }
-        if let Some(path) = name.strip_prefix("payload.").filter(|path| !path.split('.').any(str::is_empty)) {
-            return Ok(Self::Field(path.to_owned()));
         }
         match name {
             "clientid" => Ok(Self::ClientId),
@@ -120,6 +218,17 @@ impl Part {
             Self::ClientId => &message.publisher,
             Self::Username => source.username.ok_or(Unmappable::NoUsername)?,
             Self::Topic => topic,
+            Self::Key => {
+                let key = source.record.key.filter(|key| !key.is_empty());
+                key.and_then(|key| str::from_utf8(key).ok()).ok_or(Unmappable::NoKey)?
+            }
+            Self::Header(wanted) => {
+                // Kafka's clients also use the last header of a name.
+                let found = source.record.headers.iter().rfind(|(name, _)| name == wanted);
+                found
+                    .and_then(|(_, value)| str::from_utf8(value).ok())
+                    .ok_or_else(|| Unmappable::NoHeader(wanted.clone()))?
+            }
             Self::Level(level) => topic.split('/').nth(level - 1).ok_or(Unmappable::NoLevel(*level))?,
             Self::Rest(skipped) => topic.splitn(skipped + 1, '/').nth(*skipped).unwrap_or_default(),
             Self::Property(wanted) => {

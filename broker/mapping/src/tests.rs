@@ -1,13 +1,23 @@
+mod config;
+mod inbound;
+mod mqtt;
+mod properties;
+
 use super::*;
 use tidemill_contract::bridges::SampleMessage;
 use tidemill_contract::yaml::parse_config;
 use tidemill_core::topic::TopicName;
 
+const MQTT: &str = "mqtt: {url: 'mqtt://h', clientId: c}";
+
 fn load(routes: &str, expect: &str) -> Result<Mapping, String> {
-    let text = format!(
-        "kafka: {{bootstrapServers: 'k:9092', topicPrefix: own}}\n\
-         bridges: [{{name: b, kafka: {{}}, out: [{routes}], expect: [{expect}]}}]"
-    );
+    load_bridge(&format!("kafka: {{}}, out: [{routes}], expect: [{expect}]"))
+}
+
+/// Checks and compiles the bridge `b`, which has these config keys.
+fn load_bridge(keys: &str) -> Result<Mapping, String> {
+    let text =
+        format!("kafka: {{bootstrapServers: 'k:9092', topicPrefix: own}}\nbridges: [{{name: b, {keys}}}]");
     let config = parse_config(&text).unwrap();
     config.check().map_err(|error| error.to_string())?;
     check(&config.bridges).map_err(|error| error.to_string())?;
@@ -23,9 +33,11 @@ fn map(keys: &str, topic: &str, payload: &str) -> Result<KafkaRecord, Unmappable
         properties,
         ..SampleMessage::default()
     };
-    let sample = Sample::new(sample).unwrap();
     let mapping = load(&format!("{{filter: 'p/+/#', {keys}}}"), "").unwrap();
-    mapping.route(&sample.message.topic).unwrap().map(&sample.source())
+    match mapping.try_outbound(sample).unwrap().unwrap().outcome? {
+        Outcome::Record(record) => Ok(record),
+        Outcome::Message(message) => panic!("expected a record, got {message:?}"),
+    }
 }
 
 #[test]
@@ -42,6 +54,9 @@ fn placeholders_yield_a_value_or_a_cause() {
         ("${clientid}:${level:2}:${topic}", "p/7", "", Ok("client:7:p/7")),
         ("x/${rest}", "p/7/a/b", "", Ok("x/a/b")),
         ("x/${rest}", "p/7", "", Ok("x")),
+        ("x/${rest}", "p/7/", "", Ok("x/")),
+        ("x/${rest}/y", "p/7", "", Ok("x/y")),
+        ("x/${rest}${clientid}", "p/7", "", Ok("x/client")),
         ("$a$${topic}$", "p/7", "", Ok("$a${topic}$")),
         ("${property:trace}", "p/7", "", Ok("${topic}")),
         ("${payload.a.b}${payload.a.c.0}", "p/7", json, Ok("7x")),

@@ -8,5 +8,6 @@ pub mod metrics;
 pub mod parts;
 mod preparation;
 pub mod refused;
+pub mod release;
 pub mod service;
 pub mod stream_state;

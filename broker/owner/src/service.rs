@@ -81,7 +81,12 @@ impl OwnerService {
                     Some(GroupCommand::Prepare { group, successor, ended }) => {
                         preparing.spawn(Arc::clone(&self).prepare_successor(group, successor, ended));
                     }
-                    Some(GroupCommand::Stop { group, stopped }) => self.stop(group, stopped),
+                    Some(GroupCommand::Stop { group, stopped }) => match self.handle(group) {
+                        Some(handle) if handle.release.request() => {
+                            preparing.spawn(Arc::clone(&self).stop_after_bridges(group, handle, stopped));
+                        }
+                        Some(_) | None => self.stop(group, stopped),
+                    },
                     None => break,
                 },
                 Some(ended) = tasks.join_next() => self.end(ended),
@@ -152,6 +157,20 @@ impl OwnerService {
             runner.run(prepared).await;
             group
         });
+    }
+
+    async fn stop_after_bridges(
+        self: Arc<Self>,
+        group: PartitionGroup,
+        handle: GroupHandle,
+        stopped: oneshot::Sender<()>,
+    ) {
+        handle.release.wait_for_guards().await;
+        // The group may have been started again.
+        self.groups
+            .write()
+            .retain(|other, current| *other != group || !current.release.is_same(&handle.release));
+        handle.stop(stopped);
     }
 
     fn stop(&self, group: PartitionGroup, stopped: oneshot::Sender<()>) {

@@ -1,5 +1,6 @@
 //! A stream's partition has no lease and no fence of its own: it is owned and stored with a partition group.
 
+use crate::release::Release;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::binary::FormatError;
@@ -22,6 +23,7 @@ pub struct Home {
     /// Of the partitions that have not begun.
     pub entries: StreamEntries,
     pub begun: BTreeSet<Address>,
+    pub release: Release,
     /// Closed when the group has ended.
     pub writes: mpsc::Sender<StreamWrites>,
 }
@@ -37,9 +39,23 @@ impl Home {
         group: PartitionGroup,
         epoch: OwnerEpoch,
         entries: StreamEntries,
+        release: Release,
     ) -> (Self, mpsc::Receiver<StreamWrites>) {
         let (writes, written) = mpsc::channel(WRITES_MAX);
-        (Self { group, epoch, entries, begun: BTreeSet::new(), writes }, written)
+        (Self { group, epoch, entries, begun: BTreeSet::new(), release, writes }, written)
+    }
+
+    /// The same group with the entries whose stream name starts with `prefix`. They are removed from this value.
+    #[must_use]
+    pub fn split_off(&mut self, prefix: &str) -> Self {
+        let entries = self.entries.extract_if(.., |address, _| address.stream.starts_with(prefix)).collect();
+        Self {
+            entries,
+            begun: BTreeSet::new(),
+            release: self.release.clone(),
+            writes: self.writes.clone(),
+            ..*self
+        }
     }
 }
 

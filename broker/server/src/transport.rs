@@ -3,7 +3,7 @@
 
 pub mod frames;
 pub(crate) mod hints;
-pub(crate) mod pem;
+pub mod pem;
 
 use bytes::BytesMut;
 use frames::{FrameReader, Opcode};

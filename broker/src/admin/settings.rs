@@ -35,9 +35,10 @@ fn without_secrets(config: &Config) -> Config {
         urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
     }
     for bridge in &mut config.bridges {
-        values.extend(bridge.kafka.client.values_mut());
         values.extend(bridge.out.iter_mut().flat_map(|route| route.headers.values_mut()));
-        urls.extend(bridge.kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
+        let Some(kafka) = &mut bridge.kafka else { continue };
+        values.extend(kafka.client.values_mut());
+        urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));
     }
     values.into_iter().for_each(|value| HIDDEN.clone_into(value));
     for url in urls {

@@ -118,7 +118,7 @@ impl DataPath {
         let streams = Streams::open(config, parts, &reloads)?;
         Ok(Self {
             config: LiveConfig::new(config),
-            bridges: Bridges::new(Arc::clone(&router), Arc::clone(&troubles))?,
+            bridges: Bridges::new(Arc::clone(&router), Arc::clone(&streams), Arc::clone(&troubles))?,
             lifecycle: Lifecycle::default(),
             own,
             validity,

@@ -12,6 +12,7 @@ use tidemill_owner::parts::QueueRules;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
 use tidemill_server::connection::{ConnectionLimiter, Services};
 use tidemill_server::reload::{self, FileError};
+use tidemill_streams::service::Streams;
 use tokio::sync::watch;
 
 /// The config that is in effect.
@@ -71,6 +72,7 @@ impl Running {
             live: self.data_path.config.clone(),
             services: Arc::clone(&self.services),
             bridges: Arc::clone(&self.data_path.bridges),
+            streams: Arc::clone(&self.data_path.streams),
             connections: Arc::clone(&self.connections),
             troubles: Arc::clone(&self.data_path.troubles),
         };
@@ -85,6 +87,7 @@ struct Reloader {
     live: LiveConfig,
     services: Arc<Services>,
     bridges: Arc<Bridges>,
+    streams: Arc<Streams>,
     connections: Arc<ConnectionLimiter>,
     troubles: Arc<Troubles>,
 }
@@ -92,7 +95,9 @@ struct Reloader {
 impl Reloader {
     fn reload(&self) -> Result<(), FileError> {
         let current = Arc::clone(&self.live.config.borrow());
-        let wanted = self.read(&current).map_err(|error| {
+        let define_buffers =
+            |wanted| self.streams.configure_buffers(&current.with_live_settings_of(&wanted)).map(|()| wanted);
+        let wanted = self.read(&current).and_then(define_buffers).map_err(|error| {
             tracing::error!(error, "cannot load the changed config file; keeping the previous settings");
             self.report(format!("config reload failed, so the previous settings remain in use: {error}"));
             FileError::new(&self.source.file, error)

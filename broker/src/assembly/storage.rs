@@ -44,6 +44,8 @@ pub struct Storage {
     /// accident.
     pub(super) directory: DataDirectory,
     pub(super) format: FormatGate,
+    /// The prefix of the Kafka topics.
+    pub(super) topic_prefix: Option<String>,
 }
 
 /// Opens the configured storage. Kafka may be away: a broker serves what needs no log without it.
@@ -64,7 +66,8 @@ pub(super) async fn open(
         format.raise(wanted);
         let storage = connect(config, kafka, environment, format.clone()).await?;
         let retained = RetainedStorage::Shared(storage.retained());
-        return Ok(Storage { format, ..Storage::new(storage, retained, directory).await? });
+        let topic_prefix = Some(topic_prefix(config, kafka, environment));
+        return Ok(Storage { format, topic_prefix, ..Storage::new(storage, retained, directory).await? });
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
@@ -88,7 +91,7 @@ impl Storage {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
         let format = FormatGate::at(StorageFormat::LATEST);
-        Ok(Self { logs, log, state: storage, retained, directory, format })
+        Ok(Self { logs, log, state: storage, retained, directory, format, topic_prefix: None })
     }
 }
 

@@ -35,20 +35,14 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{
-    GaplessProducer, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics, missing_right,
+    GaplessProducer, INVALID_BATCH, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics,
+    missing_right,
 };
 use tidemill_runtime::health::Trouble;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
 use watch::Patience;
-
-/// The errors with which Kafka permanently rejects the content of a batch.
-const INVALID_BATCH: [RDKafkaErrorCode; 3] = [
-    RDKafkaErrorCode::InvalidRecord,
-    RDKafkaErrorCode::MessageSizeTooLarge,
-    RDKafkaErrorCode::MessageBatchTooLarge,
-];
 
 /// Appends to one topic.
 pub(super) struct Appender {

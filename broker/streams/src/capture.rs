@@ -20,7 +20,7 @@ use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
 use tidemill_store::{AppendError, Log, Sequence};
 
 /// QoS 0 waits for a log that is only slower than its publishers, and passes one that has committed nothing for so long.
-const STALL: Duration = Duration::from_secs(1);
+pub(crate) const STALL: Duration = Duration::from_secs(1);
 
 /// Whether a stream takes messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Capture {
         Some(Box::pin(async move { drop(tokio::time::timeout(STALL / 4, relieved).await) }))
     }
 
-    fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         let is_for_long = || {
             let now_us = monotonic_us();
             let since_us = self

@@ -1,6 +1,7 @@
 //! Serves the partitions of streams that are at home in this broker's partition groups. Each has a task of its own, so that
 //! a busy stream does not delay sessions.
 
+pub mod buffer;
 pub mod definition;
 pub mod monitor;
 
@@ -13,6 +14,7 @@ mod fold;
 mod loss;
 mod served;
 
+use buffer::BufferSender;
 use bytes::Bytes;
 use cache::Cache;
 use definition::{Definitions, Stage, rules};
@@ -32,6 +34,7 @@ use tidemill_core::stream::key::{Address, Part};
 use tidemill_core::stream::partition::StreamPartition;
 use tidemill_core::time::Now;
 use tidemill_owner::parts::OwnerParts;
+use tidemill_owner::release::Release;
 use tidemill_owner::stream_state::{Home, Store};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -44,6 +47,7 @@ pub struct StreamOwner {
     parts: OwnerParts,
     monitor: Arc<Monitor>,
     definitions: watch::Receiver<Definitions>,
+    buffer_sender: BufferSender,
     cache: Cache,
     writing: Semaphore,
     started: Instant,
@@ -56,12 +60,14 @@ impl StreamOwner {
         parts: OwnerParts,
         monitor: Arc<Monitor>,
         definitions: watch::Receiver<Definitions>,
+        buffer_sender: BufferSender,
     ) -> Arc<Self> {
         let (cache, served) = Default::default();
         Arc::new(Self {
             parts,
             monitor,
             definitions,
+            buffer_sender,
             cache,
             writing: Semaphore::new(SEGMENTS_AT_ONCE),
             started: Instant::now(),
@@ -151,19 +157,25 @@ impl StreamOwner {
                     let entries = home.entries.remove(&address).unwrap_or_default();
                     let parts = entries.iter().map(|(part, _)| part.clone()).collect();
                     let store = Store { address, home: at, writes: home.writes.clone(), parts };
-                    tasks.spawn(Arc::clone(self).own(store, entries, home.epoch));
+                    tasks.spawn(Arc::clone(self).own(store, entries, home.epoch, home.release.clone()));
                 }
             }
         }
     }
 
     /// Until the group ends, or nothing is left of the stream.
-    async fn own(self: Arc<Self>, store: Store, entries: Vec<(Part, Bytes)>, epoch: OwnerEpoch) {
+    async fn own(
+        self: Arc<Self>,
+        store: Store,
+        entries: Vec<(Part, Bytes)>,
+        epoch: OwnerEpoch,
+        release: Release,
+    ) {
         let (address, group) = (store.address.clone(), store.writes.clone());
         tokio::select! {
             biased;
             () = group.closed() => {}
-            () = Box::pin(self.serve_and_delete(store, entries, epoch)) => {}
+            () = Box::pin(self.serve_and_delete(store, entries, epoch, release)) => {}
         }
         self.served.lock().retain(|_, served| !served.ended.is_cancelled());
         self.monitor.clear(&address);
@@ -174,6 +186,7 @@ impl StreamOwner {
         mut store: Store,
         entries: Vec<(Part, Bytes)>,
         epoch: OwnerEpoch,
+        release: Release,
     ) {
         let address = store.address.clone();
         let Some(defined) = self.definitions.borrow().get(&*address.stream).cloned() else { return };
@@ -196,7 +209,7 @@ impl StreamOwner {
         };
         let serving = async {
             if let Some(served) = &served {
-                Arc::clone(served).run(&mut store).await;
+                Arc::clone(served).run(&mut store, release).await;
             }
             std::future::pending().await
         };

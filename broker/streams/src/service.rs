@@ -11,6 +11,7 @@ mod stream;
 
 pub use owners::Owners;
 
+use crate::capture::Capture;
 use crate::owner::definition::Definitions;
 use crate::owner::monitor::Monitor;
 use catalog_file::CatalogFile;
@@ -24,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use stream::Asking;
 use tidemill_cluster_api::Validity;
 use tidemill_contract::config::Config;
-use tidemill_contract::streams::Stream;
+use tidemill_contract::streams::{MadeStream, Stream};
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{Refusal, Reply, Request};
@@ -166,7 +167,7 @@ impl Streams {
         name: &str,
         messages: Vec<Outgoing>,
     ) -> Result<Option<Vec<Timestamp>>, StreamError> {
-        send::send(&self.asking(name)?, &messages).await
+        send::send(&self.asking_for_client(name)?, &messages).await
     }
 
     /// Dropped while it waits, it has taken nothing; dropped while it takes, that counts as offered.
@@ -181,7 +182,7 @@ impl Streams {
         request: Receive,
         stop: &CancellationToken,
     ) -> Result<Received, StreamError> {
-        Box::pin(receive::receive(&self.asking(name)?, &request, stop)).await
+        Box::pin(receive::receive(&self.asking_for_client(name)?, &request, stop)).await
     }
 
     /// Completes when it is stored. Returns the ids whose verdict did not count.
@@ -191,7 +192,7 @@ impl Streams {
         consumer: &str,
         verdicts: Vec<(Receipt, Verdict)>,
     ) -> Result<Vec<Receipt>, StreamError> {
-        self.asking(name)?.settle(consumer, verdicts).await
+        self.asking_for_client(name)?.settle(consumer, verdicts).await
     }
 
     /// Whether the storage format V2 may be written and sent.
@@ -246,6 +247,25 @@ impl Streams {
         })
     }
 
+    /// Adds and changes the buffers of the bridges in `config`. Blocks. The error names the cause.
+    pub fn configure_buffers(&self, config: &Config) -> Result<(), String> {
+        self.file.configure_buffers(config)
+    }
+
+    pub(crate) fn buffer(&self, name: &str) -> Option<Arc<Capture>> {
+        let stream = self.open_streams.get(name)?;
+        stream.made.definition.buffer_of().map(|_| Arc::clone(&stream.capture))
+    }
+
+    /// Clients cannot use the buffer of a bridge.
+    fn asking_for_client(&self, name: &str) -> Result<Asking<'_>, StreamError> {
+        let asking = self.asking(name)?;
+        if asking.stream.made.definition.buffer_of().is_some() {
+            return Err(StreamError::Unknown { stream: name.to_owned() });
+        }
+        Ok(asking)
+    }
+
     fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {
         let (stream, owners) = self
             .open_streams
@@ -258,16 +278,18 @@ impl Streams {
 
 impl StreamService for Streams {
     fn has_streams(&self) -> bool {
-        !self.open_streams.applied.borrow().streams.is_empty()
+        self.open_streams.applied.borrow().streams.iter().any(|made| made.definition.buffer_of().is_none())
     }
 
     fn definition(&self, name: &str) -> Option<Stream> {
-        Self::definition(self, name)
+        Self::definition(self, name).filter(|stream| stream.buffer_of().is_none())
     }
 
     fn created(&self, name: String) -> BoxFuture<'static, ()> {
         let mut applied = self.open_streams.applied.subscribe();
-        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some()).await) }.boxed()
+        let is_public = |made: &MadeStream| made.definition.buffer_of().is_none();
+        async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some_and(is_public)).await) }
+            .boxed()
     }
 
     fn is_v2(&self) -> bool {
@@ -293,12 +315,12 @@ impl StreamService for Streams {
     }
 
     fn reclaim<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>> {
-        async move { self.asking(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await }
+        async move { self.asking_for_client(name)?.ask_all(&Request::Reclaim { consumer: consumer.into() }).await }
             .boxed()
     }
 
     fn forget<'a>(&'a self, name: &'a str, consumer: &'a str) -> BoxFuture<'a, Result<(), StreamError>> {
-        async move { self.asking(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await }
+        async move { self.asking_for_client(name)?.ask_all(&Request::Forget { consumer: consumer.into() }).await }
             .boxed()
     }
 }

@@ -25,7 +25,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("server", &["runtime", "cluster-api", "store"]),
     ("streams", &["runtime", "cluster-api", "store", "owner", "server"]),
     ("mapping", &[]),
-    ("bridges", &["runtime", "store", "store-kafka", "server", "mapping"]),
+    ("bridges", &["runtime", "cluster-api", "store", "store-kafka", "owner", "server", "streams", "mapping"]),
 ];
 
 /// The modules of the server, from the top layer down. Each may import only those below it.

@@ -1,6 +1,7 @@
 //! Listeners, users, rights and limits of the binary, with files that change while it runs.
 
 mod authority;
+mod bridge_commands;
 mod bypasses;
 mod commands;
 mod devices;

@@ -619,10 +619,40 @@ spec:
                     type: array
                 type: object
               bridges:
-                description: "Bridges that write MQTT messages to Kafka topics, at most 32. Brokers apply a change without a restart. Default: none."
+                description: "Bridges to Kafka clusters and other MQTT brokers, at most 32. Brokers apply a change without a restart. Default: none."
                 items:
-                  description: A bridge writes MQTT messages to Kafka topics.
+                  description: A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
                   properties:
+                    buffer:
+                      description: "Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. Removing or renaming the bridge deletes its unsent messages. Default: none with `kafka`, and `{}` with `mqtt`."
+                      properties:
+                        bytes:
+                          default: 1073741824
+                          description: The size of the unsent messages at which the buffer is full. Each partition has an equal share.
+                          maximum: 9007199254740991
+                          minimum: 1048576
+                          type: integer
+                        key:
+                          default: clientId
+                          description: "The ordering key: `clientId`, `topic`, a topic level such as `level:2`, or `none`. It cannot change."
+                          maxLength: 8
+                          minLength: 4
+                          pattern: ^(topic|clientId|none|level:[1-9][0-9]?)$
+                          type: string
+                        partitions:
+                          default: 1
+                          description: The number of partitions. One broker sends each partition. It cannot change.
+                          maximum: 64
+                          minimum: 1
+                          type: integer
+                        whenFull:
+                          default: wait
+                          description: The action when the buffer is full.
+                          enum:
+                          - wait
+                          - dropOldest
+                          type: string
+                      type: object
                     createTopics:
                       description: "Makes the brokers create missing Kafka topics. They never alter or delete a topic of a bridge. Default: the topics must exist."
                       properties:
@@ -639,10 +669,20 @@ spec:
                       required:
                       - partitions
                       type: object
+                    exactlyOnce:
+                      description: "Writes to Kafka in transactions, so that `read_committed` consumers get each buffered message once. Requires `kafka` and `buffer`. Default: at least once."
+                      properties:
+                        cursorTopic:
+                          default: tidemill-cursors
+                          description: An empty Kafka topic. The bridge stores its position as a consumer offset of this topic.
+                          maxLength: 249
+                          minLength: 1
+                          type: string
+                      type: object
                     expect:
                       description: "Tests of the routes, at most 256. If a test fails, the previous bridges stay in use. Default: none."
                       items:
-                        description: A test of the routes.
+                        description: A test of the routes. Set exactly one of `out` and `in`.
                         properties:
                           gives:
                             description: The expected result.
@@ -652,50 +692,157 @@ spec:
                                 type: boolean
                               headers:
                                 additionalProperties:
+                                  maxLength: 1024
+                                  minLength: 0
                                   type: string
-                                description: Headers that the record must have. Other headers are not compared.
+                                description: Headers or user properties that the result must have. Others are not compared.
+                                maxProperties: 32
                                 type: object
                               key:
                                 description: The key of the record. By default, the key is not compared.
+                                maxLength: 1024
+                                minLength: 0
                                 type: string
                               noRoute:
                                 description: No route must match the message.
                                 type: boolean
                               topic:
-                                description: The Kafka topic of the record.
+                                description: The resulting Kafka topic or MQTT topic.
+                                maxLength: 1024
+                                minLength: 1
                                 type: string
                             type: object
+                          in:
+                            description: A Kafka record, or a message from the remote MQTT broker.
+                            properties:
+                              headers:
+                                additionalProperties:
+                                  maxLength: 1024
+                                  minLength: 0
+                                  type: string
+                                description: The headers or the user properties.
+                                maxProperties: 32
+                                type: object
+                              key:
+                                description: The key of a Kafka record. The default is no key.
+                                maxLength: 1024
+                                minLength: 0
+                                type: string
+                              payload:
+                                description: The value or the payload. The default is empty.
+                                maxLength: 65536
+                                minLength: 0
+                                type: string
+                              topic:
+                                description: The Kafka topic, or the topic on the remote MQTT broker.
+                                maxLength: 1024
+                                minLength: 1
+                                type: string
+                            required:
+                            - topic
+                            type: object
                           out:
-                            description: The MQTT message.
+                            description: A message that a client publishes.
                             properties:
                               clientId:
                                 description: The client ID of the publisher. The default is `client`.
+                                maxLength: 1024
+                                minLength: 0
                                 type: string
                               payload:
                                 description: The payload. The default is empty.
+                                maxLength: 65536
+                                minLength: 0
                                 type: string
                               properties:
                                 additionalProperties:
+                                  maxLength: 1024
+                                  minLength: 0
                                   type: string
                                 description: The user properties.
+                                maxProperties: 32
                                 type: object
                               topic:
                                 description: The MQTT topic.
+                                maxLength: 1024
+                                minLength: 1
                                 type: string
                               username:
                                 description: The authenticated username. The default is an anonymous client.
+                                maxLength: 1024
+                                minLength: 0
                                 type: string
                             required:
                             - topic
                             type: object
                         required:
                         - gives
-                        - out
                         type: object
                       maxItems: 256
                       type: array
+                    in:
+                      description: "Routes from the target. `out` and `in` together must have 1 to 64 routes. Default: none."
+                      items:
+                        description: A route from the target to an MQTT topic.
+                        properties:
+                          allowed:
+                            description: Topic filters for the result of the template. With them, a value may span several levels.
+                            items:
+                              maxLength: 256
+                              minLength: 1
+                              type: string
+                            maxItems: 64
+                            type: array
+                          expiry:
+                            description: The message expiry interval, counted from the timestamp of the Kafka record. The default is no expiry.
+                            maxLength: 32
+                            minLength: 2
+                            pattern: ^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$
+                            type: string
+                          filter:
+                            description: The topic filter on the remote broker. An MQTT bridge requires it.
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          from:
+                            description: The Kafka topic to read. A Kafka bridge requires it.
+                            maxLength: 249
+                            minLength: 1
+                            type: string
+                          group:
+                            description: The Kafka consumer group that shows the lag. The default is `<prefix>.bridge.<name>`.
+                            maxLength: 249
+                            minLength: 1
+                            type: string
+                          paused:
+                            description: Stops reading. The default is false.
+                            type: boolean
+                          qos:
+                            description: "The QoS of Kafka records, or the maximum QoS on an MQTT bridge: 0 or 1. The default is 1."
+                            maximum: 1
+                            minimum: 0
+                            type: integer
+                          retain:
+                            description: Publishes Kafka records as retained messages. The default is false.
+                            type: boolean
+                          start:
+                            description: The position at which a new route starts to read a Kafka topic.
+                            enum:
+                            - earliest
+                            - latest
+                            type: string
+                          topic:
+                            description: The template of the MQTT topic. A placeholder in the first level requires `allowed`.
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                        required:
+                        - topic
+                        type: object
+                      maxItems: 64
+                      type: array
                     kafka:
-                      description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Required.
+                      description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
                       properties:
                         bootstrapServers:
                           description: "Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from `spec.kafka`. Required with `embedded`. Default: the cluster's own Kafka."
@@ -720,6 +867,12 @@ spec:
                           - snappy
                           - lz4
                           - zstd
+                          type: string
+                        rack:
+                          description: "Rack of the brokers, matching `broker.rack` of the target. Inbound routes fetch from replicas in that rack. The value `{zone}` can only be inherited. Default: inherited, or none."
+                          maxLength: 249
+                          minLength: 1
+                          pattern: ^[^{}]+$
                           type: string
                         sasl:
                           description: "SASL authentication of the brokers to the target. Default: inherited, or none."
@@ -790,6 +943,76 @@ spec:
                               type: string
                           type: object
                       type: object
+                    mqtt:
+                      description: The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+                      properties:
+                        clientId:
+                          description: Client ID of the persistent session on the remote broker. Required.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        inFlight:
+                          description: "Maximum number of unacknowledged outbound messages. Default: 100."
+                          maximum: 10000
+                          minimum: 1
+                          type: integer
+                        keepAlive:
+                          description: "Keep-alive interval, from `1s` to `65535s`. Default: `30s`."
+                          maxLength: 32
+                          minLength: 2
+                          pattern: ^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$
+                          type: string
+                        onDenied:
+                          description: The action when the remote broker denies a message.
+                          enum:
+                          - retry
+                          - deadLetter
+                          type: string
+                        passwordSecretName:
+                          description: "Name of the Secret with the password in the key `password`. Requires `username`. Default: no password."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        stateTopic:
+                          description: "Topic on the remote broker with the retained value `1` while the bridge is connected, and `0` otherwise. Default: none."
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        tls:
+                          description: "Certificates for an `mqtts` URL. Default: public CAs and no client certificate."
+                          properties:
+                            caSecretName:
+                              description: "Name of the Secret with the trusted CA certificates in the key `ca.crt`. Default: public CAs."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            secretName:
+                              description: "Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no client certificate."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          type: object
+                        url:
+                          description: "Address of the remote broker: `mqtt://HOST[:PORT]` or `mqtts://HOST[:PORT]`. Required."
+                          maxLength: 512
+                          minLength: 8
+                          pattern: ^mqtts?://[^@]+$
+                          type: string
+                        username:
+                          description: "Username. Default: none."
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        version:
+                          description: An MQTT protocol version.
+                          enum:
+                          - "3.1.1"
+                          - "5"
+                          type: string
+                      required:
+                      - clientId
+                      - url
+                      type: object
                     name:
                       description: "Unique name of the bridge: at most 56 characters from a-z, 0-9 and '-'. Required."
                       maxLength: 56
@@ -797,43 +1020,60 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     out:
-                      description: Routes from MQTT to Kafka, 1 to 64. The first route that matches a message applies. Required.
+                      description: "Routes to the target. The first route that matches a message applies. Default: none."
                       items:
-                        description: A route from an MQTT topic filter to a Kafka topic.
+                        description: A route from an MQTT topic filter to a topic of the target.
                         properties:
                           allowed:
-                            description: The Kafka topics that the template may produce. Any other result makes the message a dead letter.
+                            description: The Kafka topics that the template may produce, or MQTT topic filters for an MQTT bridge. Any other result makes the message a dead letter.
                             items:
+                              maxLength: 256
+                              minLength: 1
                               type: string
+                            maxItems: 64
                             type: array
                           filter:
                             description: The MQTT topic filter of the messages.
+                            maxLength: 256
+                            minLength: 1
                             type: string
                           headers:
                             additionalProperties:
+                              maxLength: 1024
+                              minLength: 0
                               type: string
                             description: Additional record headers. Each value is a template.
+                            maxProperties: 32
                             type: object
                           key:
                             description: The template of the record key, or `none` for records without a key. The default is `${clientid}`.
+                            maxLength: 1024
+                            minLength: 1
                             type: string
+                          paused:
+                            description: New messages are not bridged. Buffered messages are still sent. The default is false.
+                            type: boolean
+                          qos:
+                            description: "The maximum QoS on an MQTT bridge: 0 or 1. The default is 1."
+                            maximum: 1
+                            minimum: 0
+                            type: integer
                           tombstones:
                             description: Writes a null value when a client clears a retained message. The default is false.
                             type: boolean
                           topic:
-                            description: The template of the Kafka topic. A template with placeholders requires `allowed`.
+                            description: The template of the topic. A Kafka topic with placeholders requires `allowed`.
+                            maxLength: 1024
+                            minLength: 1
                             type: string
                         required:
                         - filter
                         - topic
                         type: object
                       maxItems: 64
-                      minItems: 1
                       type: array
                   required:
-                  - kafka
                   - name
-                  - out
                   type: object
                 maxItems: 32
                 type: array

@@ -4,9 +4,13 @@ use super::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tidemill_contract::bridges::{CreateTopics, Expectation, OutRoute, ROUTES_MAX};
+use tidemill_contract::bridges::{
+    Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute, ROUTES_MAX,
+    SPAN_PATTERN,
+};
+use tidemill_contract::span::Span;
 
-/// A bridge writes MQTT messages to Kafka topics.
+/// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Bridge {
@@ -14,15 +18,32 @@ pub struct Bridge {
     #[schemars(length(min = 1, max = 56), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
     /// The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}`
-    /// selects the cluster's own Kafka. Required.
-    pub kafka: BridgeKafka,
+    /// selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<BridgeKafka>,
+    /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mqtt: Option<BridgeMqtt>,
+    /// Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. Removing or
+    /// renaming the bridge deletes its unsent messages. Default: none with `kafka`, and `{}` with `mqtt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub buffer: Option<Buffer>,
+    /// Writes to Kafka in transactions, so that `read_committed` consumers get each buffered message once. Requires
+    /// `kafka` and `buffer`. Default: at least once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exactly_once: Option<ExactlyOnce>,
     /// Makes the brokers create missing Kafka topics. They never alter or delete a topic of a bridge. Default: the
     /// topics must exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
-    /// Routes from MQTT to Kafka, 1 to 64. The first route that matches a message applies. Required.
-    #[schemars(length(min = 1, max = ROUTES_MAX))]
+    /// Routes to the target. The first route that matches a message applies. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = ROUTES_MAX))]
     pub out: Vec<OutRoute>,
+    /// Routes from the target. `out` and `in` together must have 1 to 64 routes. Default: none.
+    #[serde(rename = "in", default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = ROUTES_MAX))]
+    pub inbound: Vec<InRoute>,
     /// Tests of the routes, at most 256. If a test fails, the previous bridges stay in use. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
@@ -44,6 +65,11 @@ pub struct BridgeKafka {
     /// SASL authentication of the brokers to the target. Default: inherited, or none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
+    /// Rack of the brokers, matching `broker.rack` of the target. Inbound routes fetch from replicas in that rack. The
+    /// value `{zone}` can only be inherited. Default: inherited, or none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 249), regex(pattern = "^[^{}]+$"))]
+    pub rack: Option<String>,
     /// Compression of the records that the bridge produces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
@@ -52,4 +78,61 @@ pub struct BridgeKafka {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub client: BTreeMap<String, ClientSetting>,
+}
+
+/// The connection of a bridge to another MQTT broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeMqtt {
+    /// Address of the remote broker: `mqtt://HOST[:PORT]` or `mqtts://HOST[:PORT]`. Required.
+    #[schemars(length(min = 8, max = 512), regex(pattern = "^mqtts?://[^@]+$"))]
+    pub url: String,
+    /// Client ID of the persistent session on the remote broker. Required.
+    #[schemars(length(min = 1, max = 1024))]
+    pub client_id: String,
+    /// Protocol version: `"3.1.1"` or `"5"`. Default: `"5"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<MqttVersion>,
+    /// Username. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub username: Option<String>,
+    /// Name of the Secret with the password in the key `password`. Requires `username`. Default: no password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub password_secret_name: Option<String>,
+    /// Certificates for an `mqtts` URL. Default: public CAs and no client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<BridgeMqttTls>,
+    /// Keep-alive interval, from `1s` to `65535s`. Default: `30s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 2, max = 32), regex(pattern = SPAN_PATTERN))]
+    pub keep_alive: Option<Span>,
+    /// Maximum number of unacknowledged outbound messages. Default: 100.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10_000))]
+    pub in_flight: Option<u16>,
+    /// Topic on the remote broker with the retained value `1` while the bridge is connected, and `0` otherwise.
+    /// Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub state_topic: Option<String>,
+    /// Action when the remote broker denies a message: `retry` or `deadLetter`. Default: `retry`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_denied: Option<OnDenied>,
+}
+
+/// TLS for the connection to another MQTT broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeMqttTls {
+    /// Name of the Secret with the trusted CA certificates in the key `ca.crt`. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: Option<String>,
+    /// Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no
+    /// client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: Option<String>,
 }

@@ -5,6 +5,7 @@ use crate::controller::dereference::Observed;
 use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::plan::config_files::{broker, running_members, template_config};
 use crate::controller::plan::wanted_image;
+use crate::controller::streams::{buffers, stored};
 use crate::controller::validate::{Refusal, ValidatedCluster};
 use k8s_openapi::api::core::v1::PodSpec;
 use kube::ResourceExt;
@@ -12,6 +13,7 @@ use serde_json::json;
 use tidemill_crds::MqttClusterStatus;
 
 // Reasons of the condition `BridgesReady`.
+pub(crate) const BUFFER_NOT_READY: &str = "BufferNotReady";
 pub(crate) const IMAGE_TOO_OLD: &str = "ImageTooOld";
 pub(crate) const SECRET_MISSING: &str = "SecretMissing";
 
@@ -25,6 +27,13 @@ pub(crate) fn select_bridges(
     status: Option<&MqttClusterStatus>,
     default_image: &str,
 ) -> Result<(), Refusal> {
+    // `take_up` reports a catalog that cannot be read.
+    if !cluster.config.bridges.is_empty()
+        && let Ok(catalogs) = stored(cluster, observed)
+        && let Err(error) = buffers::check_buffers(cluster, observed, &catalogs)
+    {
+        cluster.bridges.rejection = Some(error.into());
+    }
     let previous = || template_config(cluster, observed).map(|config| config.bridges);
     if let Some(rejection) = cluster.bridges.rejection.clone() {
         cluster.config.bridges = previous().ok_or_else(|| rejection.clone())?;

@@ -6,12 +6,13 @@ mod rollout;
 pub mod step;
 pub mod stop;
 
+use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::broker_config::hash::ConfigHash;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
-use crate::controller::streams::StreamPlan;
+use crate::controller::streams::{Catalogs, StreamPlan};
 use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
 use crate::controller::users::files::read_files;
 use crate::controller::validate::{REPLICAS_MAX, ValidatedCluster};
@@ -25,6 +26,7 @@ use std::collections::BTreeSet;
 use step::Step;
 use stop::StopCause;
 use tidemill_contract::names;
+use tidemill_contract::streams::Catalog;
 use tidemill_contract::topics::{Alteration, TopicReport};
 
 /// Brokers that support this peer protocol drain their clients before they stop.
@@ -150,7 +152,40 @@ pub(crate) fn wanted_image(cluster: &ValidatedCluster, observed: &Observed, defa
     cluster.image.clone().or_else(ready_image).unwrap_or_else(|| default_image.to_owned())
 }
 
+/// Puts the previous bridges into the config if a buffer is not released. Returns whether that is the case.
+fn withhold_bridges(cluster: &mut ValidatedCluster, observed: &Observed, catalogs: &Catalogs) -> bool {
+    if cluster.config.buffer_streams().iter().all(|buffer| catalogs.is_released(&buffer.name)) {
+        return false;
+    }
+    cluster.bridges.fallback = Some(Fallback::NoConfig);
+    if let Some(previous) = config_files::template_config(cluster, observed) {
+        cluster.config.bridges = previous.bridges;
+        if cluster.config.check().is_ok() {
+            cluster.bridges.fallback = Some(Fallback::PreviousBridges);
+        }
+    }
+    true
+}
+
 impl Plan {
+    /// Adds the plan of the streams. If it does not release a buffer of `next`, the config gets the previous bridges.
+    pub(crate) fn with_streams(
+        mut self,
+        streams: StreamPlan,
+        next: Catalog,
+        cluster: &mut ValidatedCluster,
+        observed: &Observed,
+        default_image: &str,
+        now: Timestamp,
+    ) -> Self {
+        if withhold_bridges(cluster, observed, &Catalogs { released: streams.released.clone(), next }) {
+            let Self { topics, unusable_files, .. } = self;
+            self = Self { topics, unusable_files, ..plan(cluster, observed, default_image, now) };
+        }
+        self.topics.problems.extend_from_slice(&streams.refusals);
+        Self { streams: Some(streams), ..self }
+    }
+
     /// Whether the operator has to create or alter topics, and the spec lets it.
     #[must_use]
     pub fn changes_topics(&self, cluster: &ValidatedCluster) -> bool {

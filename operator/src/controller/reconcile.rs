@@ -13,7 +13,8 @@ mod volume;
 use crate::clients::authority::{self, AuthorityError};
 use crate::clients::kafka::KafkaObserver;
 use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus, describe};
-use crate::controller::bridges::{SECRET_MISSING, select_bridges};
+use crate::controller::bridges::{BUFFER_NOT_READY, SECRET_MISSING, select_bridges};
+use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::build::build;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
@@ -165,13 +166,14 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         return Ok((Outcome::Done, Some(Duration::ZERO)));
     }
     let volume = volume::resize(&context.client, &mut validated, &observed).await;
-    let bridges = select_bridges(&mut validated, &observed, status, &context.default_image);
+    let image = &context.default_image;
+    let bridges = select_bridges(&mut validated, &observed, status, image);
     if let Err(refusal) = check_groups(&validated, &observed).and(bridges) {
         refuse(cluster, context, &refusal, now).await?;
         return Ok((Outcome::Refused, None));
     }
-    let catalogs = take_up(&mut validated, &observed, &context.default_image);
-    let mut plan = plan(&validated, &observed, &context.default_image, now);
+    let catalogs = take_up(&mut validated, &observed, image);
+    let mut plan = plan(&validated, &observed, image, now);
     if Box::pin(topic_loss::accept(cluster, &validated, &mut plan, &observed, context)).await? {
         return Ok((Outcome::Done, Some(Duration::ZERO)));
     }
@@ -189,15 +191,15 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         Ok(Some(catalogs)) => {
             let streams =
                 Box::pin(streams::write_streams(cluster, &validated, &catalogs, &observed, context)).await?;
-            plan.topics.problems.extend_from_slice(&streams.refusals);
-            plan.streams = Some(streams);
+            plan = plan.with_streams(streams, catalogs.next, &mut validated, &observed, image, now);
         }
         Err(refusal) => {
             refuse(cluster, context, &refusal, now).await?;
             return Ok((Outcome::Refused, Some(RECHECK_READY)));
         }
     }
-    if !validated.paused && !awaits_former_pods(&observed, now) {
+    let has_config = validated.bridges.fallback != Some(Fallback::NoConfig);
+    if has_config && !validated.paused && !awaits_former_pods(&observed, now) {
         Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
     }
     let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
@@ -232,9 +234,10 @@ fn early_pass(
 
 /// The time after which the plan or the status can change although no watched object does.
 fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now: Timestamp) -> Duration {
-    let is_steady = plan.operation == Operation::Steady;
+    let has_reason = |reason: &str| status.conditions.iter().any(|condition| condition.reason == reason);
+    let is_steady = plan.operation == Operation::Steady && !has_reason(BUFFER_NOT_READY);
     // Secrets are not watched.
-    let lacks_secret = status.conditions.iter().any(|condition| condition.reason == SECRET_MISSING);
+    let lacks_secret = has_reason(SECRET_MISSING);
     let has_access = refused_users == 0 && !lacks_secret && plan.unusable_files.is_empty();
     let regular = if is_true(status, condition::PROGRESSING)
         || !is_true(status, condition::MEMBERSHIP_HEALTHY)

@@ -3,6 +3,8 @@
 //! A change is recorded first, which fixes the names of new topics. It is released to the brokers when these exist. The topic
 //! of a deleted stream goes when all brokers have the release. So no publish waits for a topic that is not there.
 
+pub(crate) mod buffers;
+
 use crate::controller::broker_config::CONFIG_DIRECTORY;
 use crate::controller::broker_config::access::Source;
 use crate::controller::broker_config::streams::ARCHIVES_VOLUME;
@@ -32,11 +34,24 @@ pub(crate) struct Catalogs {
     pub(crate) next: Catalog,
 }
 
+impl Catalogs {
+    /// Whether both catalogs have the same generation of the stream.
+    pub(crate) fn is_released(&self, name: &str) -> bool {
+        self.released
+            .get(name)
+            .zip(self.next.get(name))
+            .is_some_and(|(old, new)| old.generation == new.generation)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamPlan {
     /// What the brokers get.
     pub released: Catalog,
+    /// Without the buffers of bridges.
     pub statuses: Vec<StreamStatus>,
+    /// The problems with the topics of buffers.
+    pub buffer_faults: Vec<String>,
     /// Topics of deleted streams that the operator deletes now.
     pub surplus: Vec<String>,
     /// Why brokers that start now would not serve a stream that running ones do.
@@ -50,12 +65,15 @@ pub(crate) fn take_up(
     observed: &Observed,
     default_image: &str,
 ) -> Result<Option<Catalogs>, Refusal> {
-    let Catalogs { released, next } = stored(cluster, observed)?;
+    let catalogs = stored(cluster, observed)?;
+    let mut wanted = buffers::wanted_buffers(cluster, observed, &catalogs);
+    wanted.extend_from_slice(&cluster.streams.definitions);
+    let Catalogs { released, next } = catalogs;
     let members = Membership::from_leases(&cluster.name, &observed.leases).members;
     // Brokers ignore a revision below theirs, which they have if both ConfigMaps were lost.
     let above_members = members.values().map(|member| member.streams_revision.saturating_add(1));
     let revision_min = above_members.fold(cluster.generation.unsigned_abs(), u64::max);
-    let mut next = next.changed_to(&cluster.streams.definitions, revision_min)?;
+    let mut next = next.changed_to(&wanted, revision_min)?;
     for gone in &mut next.deleted {
         // Saves room in the ConfigMaps.
         gone.definition.filters.truncate(1);
@@ -77,7 +95,7 @@ pub(crate) fn take_up(
     Ok(Some(Catalogs { released, next }))
 }
 
-fn stored(cluster: &ValidatedCluster, observed: &Observed) -> Result<Catalogs, Refusal> {
+pub(crate) fn stored(cluster: &ValidatedCluster, observed: &Observed) -> Result<Catalogs, Refusal> {
     let (maps, name) = (&observed.access.config_maps, cluster.streams_record());
     let unusable =
         |reason: &str| Refusal::Value { key: "streams", reason: format!("ConfigMap {name} {reason}") };
@@ -90,7 +108,9 @@ fn stored(cluster: &ValidatedCluster, observed: &Observed) -> Result<Catalogs, R
     let newer = |one, other| std::cmp::max_by_key(one, other, |catalog: &Catalog| catalog.revision);
     let mounted = read(maps.get(&cluster.config_map()), STREAMS_FILE).unwrap_or_default();
     let record = maps.get(&name).filter(|map| map.labels().get(LABEL_CLUSTER) == Some(&cluster.name));
-    let needs_record = mounted.revision > 0 || !cluster.streams.definitions.is_empty();
+    let needs_record = mounted.revision > 0
+        || !cluster.streams.definitions.is_empty()
+        || !cluster.config.buffer_streams().is_empty();
     if needs_record && record.is_none() && maps.contains_key(&name) {
         return Err(unusable("belongs to something else, but this cluster needs the name for its streams"));
     }
@@ -129,16 +149,22 @@ impl Situation<'_> {
 
     pub(crate) fn plan(&self) -> StreamPlan {
         let Catalogs { released, next } = self.catalogs;
-        let (old, new): (Vec<_>, Vec<_>) = next.streams.iter().partition(|made| self.is_released(made));
+        let (old, new): (Vec<_>, Vec<_>) =
+            next.streams.iter().partition(|made| self.catalogs.is_released(&made.definition.name));
         let obstacle = new.into_iter().find(|made| self.topic_fault(made).is_some());
         let released = if obstacle.is_none() { next } else { released };
         let behind = self.members_behind(released.revision);
+        let fault = |made: &MadeStream| {
+            let waits_for = obstacle.filter(|_| released.get(&made.definition.name) != Some(made));
+            self.topic_fault(made)
+                .or_else(|| Some(format!("waiting for the topic of stream {}", waits_for?.definition.name)))
+        };
+        let buffer_fault = |made: &MadeStream| {
+            Some(format!("buffer of bridge {}: {}", made.definition.buffer_of()?, fault(made)?))
+        };
         let status = |made: &MadeStream| {
             let name = made.definition.name.clone();
-            let waits_for = obstacle.filter(|_| released.get(&name) != Some(made));
-            let message = self
-                .topic_fault(made)
-                .or_else(|| Some(format!("waiting for the topic of stream {}", waits_for?.definition.name)))
+            let message = fault(made)
                 .or_else(|| self.credentials_fault(&name))
                 .or_else(|| (!behind.is_empty()).then(|| format!("waiting for {}", behind.join(", "))));
             let ready = (message.is_some() || self.cluster.has_leases()).then_some(message.is_none());
@@ -159,7 +185,13 @@ impl Situation<'_> {
         }
         StreamPlan {
             released: released.clone(),
-            statuses: next.streams.iter().map(status).collect(),
+            statuses: next
+                .streams
+                .iter()
+                .filter(|made| made.definition.buffer_of().is_none())
+                .map(status)
+                .collect(),
+            buffer_faults: next.streams.iter().filter_map(buffer_fault).collect(),
             surplus,
             refusals,
         }
@@ -167,13 +199,6 @@ impl Situation<'_> {
 
     fn topics_of<'s>(&self, streams: impl IntoIterator<Item = &'s MadeStream>) -> Vec<Topic> {
         streams.into_iter().filter_map(|made| stream_topic(self.cluster, made)).collect()
-    }
-
-    fn is_released(&self, made: &MadeStream) -> bool {
-        self.catalogs
-            .released
-            .get(&made.definition.name)
-            .is_some_and(|known| known.generation == made.generation)
     }
 
     /// The members that do not have `revision`; all brokers if none is a member.
@@ -201,7 +226,7 @@ impl Situation<'_> {
             Err(reason) => return Some(reason.clone()),
         };
         let fault = match report.missing.first() {
-            Some(topic) if self.is_released(made) => {
+            Some(topic) if self.catalogs.is_released(&made.definition.name) => {
                 format!(
                     "{} no longer exists; to continue without its records, follow docs/damaged-log.md#recover-a-stream \
                      after you run: {}",

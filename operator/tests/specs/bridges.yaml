@@ -5,8 +5,11 @@ bridges:
       bootstrapServers: backend.example:9093
       tls: {caSecretName: backend-ca, secretName: backend-user}
       sasl: {mechanism: SCRAM-SHA-512, secretName: backend-user, username: writer}
+      rack: zone-b
       compression: zstd
       client: {linger.ms: "10"}
+    buffer: {bytes: 2097152, whenFull: dropOldest, partitions: 2, key: "level:2"}
+    exactlyOnce: {cursorTopic: cursors}
     createTopics: {partitions: 6, replicationFactor: 3}
     out:
       - filter: plant/+/#
@@ -15,7 +18,19 @@ bridges:
         key: ${username}
         headers: {unit: "${property:unit}"}
         tombstones: true
+      - {filter: "old/#", topic: old, paused: true}
+    in:
+      - from: commands
+        topic: devices/${key}/cmd
+        allowed: [devices/+/cmd]
+        qos: 0
+        retain: true
+        start: earliest
+        group: devices
+      - {from: updates, topic: updates, expiry: 1h, paused: true}
     expect:
+      - in: {topic: commands, key: pump-1, payload: stop, headers: {sender: backend}}
+        gives: {topic: devices/pump-1/cmd}
       - out: {topic: plant/north/heat, clientId: pump-1, username: pump, payload: "21", properties: {unit: C}}
         gives: {topic: plant.north, key: pump, headers: {unit: C}}
       - out: {topic: plant/south/heat}
@@ -33,3 +48,17 @@ bridges:
         scope: kafka
         caSecretName: login-ca
     out: [{filter: "audit/#", topic: audit}]
+  - name: cloud
+    mqtt:
+      url: mqtts://hub.example
+      clientId: site-7
+      version: "3.1.1"
+      username: site-7
+      passwordSecretName: hub-login
+      tls: {caSecretName: hub-ca, secretName: hub-client}
+      keepAlive: 45s
+      inFlight: 20
+      stateTopic: site-7/state
+      onDenied: deadLetter
+    out: [{filter: "sensors/#", topic: "site-7/${topic}", qos: 0}]
+    in: [{filter: "site-7/cmd/#", topic: "cmd/${rest}"}]

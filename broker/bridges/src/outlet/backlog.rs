@@ -24,7 +24,7 @@ pub(super) struct Backlog {
 
 pub(super) struct Entry {
     pub(super) record: Arc<SizedRecord>,
-    pending: Pending,
+    pub(super) pending: Pending,
     arrival_ms: u64,
 }
 

@@ -5,10 +5,13 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] = &[HOLD];
+const CAPABILITIES: &[&str] = &[HOLD, BRIDGES];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
+
+/// The broker applies the routes of bridges, and runs the bridge tasks of its partition groups.
+pub const BRIDGES: &str = "bridges";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

@@ -17,7 +17,7 @@ const WILL_QOS_AND_RETAIN: u8 = 0b0011_1000;
 const PASSWORD: u8 = 0b0100_0000;
 const USER_NAME: u8 = 0b1000_0000;
 /// In the protocol level: mosquitto's sign of a bridge.
-const BRIDGE: u8 = 0x80;
+pub(crate) const BRIDGE: u8 = 0x80;
 
 /// Reads the protocol name and level, with which the body of a CONNECT begins.
 pub(crate) fn read_version(body: &[u8]) -> Result<Version, DecodeError> {

@@ -16,31 +16,37 @@ pub struct BridgeList {
 pub struct BridgeStatus {
     /// The name of the bridge.
     pub name: String,
-    /// The worst state of its topics.
+    /// The worst state of its topics and tasks.
     pub state: BridgeState,
-    /// The number of messages that Kafka has not acknowledged.
+    /// The number of messages that wait to be bridged, in both directions.
     pub backlog: u64,
     /// The age of the oldest of these messages in milliseconds, or 0.
     pub backlog_age_ms: u64,
     /// The most recent error. It remains after the bridge has recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<BridgeError>,
-    /// The Kafka topics, sorted by name.
+    /// The Kafka topics that the bridge writes, sorted by name.
     pub topics: Vec<BridgeTopic>,
+    /// The parts of the bridge that this broker runs for the cluster, sorted by name.
+    pub tasks: Vec<BridgeTask>,
     /// The last 10 dead letters, oldest first.
     pub dead_letters: Vec<BridgeDeadLetter>,
 }
 
-/// The state of a bridge or of one of its Kafka topics.
+/// The state of a bridge or of one of its topics or tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
 pub enum BridgeState {
-    /// Messages are written to Kafka.
+    /// Other brokers run all tasks of the bridge.
+    Standby,
+    /// The inbound route is paused.
+    Paused,
+    /// Messages are bridged.
     Running,
-    /// Kafka has not responded yet.
+    /// The target has not responded yet.
     Connecting,
-    /// Messages cannot be written. The bridge retries.
+    /// Messages cannot be bridged. The bridge retries.
     Failing,
 }
 
@@ -73,7 +79,7 @@ pub struct BridgeTopic {
     pub error: Option<String>,
 }
 
-/// A message that could not be mapped, or that Kafka rejected permanently.
+/// A message that could not be mapped, or that the target rejected permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BridgeDeadLetter {
@@ -85,4 +91,22 @@ pub struct BridgeDeadLetter {
     pub client_id: String,
     /// The cause.
     pub reason: String,
+}
+
+/// A part of a bridge that the owner of a partition group runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeTask {
+    /// `buffer/N` for a partition of the buffer, or `in/TOPIC` for this broker's partitions of a Kafka topic.
+    /// `buffer/0` of an MQTT bridge also describes its connection.
+    pub name: String,
+    /// The state of the task.
+    pub state: BridgeState,
+    /// The number of unsent messages in the buffer, or the consumer lag.
+    pub backlog: u64,
+    /// The age of the oldest of these messages in milliseconds, or 0.
+    pub backlog_age_ms: u64,
+    /// The cause of the state `failing`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }

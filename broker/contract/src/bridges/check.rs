@@ -1,8 +1,9 @@
 //! Checks the names and limits of bridges. The crate `tidemill-mapping` checks templates and runs `expect`.
 
-use super::{BRIDGES_MAX, Bridge, OutRoute, ROUTES_MAX, TOPICS_MAX};
+use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, TOPICS_MAX, buffer_name};
 use crate::config::{Config, ConfigError, conflict};
 use crate::names::Topics;
+use crate::span::Span;
 use crate::streams::{is_capturable, is_stream_name};
 use std::collections::BTreeSet;
 
@@ -22,11 +23,42 @@ impl Config {
             require("name", names.insert(&bridge.name), "duplicate bridge name")
                 .and_then(|()| self.check_bridge(bridge))
                 .map_err(|error| error.within(format!("bridges[{}]", bridge.name)))?;
+            let same_name = self.streams.iter().find(|stream| stream.name == buffer_name(&bridge.name));
+            same_name.map_or(Ok(()), |stream| bridge.check_against_stream(stream))?;
         }
         Ok(())
     }
 
     fn check_bridge(&self, bridge: &Bridge) -> Result<(), ConfigError> {
+        require(
+            "kafka",
+            bridge.kafka.is_some() != bridge.mqtt.is_some(),
+            "set exactly one of kafka and mqtt",
+        )?;
+        let routes = bridge.out.len() + bridge.inbound.len();
+        require("out", (1..=ROUTES_MAX).contains(&routes), "out and in together must have 1 to 64 routes")?;
+        check_each("out", &bridge.out, |route| {
+            if !is_capturable(&route.filter) {
+                let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
+                return Err(invalid("filter", &route.filter, allowed));
+            }
+            check_qos(route.qos)
+        })?;
+        check_each("in", &bridge.inbound, |route| check_qos(route.qos))?;
+        if let Some(buffer) = bridge.buffer {
+            require("buffer.bytes", buffer.bytes >= 1 << 20, "must be at least 1048576")?;
+            require(
+                "buffer.partitions",
+                (1..=self.partition_count()).contains(&buffer.partitions),
+                "must be at least 1 and at most the partition count of the session message log",
+            )?;
+        }
+        let Some(mqtt) = &bridge.mqtt else { return self.check_kafka_bridge(bridge) };
+        mqtt.check().map_err(|error| error.within("mqtt".to_owned()))?;
+        check_mqtt_bridge(bridge)
+    }
+
+    fn check_kafka_bridge(&self, bridge: &Bridge) -> Result<(), ConfigError> {
         let missing = ConfigError::Missing {
             key: "kafka.bootstrapServers",
             reason: "this broker does not store its messages in Kafka, so the bridge needs an address",
@@ -40,18 +72,55 @@ impl Config {
                 "must be at least 1",
             )?;
         }
-        require("out", (1..=ROUTES_MAX).contains(&bridge.out.len()), "must have 1 to 64 routes")?;
-        for (index, route) in bridge.out.iter().enumerate() {
-            self.check_route(route).map_err(|error| error.within(format!("out[{index}]")))?;
+        check_each("out", &bridge.out, |route| self.check_route(route))?;
+        let (written, mut read) = (bridge.topics(), BTreeSet::new());
+        require("out", written.len() <= TOPICS_MAX, "a bridge can write at most 64 Kafka topics")?;
+        if let Some(exactly_once) = &bridge.exactly_once {
+            require("exactlyOnce", bridge.buffer.is_some(), "requires buffer")?;
+            self.check_topic("exactlyOnce.cursorTopic", &exactly_once.cursor_topic)?;
         }
-        require("out", bridge.topics().len() <= TOPICS_MAX, "a bridge can write at most 64 Kafka topics")
+        check_each("in", &bridge.inbound, |route| {
+            require("filter", route.filter.is_none(), "applies only to MQTT bridges; set from")?;
+            let from = route
+                .from
+                .as_ref()
+                .ok_or(ConfigError::Missing { key: "from", reason: "it names the Kafka topic" })?;
+            self.check_topic("from", from)?;
+            require("from", !written.contains(from), "a bridge cannot read a Kafka topic that it writes")?;
+            require(
+                "from",
+                read.insert(from.clone()),
+                "an earlier route reads the same topic; use a second bridge",
+            )?;
+            require(
+                "group",
+                route.group.as_deref().is_none_or(is_kafka_topic),
+                "must have 1 to 249 letters, digits, '.', '_' or '-'",
+            )?;
+            require(
+                "expiry",
+                route.expiry.is_none_or(|expiry| expiry >= Span::from_secs(1)),
+                "must be at least 1s",
+            )
+        })
+    }
+
+    fn check_topic(&self, key: &'static str, topic: &str) -> Result<(), ConfigError> {
+        if !is_kafka_topic(topic) {
+            return Err(invalid(
+                key,
+                topic,
+                "a Kafka topic name of 1 to 249 letters, digits, '.', '_' or '-'",
+            ));
+        }
+        if self.is_internal_topic(topic) {
+            return Err(invalid(key, topic, "a topic that is not internal to Kafka or to this cluster"));
+        }
+        Ok(())
     }
 
     fn check_route(&self, route: &OutRoute) -> Result<(), ConfigError> {
-        if !is_capturable(&route.filter) {
-            let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
-            return Err(invalid("filter", &route.filter, allowed));
-        }
+        require("qos", route.qos.is_none(), "applies only to MQTT bridges")?;
         let key = if route.topic.contains("${") {
             require(
                 "allowed",
@@ -63,18 +132,7 @@ impl Config {
             require("allowed", route.allowed.is_empty(), "has no effect, because topic has no placeholders")?;
             "topic"
         };
-        for topic in route.topics() {
-            if !is_kafka_topic(topic) {
-                return Err(invalid(
-                    key,
-                    topic,
-                    "a Kafka topic name of 1 to 249 letters, digits, '.', '_' or '-'",
-                ));
-            }
-            if self.is_internal_topic(topic) {
-                return Err(invalid(key, topic, "a topic that is not internal to Kafka or to this cluster"));
-            }
-        }
+        route.topics().iter().try_for_each(|topic| self.check_topic(key, topic))?;
         require("headers", route.headers.len() <= HEADERS_MAX, "at most 32 headers are allowed")?;
         let is_valid = |name: &str| {
             (1..=255).contains(&name.len()) && !name.contains(char::is_control) && !is_reserved_header(name)
@@ -102,6 +160,51 @@ impl Config {
     }
 }
 
+fn check_mqtt_bridge(bridge: &Bridge) -> Result<(), ConfigError> {
+    let reject = |keys: &[(&'static str, bool)]| {
+        keys.iter().try_for_each(|(key, is_set)| require(key, !is_set, "applies only to Kafka bridges"))
+    };
+    reject(&[
+        ("createTopics", bridge.create_topics.is_some()),
+        ("exactlyOnce", bridge.exactly_once.is_some()),
+        ("buffer.partitions", bridge.buffer.is_some_and(|buffer| buffer.partitions > 1)),
+    ])?;
+    check_each("out", &bridge.out, |OutRoute { key, headers, tombstones, .. }| {
+        reject(&[("key", key.is_some()), ("headers", !headers.is_empty()), ("tombstones", *tombstones)])
+    })?;
+    check_each("in", &bridge.inbound, |InRoute { from, filter, retain, start, expiry, group, .. }| {
+        reject(&[
+            ("from", from.is_some()),
+            ("retain", *retain),
+            ("start", start.is_some()),
+            ("expiry", expiry.is_some()),
+            ("group", group.is_some()),
+        ])?;
+        let filter = filter
+            .as_ref()
+            .ok_or(ConfigError::Missing { key: "filter", reason: "it selects the remote topics" })?;
+        if is_capturable(filter.strip_prefix("$SYS/").unwrap_or(filter)) {
+            return Ok(());
+        }
+        Err(invalid("filter", filter, "a topic filter of up to 256 bytes outside $share, $queue and $stream"))
+    })
+}
+
+fn check_each<T>(
+    key: &str,
+    routes: &[T],
+    mut check: impl FnMut(&T) -> Result<(), ConfigError>,
+) -> Result<(), ConfigError> {
+    routes
+        .iter()
+        .enumerate()
+        .try_for_each(|(index, route)| check(route).map_err(|error| error.within(format!("{key}[{index}]"))))
+}
+
+fn check_qos(qos: Option<u8>) -> Result<(), ConfigError> {
+    require("qos", qos <= Some(1), "must be 0 or 1")
+}
+
 /// Whether Kafka accepts `name` as the name of a topic.
 fn is_kafka_topic(name: &str) -> bool {
     (1..=249).contains(&name.len())
@@ -115,10 +218,10 @@ pub fn is_reserved_header(name: &str) -> bool {
     name.trim_start().get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case("mqtt-"))
 }
 
-fn require(key: &'static str, holds: bool, reason: &'static str) -> Result<(), ConfigError> {
+pub(super) fn require(key: &'static str, holds: bool, reason: &'static str) -> Result<(), ConfigError> {
     if holds { Ok(()) } else { Err(conflict(key, reason)) }
 }
 
-fn invalid(key: &'static str, value: &str, allowed: &'static str) -> ConfigError {
+pub(super) fn invalid(key: &'static str, value: &str, allowed: &'static str) -> ConfigError {
     ConfigError::Name { key: key.into(), value: value.escape_debug().to_string(), allowed }
 }

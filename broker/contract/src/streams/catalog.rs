@@ -61,6 +61,11 @@ impl Catalog {
                 Some(MadeStream { generation, definition: before }) => {
                     definition.hold([
                         (
+                            "name",
+                            before.buffer_of() == definition.buffer_of(),
+                            "a stream and the buffer of a bridge cannot have the same name",
+                        ),
+                        (
                             "partitions",
                             before.partitions == definition.partitions,
                             "cannot be changed after the stream is created",

@@ -91,7 +91,7 @@ macro_rules! variants {
     };
 }
 
-pub(super) use {field, fields, variants};
+pub(crate) use {field, fields, variants};
 
 field!(bool, |value, writer| writer.u8((*value).into()), |reader, field| Ok(reader.u8(field)? != 0));
 field!(u16, |value, writer| writer.number((*value).into()), |reader, field| reader.number_u16(field));

@@ -35,6 +35,10 @@ pub enum Part {
     Shift(Offset),
     /// By the name of its consumer.
     Notice(ByteString),
+    /// In the buffer of a bridge: the offset of the first unsent message.
+    Sent,
+    /// A value that a bridge encodes: its remote session, or its positions in a Kafka topic.
+    Bridge,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +52,8 @@ fields!(StreamKey { address, part });
 variants!(Part {
     1 => Head, 2 => Block(first), 3 => Segment(first), 4 => RecentIds(first), 5 => Consumer(name),
     6 => TrackedFrom, 7 => Unlisted(name), 8 => Gap(first), 9 => Shift(first), 10 => Notice(name),
+    11 => Sent,
+    12 => Bridge,
 });
 
 impl Part {

@@ -132,11 +132,12 @@ impl Manifest {
     }
 
     /// Drops the oldest segment or block while all its messages are too old, or the rest has as many bytes as are to be kept.
-    /// Returns the dropped segments.
+    /// Also drops those below `unneeded_below`. Returns the dropped segments.
     pub(super) fn retain(
         &mut self,
         rules: &Rules,
         now_ms: u64,
+        unneeded_below: Offset,
         changed: &mut BTreeSet<Part>,
     ) -> Vec<SegmentName> {
         let mut dropped = Vec::new();
@@ -149,7 +150,10 @@ impl Manifest {
                 }
             };
             rest -= bytes;
-            if rest < rules.retention_bytes && now_ms.saturating_sub(last.ms()) < rules.retention_ms {
+            if end > unneeded_below
+                && rest < rules.retention_bytes
+                && now_ms.saturating_sub(last.ms()) < rules.retention_ms
+            {
                 break;
             }
             dropped.extend(self.segments.remove(&self.edges.start).map(|segment| segment.name));

@@ -1,6 +1,7 @@
 //! What the owner of one partition of a stream knows. It folds the log into timestamps and blocks, which any later owner
 //! would do alike, so nothing has to be committed before a timestamp is told.
 
+mod buffer;
 mod files;
 mod loss;
 mod notices;
@@ -8,6 +9,7 @@ mod read;
 mod writes;
 
 pub use super::progress::Duties;
+pub use buffer::Unsent;
 pub use files::{GRACE_MS, Sweep};
 pub use read::{Draft, Lack};
 
@@ -25,6 +27,7 @@ use crate::binary::FormatError;
 use crate::partition::{Offset, Partition};
 use crate::record::{Record, is_of_newer_release};
 use crate::time::Now;
+use buffer::BufferState;
 use bytes::Bytes;
 use bytestring::ByteString;
 use files::Files;
@@ -88,6 +91,7 @@ pub struct StreamPartition {
     files: Files,
     losses: Losses,
     notices: BTreeMap<ByteString, Notice>,
+    buffer: BufferState,
 }
 
 impl StreamPartition {
@@ -112,7 +116,7 @@ impl StreamPartition {
         let (mut manifest, mut ids, mut consumers) =
             (Manifest::default(), RecentIds::default(), BTreeMap::new());
         let (mut files, mut losses, mut notices) = (Files::default(), Losses::default(), BTreeMap::new());
-        let mut tracked_from = None;
+        let (mut tracked_from, mut buffer) = (None, BufferState::default());
         for (part, value) in entries {
             match part {
                 Part::TrackedFrom => tracked_from = Some(Offset::from_bytes(value)?),
@@ -120,6 +124,8 @@ impl StreamPartition {
                 Part::Gap(first) => losses.gaps.extend([(first, Gap::from_bytes(value)?)]),
                 Part::Shift(first) => losses.shifts.extend([(first, u64::from_bytes(value)?)]),
                 Part::Notice(name) => notices.extend([(name, Notice::from_bytes(value)?)]),
+                Part::Sent => buffer.sent = Offset::from_bytes(value)?,
+                Part::Bridge => buffer.bridge_value = Some(value),
                 Part::Head => head = Head::from_bytes(value)?,
                 Part::Block(first) => manifest.blocks.extend([(first, Block::from_bytes(value)?)]),
                 Part::Segment(first) => manifest.segments.extend([(first, Segment::from_bytes(value)?)]),
@@ -156,6 +162,7 @@ impl StreamPartition {
             files,
             losses,
             notices,
+            buffer,
         })
     }
 
@@ -273,7 +280,8 @@ impl StreamPartition {
         {
             self.close_block();
         }
-        for name in self.manifest.retain(&self.rules, self.trusted_ms(), &mut self.changed) {
+        for name in self.manifest.retain(&self.rules, self.trusted_ms(), self.buffer.sent, &mut self.changed)
+        {
             self.discard_file(name);
         }
         self.drop_old_losses();

@@ -54,6 +54,14 @@ impl Timestamp {
         crate::record::halves(self.0).0 >> 16
     }
 
+    /// The offset of the message, if it is not below `floor`.
+    #[must_use]
+    pub fn offset_from(self, floor: Offset) -> Option<Offset> {
+        let (upper, lower) = crate::record::halves(self.0);
+        let distance = ((upper & 0xfff) << 28 | lower >> 34 & 0xfff_ffff).wrapping_sub(floor) & OFFSET_MASK;
+        (distance <= OFFSET_MASK / 2).then(|| floor + distance)
+    }
+
     #[must_use]
     pub fn random(self) -> u64 {
         crate::record::halves(self.0).1 & RANDOM_MASK

@@ -1,6 +1,7 @@
 //! How requests and reports reach the task of a group.
 
 use crate::refused::{Acceptance, RefusedPartition};
+use crate::release::Release;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,6 +69,7 @@ impl Notices {
 
 /// The receiving end, for the task.
 pub(super) struct Inbox {
+    pub(super) release: Release,
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) notices: Arc<Notices>,
     /// Completes when the group is to stop; an error means that its handle is gone.
@@ -84,6 +86,7 @@ impl Drop for Inbox {
 /// The sending end. The task stops when the last copy is dropped.
 #[derive(Clone)]
 pub(crate) struct GroupHandle {
+    pub(crate) release: Release,
     requests: mpsc::Sender<Request>,
     notices: Arc<Notices>,
     stop: Arc<Mutex<Option<oneshot::Sender<oneshot::Sender<()>>>>>,
@@ -95,13 +98,15 @@ pub(super) fn open() -> (GroupHandle, Inbox) {
     let (stop, stop_here) = oneshot::channel();
     let notices = Arc::new(Notices::default());
     let has_ended = Arc::new(AtomicBool::new(false));
+    let release = Release::default();
     let inbox = Inbox {
+        release: release.clone(),
         requests: requests_here,
         notices: Arc::clone(&notices),
         stop: stop_here,
         has_ended: Arc::clone(&has_ended),
     };
-    (GroupHandle { requests, notices, stop: Arc::new(Mutex::new(Some(stop))), has_ended }, inbox)
+    (GroupHandle { release, requests, notices, stop: Arc::new(Mutex::new(Some(stop))), has_ended }, inbox)
 }
 
 impl GroupHandle {

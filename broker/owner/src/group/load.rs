@@ -130,7 +130,8 @@ impl Group {
         let refused = std::mem::take(&mut group.refused);
         let now = self.now();
         self.owner.handle_loaded(group, now);
-        let (home, stream_writes) = Home::new(self.group, self.owner.epoch(), streams);
+        let (home, stream_writes) =
+            Home::new(self.group, self.owner.epoch(), streams, self.inbox.release.clone());
         self.stream_writes = stream_writes;
         let homes = self.parts.homes.clone();
         self.jobs.push(async move {

@@ -171,6 +171,10 @@ impl Handshake<'_> {
         check(self.services, connect).map_err(HandshakeError::Refused)?;
         let client_id = client_id(connect).map_err(HandshakeError::Refused)?;
         let mut guard = self.log_in(connect, &client_id).await?;
+        // This follows authentication, so that unauthenticated clients do not learn the names of bridges.
+        if self.services.settings().reserved_client_ids.iter().any(|reserved| reserved[..] == client_id[..]) {
+            return Err(HandshakeError::Refused(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID));
+        }
         if let Some(guard) = &mut guard
             && let Some(will) = connect.will.take()
         {

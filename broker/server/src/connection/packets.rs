@@ -137,35 +137,15 @@ impl Connection {
     /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those
     /// that need a congested log, store, stream or peer wait for it; a retained message at any QoS.
     fn must_wait(&mut self, publish: &PublishPacket) -> bool {
-        let router = &self.services.router;
-        if let Some(relief) = router.retained_relief(publish.retain, &self.cache) {
-            self.relief = Some(relief);
-            return true;
-        }
-        if let Some(relief) = router.sink_back_pressure(
-            publish.qos,
-            || self.inbound.resolve_topic(publish).ok(),
-            &mut self.cache,
-        ) {
-            self.relief = Some(relief);
-            return true;
-        }
-        if publish.qos == QoS::AtMostOnce {
-            return false;
-        }
-        if router.log().is_congested()
-            && let Ok(topic) = self.inbound.resolve_topic(publish)
-            && router.needs_log(&topic, &mut self.cache)
-        {
-            self.relief = Some(router.log().relieved());
-            return true;
-        }
-        if let Some(relief) = router.peer_relief(|| self.inbound.resolve_topic(publish).ok(), &mut self.cache)
+        let topic = || self.inbound.resolve_topic(publish).ok();
+        if let Some(relief) = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache)
         {
             self.relief = Some(relief);
             return true;
         }
-        !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
+        publish.qos != QoS::AtMostOnce
+            && !self.registered.request.version.is_v5()
+            && self.mailbox.is_window_full()
     }
 
     /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.

@@ -3,6 +3,7 @@
 use super::Connection;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tidemill_contract::bridges::Bridge;
 use tidemill_contract::config::{Config, Limits, Mqtt, SharedSubscriptions};
 use tidemill_core::session::inbound::PayloadFormat;
 
@@ -14,6 +15,8 @@ pub struct Settings {
     pub mqtt: Mqtt,
     pub payload_format: PayloadFormat,
     pub max_expiry_secs: u32,
+    /// The client IDs of the configured bridges. No client may connect with one of them.
+    pub(super) reserved_client_ids: Vec<String>,
     /// Set when a newer version exists.
     pub(super) is_outdated: AtomicBool,
 }
@@ -30,6 +33,7 @@ impl Settings {
                 PayloadFormat::Trusted
             },
             max_expiry_secs: config.sessions.max_expiry_secs,
+            reserved_client_ids: config.bridges.iter().map(Bridge::client_id).collect(),
             is_outdated: AtomicBool::new(false),
         })
     }

@@ -56,6 +56,8 @@ pub enum Publisher {
     Connection(u64),
     /// A sender over HTTP, which appends to streams itself.
     Sender,
+    /// The inbound routes of the bridge with this number. That bridge does not send these messages out.
+    Bridge(u64),
     /// A peer, a will or the broker itself.
     Other,
 }

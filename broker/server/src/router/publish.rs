@@ -110,6 +110,34 @@ impl Router {
         drop(order);
     }
 
+    /// The back-pressure of all destinations of a publish. `None` if the message can be published now. Otherwise the
+    /// publisher waits for the future and asks again.
+    pub fn relief(
+        &self,
+        qos: QoS,
+        retain: bool,
+        mut topic: impl FnMut() -> Option<TopicName>,
+        cache: &mut RouteCache,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let relief =
+            self.retained_relief(retain, cache).or_else(|| self.sink_back_pressure(qos, &mut topic, cache));
+        if relief.is_some() || qos == QoS::AtMostOnce {
+            return relief;
+        }
+        if self.log.is_congested() && topic().is_some_and(|topic| self.needs_log(&topic, cache)) {
+            return Some(self.log.relieved());
+        }
+        self.peer_relief(topic, cache)
+    }
+
+    /// Whether any subscriber, stream or bridge may get the messages of `topic`.
+    pub fn has_receivers(&self, topic: &TopicName, cache: &mut RouteCache) -> bool {
+        let matches = cache.look_up(&self.tables, topic);
+        !(matches.targets.is_empty() && matches.groups.is_empty() && matches.peers.is_empty())
+            || matches.sinks.iter().any(|sink| sink.accepts_from(cache.publisher))
+            || self.needs_log(topic, cache)
+    }
+
     /// Whether a publish above QoS 0 to `topic` is appended to the log.
     pub fn needs_log(&self, topic: &TopicName, cache: &mut RouteCache) -> bool {
         let unknown = self.unknown_partitions.load(Ordering::Acquire);

@@ -87,7 +87,7 @@ impl Router {
     }
 
     /// The back-pressure of the sinks of a topic. See [`Sink::back_pressure`].
-    pub fn sink_back_pressure(
+    pub(super) fn sink_back_pressure(
         &self,
         qos: QoS,
         topic: impl FnOnce() -> Option<TopicName>,
@@ -97,6 +97,12 @@ impl Router {
             return None;
         }
         let topic = topic()?;
-        cache.look_up(&self.tables, &topic).sinks.iter().find_map(|sink| sink.back_pressure(&topic, qos))
+        let (matches, publisher) = (cache.look_up(&self.tables, &topic), cache.publisher);
+        // A sender appends to streams itself.
+        let mut sinks = matches
+            .sinks
+            .iter()
+            .filter(|sink| publisher == Publisher::Sender || sink.accepts_from(publisher));
+        sinks.find_map(|sink| sink.back_pressure(&topic, qos))
     }
 }

@@ -5,7 +5,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use std::path::Path;
 
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
+/// # Errors
+///
+/// [`FileError`] if the file cannot be read or has no valid PEM section of this type.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     sections(path, "a certificate")
 }
 
@@ -13,7 +16,10 @@ pub(crate) fn revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationL
     sections(path, "a certificate revocation list")
 }
 
-pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+/// # Errors
+///
+/// [`FileError`] if the file cannot be read or has no valid PEM section of this type.
+pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     sections(path, "an unencrypted private key").map(|mut keys| keys.swap_remove(0))
 }
 

@@ -34,7 +34,7 @@ const FETCHED_BYTES_MAX: usize = 32 << 20;
 
 /// Runs that one answer has fetched: the cache may have dropped them already.
 #[derive(Default)]
-struct Fetched {
+pub(super) struct Fetched {
     runs: Vec<(Place, Arc<Run>)>,
     bytes: usize,
     fetches: usize,
@@ -166,7 +166,7 @@ impl Served {
     }
 
     /// Completes when everything is folded that was acknowledged before.
-    async fn catch_up(&self) -> Result<(), Refusal> {
+    pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
         let bounds = self.bounds().await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         self.folded_to(bounds.end).await;
         Ok(())
@@ -248,7 +248,7 @@ enum Next {
 }
 
 impl Fetched {
-    fn get(&self, served: &Served, place: Place) -> Option<Arc<Run>> {
+    pub(super) fn get(&self, served: &Served, place: Place) -> Option<Arc<Run>> {
         let offset = if let Place::At(offset) = place { Some(offset) } else { None };
         let own = self
             .runs
@@ -257,7 +257,7 @@ impl Fetched {
         own.map(|(_, run)| Arc::clone(run)).or_else(|| served.owner.cache.get(served.number, offset?))
     }
 
-    async fn add(&mut self, served: &Served, place: Place) -> Result<(), Refusal> {
+    pub(super) async fn add(&mut self, served: &Served, place: Place) -> Result<(), Refusal> {
         self.fetches += 1;
         match served.fetcher.fetch(served, place).await {
             Ok(run) => {

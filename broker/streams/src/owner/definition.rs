@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_archive::Archive;
 use tidemill_contract::span::Span;
-use tidemill_contract::streams::{Deliveries, Stream, StreamKey};
+use tidemill_contract::streams::{Deliveries, Retention, Stream, StreamKey};
 use tidemill_core::stream::entry::Guarantee;
 use tidemill_core::stream::rules::{ArchiveRules, KeyRule, Rules};
 use tidemill_store::Log;
@@ -46,7 +46,8 @@ pub fn key_rule(key: StreamKey) -> KeyRule {
 /// Each partition has its share of the limits in bytes.
 pub(super) fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
     let share = |bytes: u64| bytes / u64::from(stream.partitions);
-    let kept = stream.kept();
+    // Only its bridge removes messages from a buffer.
+    let kept = if stream.buffer_of().is_some() { Retention::default() } else { stream.kept() };
     let (hot_bytes, retention_bytes) = (share(stream.hot_bytes), share(kept.bytes.unwrap_or(u64::MAX)));
     Rules {
         key: key_rule(stream.key),

@@ -2,10 +2,12 @@
 
 use super::StreamOwner;
 use super::block::BlockReader;
+use super::buffer::BufferPartition;
 use super::definition::{Defined, rules};
 use super::fetch::Fetcher;
 use super::monitor::{Count, Work};
 use super::{archiver, fold};
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +16,7 @@ use tidemill_archive::Archive;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::partition::StreamPartition;
+use tidemill_owner::release::Release;
 use tidemill_owner::stream_state::Store;
 use tidemill_store::{Bounds, Log, ReadError};
 use tokio::sync::{Notify, watch};
@@ -87,12 +90,21 @@ impl Served {
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn run(self: Arc<Self>, store: &mut Store) {
+    pub(super) async fn run(self: Arc<Self>, store: &mut Store, release: Release) {
         let _ends = self.ended.drop_guard_ref();
         let serving = async {
             fold::prepare(&self).await;
             self.owner.served.lock().insert(self.address.clone(), Arc::clone(&self));
-            tokio::join!(fold::run(&self), self.tick(), archiver::run(&self), self.fetcher.read_ahead(&self));
+            let bridge = self.defined().and_then(|defined| defined.stream.buffer_of().map(str::to_owned));
+            let buffer = bridge.map(|bridge| BufferPartition { bridge, served: Arc::clone(&self), release });
+            let sending = OptionFuture::from(buffer.map(&self.owner.buffer_sender));
+            tokio::join!(
+                fold::run(&self),
+                sending,
+                self.tick(),
+                archiver::run(&self),
+                self.fetcher.read_ahead(&self)
+            );
         };
         tokio::join!(self.store(store), serving);
     }
@@ -153,13 +165,13 @@ impl Served {
             tokio::select! { _ = every.tick() => {} Ok(()) = definitions.changed() => {} }
             let Some(defined) = self.defined() else { continue };
             let rules = rules(&defined.stream, self.owner.parts.state.entry_bytes_max());
-            let (standing, is_end_lost, seam) = self.with(|partition| {
+            let (standing, seam) = self.with(|partition| {
                 partition.rules = rules;
                 partition.handle_tick();
                 if partition.has_changed() {
                     self.commit_wanted.notify_one();
                 }
-                (partition.standing(), partition.is_end_lost(), partition.seam())
+                (partition.standing(), partition.seam())
             });
             self.fetcher.tick(self);
             self.blocks.tick(seam);
@@ -167,10 +179,9 @@ impl Served {
             let is_full = rules
                 .archive
                 .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
-            // The log of a single broker rejects the appends itself.
-            self.owner
-                .monitor
-                .set_full(&self.address, is_full || (is_end_lost && self.log.capabilities().multi_writer));
+            if defined.stream.buffer_of().is_none() {
+                self.set_full(is_full);
+            }
             self.tell(
                 Work::Append,
                 is_full.then_some("the stream is full: publishers are blocked until archiving catches up"),
@@ -185,7 +196,14 @@ impl Served {
         }
     }
 
-    fn defined(&self) -> Option<Defined> {
+    pub(super) fn set_full(&self, is_full: bool) {
+        // The log of a single broker rejects the appends itself.
+        let is_unusable =
+            self.with(|partition| partition.is_end_lost()) && self.log.capabilities().multi_writer;
+        self.owner.monitor.set_full(&self.address, is_full || is_unusable);
+    }
+
+    pub(super) fn defined(&self) -> Option<Defined> {
         self.owner.definitions.borrow().get(&*self.address.stream).cloned()
     }
 

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidemill_contract::config::{Config, Coordination};
+use tidemill_contract::config::{Config, ConfigError, Coordination};
 use tidemill_contract::streams::{Catalog, Stream, check_all};
 use tidemill_server::reload::{FileError, Reloads, read_text};
 use tidemill_server::stream_service::StreamError;
@@ -25,6 +25,8 @@ pub(super) struct CatalogFile {
 struct Own {
     path: PathBuf,
     configured: Vec<Stream>,
+    /// The buffers of the configured bridges.
+    buffers: Vec<Stream>,
     saved: Saved,
 }
 
@@ -79,20 +81,44 @@ impl CatalogFile {
             streams.retain(|known| known.name != stream.name);
             streams.push(stream.clone());
         }
-        let catalog = saved
-            .catalog
-            .changed_to(&streams, 0)
-            .and_then(|catalog| catalog.check(partitions).map(|()| catalog));
+        let catalog = with_buffers(&saved.catalog, streams, config);
         wanted.send_replace(Arc::new(catalog.map_err(|error| FileError::new(&path, error))?));
         Ok(Self {
             wanted,
             partitions,
-            own: is_alone.then(|| Mutex::new(Own { path, configured: config.streams.clone(), saved })),
+            own: is_alone.then(|| {
+                Mutex::new(Own {
+                    path,
+                    configured: config.streams.clone(),
+                    buffers: config.buffer_streams(),
+                    saved,
+                })
+            }),
         })
     }
 
     pub(super) fn save_configured(&self) -> Result<(), FileError> {
         self.own.as_ref().map_or(Ok(()), |own| own.lock().save(&self.wanted.borrow()))
+    }
+
+    pub(super) fn configure_buffers(&self, config: &Config) -> Result<(), String> {
+        // The author of that file also defines the buffers.
+        if config.streams_file.is_some() {
+            return Ok(());
+        }
+        let (own, current) = (self.own.as_ref().map(Mutex::lock), self.wanted.borrow().clone());
+        let catalog =
+            with_buffers(&current, definitions(&current), config).map_err(|error| error.to_string())?;
+        match own {
+            Some(mut own) => {
+                own.save(&catalog).map_err(|error| error.to_string())?;
+                own.buffers = config.buffer_streams();
+                self.wanted.send_replace(Arc::new(catalog));
+                Ok(())
+            }
+            None if catalog == *current => Ok(()),
+            None => Err("bridges: a running cluster needs streamsFile to add or change a buffer".to_owned()),
+        }
     }
 
     /// Makes, changes or deletes a stream; true if there was none. Blocks.
@@ -105,6 +131,11 @@ impl CatalogFile {
                     .into(),
             });
         };
+        if own.buffers.iter().any(|buffer| buffer.name == name) {
+            let reason =
+                "the stream is the buffer of a bridge; change or remove the bridge in the config".into();
+            return Err(StreamError::Conflict { stream: name, reason });
+        }
         let is_new = own.saved.catalog.get(&name).is_none();
         if is_new && to.is_none() {
             return Err(StreamError::Unknown { stream: name });
@@ -155,6 +186,21 @@ pub(super) fn offer(
         ));
     }
     Ok(())
+}
+
+/// The catalog with `streams` and the configured buffers. The buffer of a removed bridge stays, like a stream.
+fn with_buffers(
+    current: &Catalog,
+    mut streams: Vec<Stream>,
+    config: &Config,
+) -> Result<Catalog, ConfigError> {
+    config.bridges.iter().try_for_each(|bridge| bridge.check_against(current))?;
+    for buffer in config.buffer_streams() {
+        streams.retain(|known| known.name != buffer.name);
+        streams.push(buffer);
+    }
+    let catalog = current.changed_to(&streams, 0)?;
+    catalog.check(config.partition_count()).map(|()| catalog)
 }
 
 fn definitions(catalog: &Catalog) -> Vec<Stream> {

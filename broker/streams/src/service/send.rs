@@ -1,6 +1,7 @@
 //! One send: appends, publishes to subscribers, and asks the owners for the timestamps.
 
 use super::stream::Asking;
+use crate::buffer_sink::BufferSink;
 use crate::capture::Capture;
 use crate::capture::{Intake, UniqueId};
 use futures::future::{BoxFuture, join_all};
@@ -92,7 +93,6 @@ fn relief(
     cache: &mut RouteCache,
 ) -> Result<Option<BoxFuture<'static, ()>>, StreamError> {
     let (router, mut before) = (&asking.parts.router, None);
-    let is_congested = router.log().is_congested();
     for topic in messages.iter().map(|outgoing| &outgoing.message.topic) {
         if before.replace(topic) == Some(topic) {
             continue;
@@ -109,10 +109,7 @@ fn relief(
                 "the stream is full or its log is unusable; see the stream status for the cause".into();
             return Err(StreamError::Unavailable { stream: full.name().into(), reason });
         }
-        let relief = router
-            .sink_back_pressure(QoS::AtLeastOnce, || Some(topic.clone()), cache)
-            .or_else(|| (is_congested && router.needs_log(topic, cache)).then(|| router.log().relieved()))
-            .or_else(|| router.peer_relief(|| Some(topic.clone()), cache));
+        let relief = router.relief(QoS::AtLeastOnce, false, || Some(topic.clone()), cache);
         if relief.is_some() {
             return Ok(relief);
         }
@@ -155,6 +152,11 @@ fn publish(
             batch.state.lock().remaining += 1;
             let end = Arc::clone(&end);
             other.append(message, id_of(*unique_id), move |outcome| end.ended(outcome.map(drop)));
+        }
+        for buffer in router.sinks_of::<BufferSink>(&message.topic, cache) {
+            batch.state.lock().remaining += 1;
+            let end = Arc::clone(&end);
+            buffer.append(message, None, id_of(*unique_id), move |outcome| end.ended(outcome));
         }
         router.publish(message, cache, PublishDone::Internal(&end, None), &mut writes);
     }

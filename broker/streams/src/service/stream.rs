@@ -60,6 +60,7 @@ impl OpenStream {
         let filters = definition
             .filters
             .iter()
+            .filter(|_| definition.buffer_of().is_none())
             .map(|filter| TopicFilter::parse(filter).expect("the definition is checked"))
             .collect();
         let waiting = Semaphore::new(WAITING_MAX * usize::from(definition.partitions));

@@ -264,3 +264,19 @@ async fn keys_that_need_a_restart_are_reported_by_name_and_the_other_keys_apply(
     assert_eq!(config["limits"]["maximumPacketBytes"], 16 << 20);
     assert_eq!([client.put("a/b/c").await, client.put(&"a".repeat(200)).await], [0x90, 0]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_client_id_of_a_bridge_is_reserved_only_while_the_bridge_is_configured() {
+    // The bridge never connects, because its CA file is missing.
+    let bridges = "bridges: [{name: b, out: [{filter: b, topic: b}], \
+                   kafka: {bootstrapServers: '127.0.0.1:1', tls: {caFile: missing.crt}}}]";
+    let site = start(bridges).await;
+
+    for (yaml, codes) in [(bridges, [0x85, 2, 2]), ("", [0; 3]), (bridges, [0x85, 2, 2])] {
+        change(&site, yaml).await;
+        for (version, code) in [Version::V5, Version::V3_1_1, Version::V3_1].into_iter().zip(codes) {
+            assert_eq!(site.answer(connect(version, "$bridge/b")).await, code);
+            assert_eq!(site.answer(connect(version, "$bridge/b2")).await, 0);
+        }
+    }
+}

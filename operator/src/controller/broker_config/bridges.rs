@@ -7,8 +7,8 @@ use super::config_yaml;
 use super::kafka::{self, SecretFile};
 use super::streams::{ARCHIVES_DIRECTORY, copy_name};
 use std::collections::BTreeMap;
-use std::path::Path;
-use tidemill_contract::bridges::{Bridge, BridgeKafka};
+use std::path::{Path, PathBuf};
+use tidemill_contract::bridges::{Bridge, BridgeKafka, BridgeMqtt, MqttTls};
 use tidemill_contract::config::{Config, ConfigError};
 use tidemill_contract::yaml::parse_config;
 use tidemill_crds::FileSource;
@@ -25,7 +25,9 @@ pub enum BridgesError {
     Config(#[from] ConfigError),
     #[error("{0}")]
     Mapping(String),
-    #[error("bridges[{bridge}].kafka: {name:?} is not a valid Secret name")]
+    #[error("bridges[{bridge}].mqtt.passwordSecretName: requires username")]
+    UsernameMissing { bridge: String },
+    #[error("bridges[{bridge}]: {name:?} is not a valid Secret name")]
     SecretName { bridge: String, name: String },
     #[error("spec.bridges exceeds the size limit of 128 KiB")]
     TooLarge,
@@ -35,12 +37,22 @@ pub enum BridgesError {
     ImageTooOld,
 }
 
+/// What brokers get while a new buffer is not released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fallback {
+    PreviousBridges,
+    /// No usable previous config exists. The operator does not create or update the brokers.
+    NoConfig,
+}
+
 /// The result of converting `spec.bridges`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BridgeSetup {
     /// The Secret keys that the spec names, by the name of their copy.
     pub credentials: BTreeMap<String, FileSource>,
     pub rejection: Option<BridgesError>,
+    /// Set while the bridges of the spec wait for a new buffer.
+    pub fallback: Option<Fallback>,
 }
 
 /// Adds the bridges to a valid `config`, unless they are invalid.
@@ -58,29 +70,77 @@ pub(crate) fn add_bridges(config: &mut Config, wanted: &[tidemill_crds::Bridge])
 }
 
 fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
-    let tidemill_crds::Bridge { name, kafka: target, create_topics, out, expect } = bridge.clone();
-    let mut paths = BTreeMap::new();
-    for SecretFile { secret, key, file } in kafka::secret_files_of(target.tls.as_ref(), target.sasl.as_ref())
-    {
+    let tidemill_crds::Bridge {
+        name,
+        kafka,
+        mqtt,
+        buffer,
+        exactly_once,
+        create_topics,
+        out,
+        inbound,
+        expect,
+    } = bridge.clone();
+    let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
+    let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
+    Bridge { name, kafka, mqtt, buffer, exactly_once, create_topics, out, inbound, expect }
+}
+
+fn convert_kafka(target: tidemill_crds::BridgeKafka, bridge: &str, setup: &mut BridgeSetup) -> BridgeKafka {
+    let paths = kafka::secret_files_of(target.tls.as_ref(), target.sasl.as_ref())
+        .into_iter()
+        .filter_map(|SecretFile { secret, key, file }| {
+            Some((file, setup.add_credential(bridge, secret, key)?))
+        })
+        .collect();
+    BridgeKafka {
+        bootstrap_servers: target.bootstrap_servers,
+        tls: target.tls.map(|_| kafka::tls(&paths)),
+        sasl: target.sasl.map(|sasl| kafka::sasl(&sasl, &paths)),
+        rack: target.rack,
+        compression: target.compression.map(kafka::compression),
+        client: target.client.into_iter().map(|(name, value)| (name, value.0)).collect(),
+    }
+}
+
+fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut BridgeSetup) -> BridgeMqtt {
+    if remote.password_secret_name.is_some() && remote.username.is_none() {
+        setup.rejection = Some(BridgesError::UsernameMissing { bridge: bridge.to_owned() });
+    }
+    let mut path = |secret: Option<&str>, key| setup.add_credential(bridge, secret?, key);
+    BridgeMqtt {
+        url: remote.url,
+        client_id: remote.client_id,
+        version: remote.version,
+        username: remote.username,
+        password_file: path(remote.password_secret_name.as_deref(), kafka::PASSWORD),
+        tls: remote.tls.map(|tls| MqttTls {
+            ca_file: path(tls.ca_secret_name.as_deref(), kafka::CA),
+            certificate_file: path(tls.secret_name.as_deref(), "tls.crt"),
+            key_file: path(tls.secret_name.as_deref(), "tls.key"),
+        }),
+        keep_alive: remote.keep_alive,
+        in_flight: remote.in_flight,
+        state_topic: remote.state_topic,
+        on_denied: remote.on_denied,
+    }
+}
+
+impl BridgeSetup {
+    /// Returns the path of the copy in a pod. Rejects the bridges if the name of the Secret is invalid.
+    fn add_credential(&mut self, bridge: &str, secret: &str, key: &str) -> Option<PathBuf> {
         if !is_secret_name(secret) {
-            setup.rejection =
-                Some(BridgesError::SecretName { bridge: name.clone(), name: secret.to_owned() });
-            continue;
+            self.rejection =
+                Some(BridgesError::SecretName { bridge: bridge.to_owned(), name: secret.to_owned() });
+            return None;
         }
         let source =
             FileSource { secret_name: Some(secret.to_owned()), config_map_name: None, key: key.to_owned() };
         let copy = format!("{secret:.64}-{}{COPY_SUFFIX}", copy_name(&source));
-        paths.insert(file, Path::new(ARCHIVES_DIRECTORY).join(&copy));
-        setup.credentials.insert(copy, source);
+        let path = Path::new(ARCHIVES_DIRECTORY).join(&copy);
+        self.credentials.insert(copy, source);
+        Some(path)
     }
-    let kafka = BridgeKafka {
-        bootstrap_servers: target.bootstrap_servers,
-        tls: target.tls.map(|_| kafka::tls(&paths)),
-        sasl: target.sasl.map(|sasl| kafka::sasl(&sasl, &paths)),
-        compression: target.compression.map(kafka::compression),
-        client: target.client.into_iter().map(|(name, value)| (name, value.0)).collect(),
-    };
-    Bridge { name, kafka, create_topics, out, expect }
 }
 
 /// A request for a Secret with another name could fail the whole reconcile.

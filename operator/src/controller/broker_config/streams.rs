@@ -57,7 +57,12 @@ pub(crate) fn wanted_streams(
                 wanted.credentials.insert(stream.name.clone(), file.clone());
             }
         }
-        wanted.definitions.push(serde_json::from_value(document).map_err(|error| wrong(error.to_string()))?);
+        let definition: Stream =
+            serde_json::from_value(document).map_err(|error| wrong(error.to_string()))?;
+        if definition.buffer_of().is_some() {
+            return Err(wrong("the filter is reserved for the buffers of bridges".to_owned()));
+        }
+        wanted.definitions.push(definition);
     }
     check_all(&wanted.definitions, partitions_max)?;
     if json!(wanted.definitions).to_string().len() > BYTES_MAX {

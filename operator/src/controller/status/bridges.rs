@@ -2,9 +2,10 @@
 
 use super::conditions::{ConditionStatus, Facts, Finding};
 use super::live_settings::config_not_applied;
-use crate::controller::bridges::{IMAGE_TOO_OLD, SECRET_MISSING};
+use crate::controller::bridges::{BUFFER_NOT_READY, IMAGE_TOO_OLD, SECRET_MISSING};
 use crate::controller::broker_config::access::Source;
 use crate::controller::broker_config::bridges::BridgesError;
+use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::plan::config_files::running_members;
 use std::collections::BTreeSet;
 use tidemill_contract::admin::trouble::Affected;
@@ -19,14 +20,30 @@ pub(super) fn bridges_ready(facts: &Facts<'_>) -> Option<Finding> {
         Some(error) => {
             (ConditionStatus::False, SPEC_INVALID, format!("{error}; the previous bridges stay in use"))
         }
-        None if facts.cluster.config.bridges.is_empty() => return None,
-        None => missing_secrets(facts).unwrap_or_else(|| state_of_brokers(facts)),
+        None if facts.cluster.config.bridges.is_empty() && facts.cluster.bridges.fallback.is_none() => {
+            return None;
+        }
+        None => {
+            buffer_faults(facts).or_else(|| missing_secrets(facts)).unwrap_or_else(|| state_of_brokers(facts))
+        }
     };
     Some(Finding::new(condition::BRIDGES_READY, status, reason, &message))
 }
 
 /// Status, reason and message.
 type State = (ConditionStatus, &'static str, String);
+
+fn buffer_faults(Facts { cluster, plan, .. }: &Facts<'_>) -> Option<State> {
+    let faults = &plan.streams.as_ref()?.buffer_faults;
+    // The effect comes first, because a fault can end with a command.
+    let effect = match cluster.bridges.fallback {
+        Some(Fallback::PreviousBridges) => "the previous bridges stay in use; ",
+        Some(Fallback::NoConfig) => "brokers are not created or updated; ",
+        None => "",
+    };
+    (!faults.is_empty())
+        .then(|| (ConditionStatus::False, BUFFER_NOT_READY, format!("{effect}{}", faults.join("; "))))
+}
 
 fn missing_secrets(Facts { cluster, observed, .. }: &Facts<'_>) -> Option<State> {
     let missing: BTreeSet<_> = (cluster.bridges.credentials.values())

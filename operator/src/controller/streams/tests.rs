@@ -1,15 +1,20 @@
+mod buffers;
+
 use super::*;
+use crate::controller::bridges::select_bridges;
+use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::build::build;
 use crate::controller::build::config_map::build_streams_record;
 use crate::controller::build::secrets::build_archives_secret;
 use crate::controller::fixtures::{
     as_made, assert_golden, chosen_streams_cluster, embedded_cluster, healthy, kafka_cluster, now, with,
 };
-use crate::controller::plan::{Plan, plan};
+use crate::controller::plan::plan;
+use crate::controller::status::build_status;
 use crate::controller::validate::validate;
 use serde_json::{Value, json};
 use tidemill_contract::names::ANNOTATION_STREAMS_REVISION;
-use tidemill_crds::{MqttCluster, TopicManagement, TopicStatus};
+use tidemill_crds::{MqttCluster, MqttClusterStatus, TopicManagement, TopicStatus};
 
 const CHAT: &str = "messaging.demo.stream-chat";
 
@@ -18,13 +23,19 @@ struct World {
     resource: MqttCluster,
     observed: Observed,
     topics: BTreeMap<String, ObservedTopic>,
+    status: MqttClusterStatus,
 }
 
 impl World {
     fn new() -> Self {
         let known_topics = vec![TopicStatus { name: "messaging.demo.log".to_owned(), id: None }];
         let observed = Observed { stateful_set: None, known_topics, ..healthy(3) };
-        Self { resource: kafka_cluster(), observed, topics: BTreeMap::new() }
+        Self {
+            resource: kafka_cluster(),
+            observed,
+            topics: BTreeMap::new(),
+            status: MqttClusterStatus::default(),
+        }
     }
 
     fn set(&mut self, names: &[&str]) -> StreamPlan {
@@ -36,8 +47,9 @@ impl World {
 
     fn pass(&mut self) -> Result<StreamPlan, Refusal> {
         let mut cluster = validate(&self.resource)?;
+        select_bridges(&mut cluster, &self.observed, None, "image")?;
         let catalogs = take_up(&mut cluster, &self.observed, "image")?.unwrap();
-        let (cluster, observed) = (&cluster, &self.observed);
+        let (cluster, observed) = (&mut cluster, &self.observed);
         let before = Situation {
             cluster,
             observed,
@@ -48,19 +60,18 @@ impl World {
         self.topics.extend(as_made(before.changes().unwrap_or_default().missing));
         let streams = Situation { topics: Ok(self.topics.clone()), ..before }.plan();
         let secret = build_archives_secret(cluster, &catalogs, &observed.access);
-        let record =
-            build_streams_record(cluster, &Catalogs { released: streams.released.clone(), ..catalogs });
-        let objects = build(
-            cluster,
-            &Plan { streams: Some(streams.clone()), ..plan(cluster, observed, "image", now()) },
-            None,
-        );
-        self.observed
-            .access
-            .config_maps
-            .extend([record, objects.config_map].map(|map| (map.name_any(), map)));
+        let catalogs = Catalogs { released: streams.released.clone(), ..catalogs };
+        let record = build_streams_record(cluster, &catalogs);
+        let plan = plan(cluster, observed, "image", now());
+        let plan = plan.with_streams(streams.clone(), catalogs.next, cluster, observed, "image", now());
+        self.status = build_status(None, cluster, &plan, observed, now());
+        self.observed.access.config_maps.insert(record.name_any(), record);
         self.observed.access.secrets.extend(secret.map(|secret| (secret.name_any(), secret)));
-        self.observed.stateful_set = Some(objects.stateful_set);
+        if cluster.bridges.fallback != Some(Fallback::NoConfig) {
+            let objects = build(cluster, &plan, None);
+            self.observed.access.config_maps.insert(cluster.config_map(), objects.config_map);
+            self.observed.stateful_set = Some(objects.stateful_set);
+        }
         Ok(streams)
     }
 

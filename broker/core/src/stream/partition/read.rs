@@ -14,7 +14,7 @@ use crate::stream::token::{Position, Start};
 use bytestring::ByteString;
 use std::sync::Arc;
 
-type Runs<'a> = &'a dyn Fn(Place) -> Option<Arc<Run>>;
+pub(super) type Runs<'a> = &'a dyn Fn(Place) -> Option<Arc<Run>>;
 
 /// An answer that has changed nothing yet.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl StreamPartition {
         Ok(Draft { page: scan.page, lacks: scan.lacks, duties, consumer: Some((taker.clone(), progress)) })
     }
 
-    fn run(&self, place: Place, runs: Runs<'_>) -> Option<Arc<Run>> {
+    pub(super) fn run(&self, place: Place, runs: Runs<'_>) -> Option<Arc<Run>> {
         if let Place::At(offset) = place
             && let Some(offsets) = self.gap_at(offset)
         {

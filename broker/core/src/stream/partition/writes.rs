@@ -48,6 +48,8 @@ impl StreamPartition {
             Part::Segment(first) => self.manifest.segments.get(first).map(Field::to_bytes),
             Part::RecentIds(first) => self.ids.chunk(*first).map(Field::to_bytes),
             Part::Consumer(name) => self.consumers.get(name).map(Field::to_bytes),
+            Part::Sent => Some(self.buffer.sent.to_bytes()),
+            Part::Bridge => self.buffer.bridge_value.clone(),
             Part::TrackedFrom => Some(self.files.tracked_from.to_bytes()),
             Part::Unlisted(name) => self.files.unlisted.get(name).map(|file| file.is_discarded.to_bytes()),
             Part::Gap(first) => self.losses.gaps.get(first).map(Field::to_bytes),

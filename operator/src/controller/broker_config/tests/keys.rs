@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 38] = [
+const OF_THE_OPERATOR: [&str; 42] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -42,6 +42,10 @@ const OF_THE_OPERATOR: [&str; 38] = [
     "bridges[].kafka.sasl.passwordFile",
     "bridges[].kafka.sasl.clientSecretFile",
     "bridges[].kafka.sasl.caFile",
+    "bridges[].mqtt.passwordFile",
+    "bridges[].mqtt.tls.caFile",
+    "bridges[].mqtt.tls.certificateFile",
+    "bridges[].mqtt.tls.keyFile",
     "kafka.tls.caFile",
     "kafka.tls.certificateFile",
     "kafka.tls.keyFile",
@@ -63,7 +67,7 @@ const OF_THE_OPERATOR: [&str; 38] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 26] = [
+const OF_KUBERNETES: [&str; 29] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -72,6 +76,9 @@ const OF_KUBERNETES: [&str; 26] = [
     "bridges[].kafka.sasl.secretName",
     "bridges[].kafka.tls.caSecretName",
     "bridges[].kafka.tls.secretName",
+    "bridges[].mqtt.passwordSecretName",
+    "bridges[].mqtt.tls.caSecretName",
+    "bridges[].mqtt.tls.secretName",
     "image",
     "kafka.sasl.caSecretName",
     "kafka.sasl.secretName",
@@ -93,7 +100,7 @@ const OF_KUBERNETES: [&str; 26] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 14] = [
+const WHOLE: [&str; 15] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -101,6 +108,7 @@ const WHOLE: [&str; 14] = [
     "auth.http.rights.headers",
     "auth.jwt.claims",
     "bridges[].expect[].gives.headers",
+    "bridges[].expect[].in.headers",
     "bridges[].expect[].out.properties",
     "bridges[].kafka.client",
     "bridges[].out[].headers",
@@ -201,6 +209,8 @@ fn collect_config_keys(path: &str, document: &dyn Fn(Value) -> Value, keys: &mut
         // The resource does without the other spelling of methods.
         let names = names.filter(|name| !["GET", "POST"].contains(name));
         keys.insert(path.to_owned(), names.map(str::to_owned).collect());
+    } else if let Some(versions) = answer.strip_prefix("expected the MQTT version ") {
+        keys.insert(path.to_owned(), versions.split(" or ").map(str::to_owned).collect());
     } else {
         let is_value = answer.starts_with("invalid type: map") || is_whole(path);
         assert!(is_value, "{path} takes unknown keys: {answer}");

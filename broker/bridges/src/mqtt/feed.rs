@@ -1,0 +1,104 @@
+//! Reads the outbound messages from the buffer and from the retained store.
+//!
+//! Retained messages follow the existing backlog, because the backlog can have older values of their topics.
+
+use super::state::RemoteState;
+use super::window::Item;
+use crate::sender::Session;
+use futures::stream::{self, BoxStream, StreamExt};
+use std::time::Duration;
+use tidemill_core::retained::Position;
+use tidemill_core::topic::TopicName;
+use tidemill_mapping::MqttRoute;
+use tidemill_runtime::clock::unix_ms;
+
+const BATCH_MESSAGES: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
+/// A page has no limit in bytes. Its messages share their memory with the retained store.
+const PAGE_MESSAGES: usize = 64;
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) enum Batch {
+    Messages(Vec<Item>),
+    RetainedEnd,
+}
+
+enum Phase {
+    Start,
+    Backlog { until_ms: u64 },
+    CatchUp,
+    Retained(Option<Position>),
+    Buffer,
+}
+
+struct Feed<'a> {
+    session: &'a Session<'a>,
+    /// The routes whose retained messages remain to be read.
+    routes: Vec<&'a MqttRoute>,
+}
+
+/// The stream never ends. Dropping it loses no buffered message.
+pub(super) fn feed<'a>(session: &'a Session<'a>, state: &RemoteState) -> BoxStream<'a, Batch> {
+    let plan = session.plan;
+    let routes = plan.mapping.to_mqtt.iter().rev();
+    let routes: Vec<_> =
+        routes.filter(|route| state.needs_retained(&plan.definition.out[route.index])).collect();
+    let phase = if routes.is_empty() { Phase::Buffer } else { Phase::Start };
+    stream::unfold((Feed { session, routes }, phase), |(mut feed, phase)| async move {
+        tokio::task::yield_now().await;
+        let (batch, phase) = feed.step(phase).await;
+        Some((batch, (feed, phase)))
+    })
+    .boxed()
+}
+
+pub(super) fn first_match<'a>(routes: &'a [MqttRoute], topic: &TopicName) -> Option<&'a MqttRoute> {
+    routes.iter().find(|route| route.filter.matches(topic))
+}
+
+impl Feed<'_> {
+    async fn step(&mut self, phase: Phase) -> (Batch, Phase) {
+        let session = self.session;
+        let drained = async {
+            while session.partition.unsent().messages > 0 {
+                tokio::time::sleep(BACKLOG_INTERVAL).await;
+            }
+        };
+        let (messages, next) = match phase {
+            Phase::Start => {
+                session.partition.catch_up().await;
+                (Vec::new(), Phase::Backlog { until_ms: unix_ms() })
+            }
+            Phase::Backlog { until_ms } => tokio::select! {
+                () = drained => (Vec::new(), Phase::CatchUp),
+                messages = session.take(BATCH_MESSAGES, BATCH_BYTES) => {
+                    let is_past = messages.last().is_some_and(|last| last.timestamp.ms() > until_ms);
+                    (messages, if is_past { Phase::CatchUp } else { phase })
+                }
+            },
+            Phase::CatchUp => {
+                // The store must be at least as new as the messages that were already read from the buffer.
+                session.host.router.catch_up_retained().await;
+                (Vec::new(), Phase::Retained(None))
+            }
+            Phase::Retained(from) => return self.retained_page(from),
+            Phase::Buffer => (session.take(BATCH_MESSAGES, BATCH_BYTES).await, phase),
+        };
+        (Batch::Messages(messages.into_iter().map(Item::from).collect()), next)
+    }
+
+    fn retained_page(&mut self, from: Option<Position>) -> (Batch, Phase) {
+        let Session { host, plan, .. } = self.session;
+        let Some(&route) = self.routes.last() else { return (Batch::RetainedEnd, Phase::Buffer) };
+        let page = host.router.list_retained(&route.filter, from, PAGE_MESSAGES).unwrap_or_default();
+        self.routes.pop_if(|_| page.next.is_none());
+        let own = plan.definition.client_id();
+        let messages = page.messages.into_iter().filter(|message| {
+            *message.publisher != *own
+                && first_match(&plan.mapping.to_mqtt, &message.topic)
+                    .is_some_and(|first| first.index == route.index)
+        });
+        let items = messages.map(|message| Item { message, username: None, is_buffered: false });
+        (Batch::Messages(items.collect()), Phase::Retained(page.next))
+    }
+}

@@ -1,0 +1,192 @@
+//! Publishes the inbound messages of one connection, and acknowledges them in order.
+//!
+//! The socket is always read, because it also has the PUBACKs of outbound messages. If the queue is full, QoS 1 messages
+//! stay unacknowledged. The remote broker repeats them on the next connection.
+
+use super::error::Failure;
+use super::feed::first_match;
+use crate::dead_letter::Reason;
+use crate::ingress::Ingress;
+use crate::pending::Completion;
+use crate::sender::Session;
+use bytestring::ByteString;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use tidemill_codec::DecodeError;
+use tidemill_core::message::Message;
+use tidemill_core::packet::{Ack, AckKind, PacketId, PublishPacket, QoS, ReasonCode};
+use tidemill_core::topic::TopicName;
+use tidemill_mapping::Source;
+use tidemill_runtime::clock::unix_ms;
+use tidemill_server::mailbox::WriteBatch;
+
+pub(super) const RECEIVE_MAXIMUM: u16 = 1_000;
+/// QoS 0 messages are dropped above half of this size.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// An estimate of the fixed memory of a queued message.
+const MESSAGE_OVERHEAD_BYTES: usize = 512;
+/// The source topic of a dead letter whose own topic is invalid.
+const INVALID_TOPIC: &str = "$invalid";
+
+enum Action {
+    Publish(Arc<Message>),
+    Reject(Arc<Message>, Reason, String),
+    Discard,
+}
+
+struct Receipt {
+    ack: Option<(AckKind, PacketId)>,
+    bytes: usize,
+}
+
+pub(super) struct Incoming<'a> {
+    session: &'a Session<'a>,
+    publisher: ByteString,
+    queued: VecDeque<(Action, Receipt)>,
+    started: VecDeque<(Option<Completion>, Receipt)>,
+    bytes: usize,
+    back_pressure: Option<BoxFuture<'static, ()>>,
+    /// No more QoS 1 messages are accepted on this connection.
+    is_closed: bool,
+}
+
+impl<'a> Incoming<'a> {
+    pub(super) fn new(session: &'a Session<'a>) -> Self {
+        let (publisher, (queued, started)) = (session.plan.definition.client_id().into(), Default::default());
+        Self { session, publisher, queued, started, bytes: 0, back_pressure: None, is_closed: false }
+    }
+
+    /// Leaves the QoS 1 messages that were not published yet to the next connection.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+        self.queued.retain(|(_, receipt)| receipt.ack.is_none());
+    }
+
+    /// Whether it is closed and has acknowledged all accepted messages.
+    pub(super) fn has_ended(&self) -> bool {
+        let queued = self.queued.iter().map(|(_, receipt)| receipt);
+        let started = self.started.iter().map(|(_, receipt)| receipt);
+        self.is_closed && started.chain(queued).all(|receipt| receipt.ack.is_none())
+    }
+
+    pub(super) fn receive(&mut self, packet: PublishPacket, error: Option<DecodeError>) {
+        // The session can have QoS 2 messages from an earlier client. They are published at least once.
+        let kind = if packet.qos == QoS::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
+        let ack = packet.packet_id.map(|id| (kind, id));
+        if ack.is_none() && self.bytes >= QUEUE_BYTES_MAX / 2 {
+            return self.session.context.monitor.dropped.inc();
+        }
+        self.is_closed |= self.bytes >= QUEUE_BYTES_MAX;
+        if ack.is_some() && self.is_closed {
+            return;
+        }
+        let action = self.action(packet, error);
+        let bytes = match &action {
+            Action::Publish(message) | Action::Reject(message, ..) => {
+                MESSAGE_OVERHEAD_BYTES + message.held_bytes()
+            }
+            Action::Discard => MESSAGE_OVERHEAD_BYTES,
+        };
+        self.bytes += bytes;
+        self.queued.push_back((action, Receipt { ack, bytes }));
+    }
+
+    fn action(&self, packet: PublishPacket, error: Option<DecodeError>) -> Action {
+        let PublishPacket { topic, payload, qos, retain, mut properties, .. } = packet;
+        let mut error = error.map(|error| format!("{error}; the payload was discarded"));
+        let topic = TopicName::parse(topic).unwrap_or_else(|cause| {
+            error.get_or_insert(cause.to_string());
+            TopicName::parse(INVALID_TOPIC).expect("the constant is a topic name")
+        });
+        let is_wrong = |is_utf8: &mut bool| *is_utf8 && str::from_utf8(&payload).is_err();
+        if properties.as_mut().and_then(|all| all.payload_is_utf8.take_if(is_wrong)).is_some() {
+            error = Some("the payload is marked as UTF-8 but is not valid UTF-8".to_owned());
+        }
+        let (publisher, publish_time_ms) = (self.publisher.clone(), unix_ms());
+        let message = Arc::new(Message {
+            topic,
+            payload,
+            qos,
+            retain,
+            properties,
+            publisher,
+            publish_time_ms,
+            skips_group_queues: false,
+        });
+        if let Some(detail) = error {
+            return Action::Reject(message, Reason::Rejected, detail);
+        }
+        let route = first_match(&self.session.plan.mapping.from_mqtt, &message.topic);
+        let Some(route) = route.filter(|route| !route.is_paused) else { return Action::Discard };
+        match route.map(&Source::new(&message, None, None)) {
+            Ok(mapped) => Action::Publish(Arc::new(mapped)),
+            Err(cause) => Action::Reject(message, Reason::Unmappable, cause.to_string()),
+        }
+    }
+
+    /// Publishes queued messages until there is back-pressure.
+    pub(super) fn publish(&mut self, ingress: &mut Ingress) {
+        if self.queued.is_empty() || self.back_pressure.is_some() {
+            return;
+        }
+        let Session { host, context, .. } = self.session;
+        let mut batch = WriteBatch::begin(host.router.metrics());
+        while let Some((action, receipt)) = self.queued.pop_front() {
+            let completion = match action {
+                Action::Publish(ref message) => match ingress.try_publish(message, &mut batch) {
+                    Ok(completion) => Some(completion),
+                    Err(relief) => {
+                        self.back_pressure = Some(relief);
+                        self.queued.push_front((action, receipt));
+                        break;
+                    }
+                },
+                Action::Reject(message, reason, detail) => {
+                    Some(context.dead_letter(&message, reason, detail))
+                }
+                Action::Discard => {
+                    context.monitor.unrouted.inc();
+                    None
+                }
+            };
+            self.started.push_back((completion, receipt));
+        }
+        batch.finish();
+    }
+
+    /// Waits until messages are durable or the back-pressure ends. Adds their acknowledgements to `acks`. Cancel-safe.
+    pub(super) async fn progress(&mut self, acks: &mut Vec<Ack>) -> Result<(), Failure> {
+        let poll = poll_fn(|context| {
+            let mut has_progress =
+                self.back_pressure.take_if(|relief| relief.poll_unpin(context).is_ready()).is_some();
+            while let Some((completion, receipt)) = self.started.front_mut() {
+                match completion.as_mut().map(|completion| completion.poll_unpin(context)) {
+                    Some(Poll::Pending) => break,
+                    Some(Poll::Ready(Err(_))) if receipt.ack.is_some() => {
+                        return Poll::Ready(Err(Failure::NotStored));
+                    }
+                    Some(Poll::Ready(Err(_))) => self.session.context.monitor.dropped.inc(),
+                    Some(Poll::Ready(Ok(()))) | None => {}
+                }
+                acks.extend(receipt.ack.map(|(kind, id)| Ack::new(kind, id, ReasonCode::SUCCESS)));
+                self.bytes -= receipt.bytes;
+                self.started.pop_front();
+                has_progress = true;
+            }
+            if has_progress { Poll::Ready(Ok(())) } else { Poll::Pending }
+        });
+        // One read can have more messages than the budget of a task, so the queue would grow.
+        tokio::task::unconstrained(poll).await
+    }
+}
+
+impl Drop for Incoming<'_> {
+    fn drop(&mut self) {
+        self.close();
+        self.session.context.monitor.dropped.inc_by(self.queued.len() as u64);
+    }
+}

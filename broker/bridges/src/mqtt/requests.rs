@@ -1,0 +1,182 @@
+//! The subscriptions, the state topic and the keep-alive of one connection.
+
+use super::error::{Failure, Response};
+use super::login::Limits;
+use super::state::{Options, RemoteState};
+use super::window::MESSAGE_IDS;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::{Duration, Instant};
+use tidemill_core::packet::{
+    Packet, PacketId, PublishPacket, QoS, RetainHandling, Subscribe, SubscribeEntry, SubscriptionOptions,
+    Unsubscribe,
+};
+use tidemill_mapping::MqttRoute;
+
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Request {
+    Subscribe(String, Options),
+    Unsubscribe(String),
+    State,
+}
+
+pub(super) struct Requests {
+    /// The packets to send.
+    pub(super) output: Vec<Packet>,
+    pending: BTreeMap<PacketId, (Request, Instant)>,
+    refused: BTreeMap<Request, Response>,
+    count: u16,
+    keep_alive: Duration,
+    pinged: Instant,
+    /// The time of the first PINGREQ after the last input.
+    silent_since: Option<Instant>,
+}
+
+impl Requests {
+    pub(super) fn new(keep_alive: Duration, now: Instant) -> Self {
+        let (output, pending, refused) = Default::default();
+        Self { output, pending, refused, count: 0, keep_alive, pinged: now, silent_since: None }
+    }
+
+    /// The time limit for each response of the remote broker.
+    pub(super) fn timeout(&self) -> Duration {
+        self.keep_alive.clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+    }
+
+    /// Requests the differences between `routes` and `state`.
+    pub(super) fn update_subscriptions(
+        &mut self,
+        routes: &[MqttRoute],
+        state: &mut RemoteState,
+        has_bridge_bit: bool,
+        now: Instant,
+    ) {
+        let active = routes.iter().filter(|route| !route.is_paused);
+        for route in active.clone() {
+            let (filter, options) = (route.filter.as_str(), (route.qos as u16, has_bridge_bit));
+            if state.subscriptions.get(filter) != Some(&Some(options)) {
+                state.subscriptions.insert(filter.to_owned(), None);
+                self.subscribe(filter, options, now);
+            }
+        }
+        for (filter, options) in &mut state.subscriptions {
+            if !active.clone().any(|route| route.filter.as_str() == filter) {
+                *options = None;
+                let packet_id = self.add(Request::Unsubscribe(filter.clone()), now);
+                let filters = vec![filter.as_str().into()];
+                self.output.push(Packet::Unsubscribe(Unsubscribe {
+                    packet_id,
+                    filters,
+                    user_properties: Vec::new(),
+                }));
+            }
+        }
+    }
+
+    /// Each filter has its own packet, because some brokers limit the filters in a SUBSCRIBE.
+    fn subscribe(&mut self, filter: &str, options: Options, now: Instant) {
+        let packet_id = self.add(Request::Subscribe(filter.to_owned(), options), now);
+        let options = SubscriptionOptions {
+            qos: if options.0 == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce },
+            no_local: true,
+            retain_as_published: true,
+            retain_handling: RetainHandling::SendIfNew,
+        };
+        let entries = vec![SubscribeEntry { filter: filter.into(), options }];
+        self.output.push(Packet::Subscribe(Subscribe {
+            packet_id,
+            identifier: None,
+            entries,
+            user_properties: Vec::new(),
+        }));
+    }
+
+    /// No other PUBLISH may be in flight, because the Receive Maximum can be 1.
+    pub(super) fn publish_state(&mut self, topic: &str, value: &'static str, limits: Limits, now: Instant) {
+        let packet_id = (limits.qos != QoS::AtMostOnce).then(|| self.add(Request::State, now));
+        self.output.push(Packet::Publish(PublishPacket {
+            dup: false,
+            retain: limits.can_retain,
+            qos: limits.qos,
+            packet_id,
+            topic: topic.into(),
+            topic_alias: None,
+            payload: Bytes::from(value),
+            properties: None,
+        }));
+    }
+
+    fn add(&mut self, request: Request, now: Instant) -> PacketId {
+        self.count = (self.count + 1) % (u16::MAX - MESSAGE_IDS);
+        let id = PacketId(PacketId::MIN.0.saturating_add(MESSAGE_IDS + self.count));
+        self.pending.insert(id, (request, now));
+        id
+    }
+
+    pub(super) fn acknowledge(&mut self, id: PacketId, response: Response, state: &mut RemoteState) {
+        let Some((request, _)) = self.pending.remove(&id) else { return };
+        self.refused.remove(&request);
+        match request {
+            // The next connection retries a refused UNSUBSCRIBE. Messages without a route are discarded.
+            Request::Unsubscribe(_) if response.0.is_failure() => {}
+            _ if response.0.is_failure() => drop(self.refused.insert(request, response)),
+            Request::Subscribe(filter, options) => drop(state.subscriptions.insert(filter, Some(options))),
+            Request::Unsubscribe(filter) => drop(state.subscriptions.remove(&filter)),
+            Request::State => {}
+        }
+    }
+
+    pub(super) fn record_input(&mut self) {
+        self.silent_since = None;
+    }
+
+    /// Sends PINGREQ and retries refused subscriptions once in each keep-alive interval.
+    pub(super) fn tick(&mut self, now: Instant) -> Result<(), Failure> {
+        if self.silent_since.is_some_and(|since| now - since > self.timeout()) {
+            return Err(Failure::Timeout("PINGRESP"));
+        }
+        if self.pending.values().any(|(_, since)| now - *since > self.timeout()) {
+            return Err(Failure::Timeout("the acknowledgement of a subscription or of stateTopic"));
+        }
+        if now - self.pinged >= self.keep_alive.mul_f32(0.75) {
+            self.pinged = now;
+            self.silent_since.get_or_insert(now);
+            self.output.push(Packet::PingReq);
+            let retries: Vec<_> = self.refused.keys().filter(|_| self.is_idle()).cloned().collect();
+            for request in retries {
+                if let Request::Subscribe(filter, options) = request {
+                    self.subscribe(&filter, options, now);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Describes the first request without a response.
+    pub(super) fn unanswered(&self) -> Option<String> {
+        self.pending.values().next().map(|(request, _)| request.to_string())
+    }
+
+    pub(super) fn error(&self) -> Option<String> {
+        let (request, response) = self.refused.first_key_value()?;
+        Some(format!("the remote broker refused {request}: {response}"))
+    }
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subscribe(filter, _) => write!(formatter, "the subscription to {filter}"),
+            Self::Unsubscribe(filter) => write!(formatter, "the UNSUBSCRIBE for {filter}"),
+            Self::State => formatter.write_str("the message to stateTopic"),
+        }
+    }
+}

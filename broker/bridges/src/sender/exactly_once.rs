@@ -1,0 +1,231 @@
+//! Sends buffered messages in Kafka transactions. Each transaction includes the timestamp of its last message as the
+//! cursor, so the target decides where a new producer continues.
+
+use super::Session;
+use crate::blocking::{self, Blocking};
+use crate::dead_letter::Reason;
+use crate::outlet::SizedRecord;
+use crate::target::{Layout, Target};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_contract::admin::bridges::BridgeState;
+use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_kafka::{ClientSettings, CursorProducer, CursorSettings, TransactionError};
+use tidemill_runtime::backoff::Backoff;
+use tidemill_streams::owner::buffer::Buffered;
+
+const TRANSACTION_MESSAGES: usize = 20_000;
+const TRANSACTION_BYTES: usize = 8 << 20;
+/// The version of the cursor.
+const CURSOR_PREFIX: &str = "1:";
+const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
+
+struct Sender<'a> {
+    session: &'a Session<'a>,
+    settings: &'a ExactlyOnce,
+    /// Kafka rejects at least one of this many next messages. The transactions are halved until one message is left.
+    suspects: usize,
+    /// The unconfirmed messages that are dead letters already.
+    rejected: BTreeSet<Timestamp>,
+    /// The messages up to this one get the current time, because Kafka rejected a timestamp.
+    restamp_through: Timestamp,
+}
+
+pub(super) async fn run(session: &Session<'_>, settings: &ExactlyOnce) {
+    let (suspects, rejected, restamp_through) = Default::default();
+    let mut sender = Sender { session, settings, suspects, rejected, restamp_through };
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+    while let Err(error) = sender.send(&mut backoff).await {
+        session.partition.rewind();
+        session.status.fail(format!("cannot write a transaction: {error}"));
+        if !matches!(error, TransactionError::InvalidRecord(_)) {
+            backoff.wait().await;
+        }
+    }
+}
+
+impl Sender<'_> {
+    /// Sends with one producer, until it fails or the session stops.
+    async fn send(&mut self, backoff: &mut Backoff) -> Result<(), TransactionError> {
+        let session = self.session;
+        let mut stopping = pin!(session.stopping());
+        let producer = tokio::select! {
+            biased;
+            () = &mut stopping => return Ok(()),
+            started = self.start() => started?,
+        };
+        if session.partition.unsent().messages == 0 {
+            session.status.set_state(BridgeState::Running);
+        }
+        loop {
+            let most = if self.suspects > 0 { self.suspects.div_ceil(2) } else { TRANSACTION_MESSAGES };
+            let batch = tokio::select! {
+                biased;
+                () = &mut stopping => return Ok(()),
+                batch = session.take(most, TRANSACTION_BYTES) => batch,
+            };
+            if let Err(error) = self.commit(&producer, &batch).await {
+                self.handle_failure(&batch, &error).await?;
+                return Err(error);
+            }
+            self.suspects = self.suspects.saturating_sub(batch.len());
+            session.partition.confirm(batch.len());
+            session.status.set_state(BridgeState::Running);
+            backoff.reset();
+        }
+    }
+
+    async fn start(&self) -> Result<Blocking<CursorProducer>, TransactionError> {
+        let Session { host, plan, partition, context, .. } = self.session;
+        let connection = plan.connection.as_ref().expect("only a Kafka bridge has exactlyOnce");
+        let (client, cursor_topic) =
+            (ClientSettings::new(connection, host.member.as_deref()), self.settings.cursor_topic.clone());
+        let create = plan.definition.create_topics.map(|create| CreateTopics { partitions: 1, ..create });
+        let described =
+            async { Target::connect(&client).await?.describe_or_create(&cursor_topic, create).await };
+        described.await.map_err(|error| TransactionError::Failed(error.to_string()))?;
+        let limits = plan.outlets.iter().filter_map(|outlet| Some(outlet.layout()?.batch_bytes_max()));
+        let settings = CursorSettings {
+            id: format!(
+                "{}.{:08x}.{}",
+                host.kafka_name(&partition.bridge),
+                partition.identity(),
+                partition.number().0
+            ),
+            batch_bytes_max: limits.min().unwrap_or(usize::MAX),
+            client,
+            cursor_topic,
+        };
+        // A former owner stops here, before it fences its successor.
+        partition.commit().await;
+        let start = move || {
+            CursorProducer::start(&settings).map(|(producer, cursor)| (Blocking::new(producer), cursor))
+        };
+        let (producer, cursor) = blocking::run(start).await?;
+        let is_exact = match cursor.as_deref().and_then(parse_cursor) {
+            Some(last) => partition.confirm_through(last).await,
+            None => !partition.has_sent(),
+        };
+        if !is_exact {
+            // A former owner also does not know the cursor of its successor.
+            partition.commit().await;
+            let reason =
+                "the cursor in Kafka is missing or does not match the buffer; duplicates are possible";
+            tracing::warn!(bridge = partition.bridge, partition = partition.number().0, "{reason}");
+            context.monitor.record_error(reason.to_owned());
+        }
+        Ok(producer)
+    }
+
+    async fn commit(
+        &mut self,
+        producer: &Blocking<CursorProducer>,
+        batch: &[Buffered],
+    ) -> Result<(), TransactionError> {
+        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
+        let records = self.map(batch).await?;
+        let (plan, count) = (Arc::clone(self.session.plan), records.len());
+        let (cursor, restamp) =
+            (format!("{CURSOR_PREFIX}{}", last.timestamp), first.timestamp <= self.restamp_through);
+        let commit = move |producer: &CursorProducer| {
+            let topics = plan.mapping.topics();
+            let records = records
+                .iter()
+                .map(|(partition, sized)| (topics[sized.record.topic].as_str(), *partition, sized as _));
+            producer.commit(records, restamp, &cursor)
+        };
+        producer.call(commit).await?;
+        self.session.context.monitor.sent.inc_by(count as u64);
+        self.rejected.retain(|timestamp| *timestamp > last.timestamp);
+        Ok(())
+    }
+
+    /// Returns the records with their partitions. The other messages are then durable as dead letters.
+    async fn map(&mut self, batch: &[Buffered]) -> Result<Vec<(u16, SizedRecord)>, TransactionError> {
+        let plan = self.session.plan;
+        let mut layouts: Vec<Option<Layout>> = vec![None; plan.outlets.len()];
+        let (mut records, mut invalid) = (Vec::with_capacity(batch.len()), Vec::new());
+        for buffered in batch.iter().filter(|buffered| !self.rejected.contains(&buffered.timestamp)) {
+            tokio::task::consume_budget().await;
+            let record = match self.session.map_to_kafka(buffered) {
+                Ok(record) => record,
+                Err(cause) => {
+                    invalid.push((buffered, Reason::Unmappable, cause.to_string()));
+                    continue;
+                }
+            };
+            let (bytes, outlet, known) =
+                (record.bytes(), &plan.outlets[record.topic], &mut layouts[record.topic]);
+            // The supervisor reports a topic that is unusable.
+            let layout = loop {
+                match known.take().or_else(|| outlet.layout()) {
+                    Some(layout) => break known.insert(layout),
+                    None => tokio::time::sleep(LAYOUT_INTERVAL).await,
+                }
+            };
+            match layout.rejection(&record, bytes) {
+                Some(reason) => invalid.push((
+                    buffered,
+                    Reason::Rejected,
+                    format!("Kafka topic {}: {reason}", outlet.topic()),
+                )),
+                None => records.push((record.partition(layout.partitions), SizedRecord { record, bytes })),
+            }
+        }
+        self.reject(invalid).await.map(|()| records)
+    }
+
+    async fn handle_failure(
+        &mut self,
+        batch: &[Buffered],
+        error: &TransactionError,
+    ) -> Result<(), TransactionError> {
+        match (error, batch) {
+            (TransactionError::InvalidRecord(code), [only]) => {
+                self.suspects = 0;
+                self.reject(vec![(only, Reason::Rejected, format!("Kafka rejected the record: {code}"))])
+                    .await?;
+            }
+            (TransactionError::InvalidRecord(_), _) => self.suspects = batch.len(),
+            (TransactionError::InvalidTimestamp, [.., last]) => self.restamp_through = last.timestamp,
+            (TransactionError::InvalidTimestamp | TransactionError::Failed(_), _) => {}
+        }
+        Ok(())
+    }
+
+    async fn reject(&mut self, invalid: Vec<(&Buffered, Reason, String)>) -> Result<(), TransactionError> {
+        let mut completions = Vec::new();
+        for (buffered, reason, detail) in invalid {
+            completions.push((
+                buffered.timestamp,
+                self.session.context.dead_letter(&buffered.message, reason, detail),
+            ));
+        }
+        for (timestamp, completion) in completions {
+            completion
+                .await
+                .map_err(|_| TransactionError::Failed("cannot store a dead letter".to_owned()))?;
+            self.rejected.insert(timestamp);
+        }
+        Ok(())
+    }
+}
+
+fn parse_cursor(text: &str) -> Option<Timestamp> {
+    Timestamp::parse(text.strip_prefix(CURSOR_PREFIX)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_of_version_1_contains_the_offset() {
+        let cursor = parse_cursor("1:000757b1-2c00-7000-8000-000802f9fbe7").unwrap();
+        assert_eq!((cursor.offset_from(0), cursor.offset_from(3)), (Some(2), None));
+        assert_eq!(parse_cursor("2:000757b1-2c00-7000-8000-000802f9fbe7"), None);
+    }
+}

@@ -1,0 +1,52 @@
+//! The status of a part of a bridge that an owner runs.
+
+use parking_lot::Mutex;
+use tidemill_contract::admin::bridges::{BridgeState, BridgeTask};
+use tidemill_runtime::clock::unix_ms;
+
+/// The bridge lists a task until it is dropped.
+pub(crate) struct TaskStatus {
+    name: String,
+    state: Mutex<(BridgeState, Option<String>)>,
+    backlog: Mutex<Backlog>,
+}
+
+/// The messages that wait for a task.
+#[derive(Clone, Default)]
+pub(crate) struct Backlog {
+    pub(crate) messages: u64,
+    /// The Unix time of the oldest message.
+    pub(crate) oldest_ms: Option<u64>,
+    /// Why the backlog makes no progress. The state is then `failing`.
+    pub(crate) stall: Option<String>,
+}
+
+impl TaskStatus {
+    pub(crate) fn new(name: String) -> Self {
+        Self { name, state: Mutex::new((BridgeState::Connecting, None)), backlog: Mutex::default() }
+    }
+
+    pub(crate) fn set_state(&self, state: BridgeState) {
+        *self.state.lock() = (state, None);
+    }
+
+    pub(crate) fn fail(&self, reason: String) {
+        *self.state.lock() = (BridgeState::Failing, Some(reason));
+    }
+
+    pub(crate) fn set_backlog(&self, backlog: Backlog) {
+        *self.backlog.lock() = backlog;
+    }
+
+    pub(crate) fn document(&self) -> BridgeTask {
+        let ((state, error), backlog) = (self.state.lock().clone(), self.backlog.lock().clone());
+        let error = error.or(backlog.stall);
+        BridgeTask {
+            name: self.name.clone(),
+            state: if error.is_some() { BridgeState::Failing } else { state },
+            backlog: backlog.messages,
+            backlog_age_ms: backlog.oldest_ms.map_or(0, |oldest| unix_ms().saturating_sub(oldest)),
+            error,
+        }
+    }
+}

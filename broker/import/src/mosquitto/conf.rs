@@ -1,0 +1,128 @@
+//! The syntax of mosquitto.conf, including `include_dir`.
+
+use crate::{ImportError, Malformed};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// One option. Errors and notes do not quote its value, because it may be a password.
+#[derive(Clone)]
+pub(super) struct Line {
+    pub(super) file: PathBuf,
+    pub(super) number: usize,
+    pub(super) name: String,
+    /// The rest of the line. It is not empty.
+    pub(super) value: String,
+    /// The index among the options of all files.
+    position: usize,
+}
+
+impl Line {
+    /// The first word of the value. Mosquitto ignores the text after a number, a boolean or a keyword.
+    pub(super) fn word(&self) -> &str {
+        split_word(&self.value).0
+    }
+
+    pub(super) fn boolean(&self) -> Result<bool, ImportError> {
+        match self.word() {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(self.error("expected true or false")),
+        }
+    }
+
+    pub(super) fn error(&self, reason: &str) -> ImportError {
+        malformed(&self.file, self.number, format!("{}: {reason}", self.name))
+    }
+}
+
+/// The differences from Mosquitto.
+#[derive(Default)]
+pub(super) struct Notes(Vec<(usize, String)>);
+
+impl Notes {
+    pub(super) fn add(&mut self, line: &Line, text: impl std::fmt::Display) {
+        let Line { file, number, name, position, .. } = line;
+        self.0.push((*position, format!("{}, line {number}: {name}: {text}", file.display())));
+    }
+
+    pub(super) fn append(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    pub(super) fn in_file_order(mut self) -> Vec<String> {
+        self.0.sort_by_key(|(position, _)| *position);
+        self.0.into_iter().map(|(_, text)| text).collect()
+    }
+}
+
+/// Returns the options in the order in which Mosquitto loads them.
+pub(super) fn read(file: &Path, notes: &mut Notes) -> Result<Vec<Line>, ImportError> {
+    let mut lines = Vec::new();
+    for line in read_file(file)? {
+        if line.name != "include_dir" {
+            lines.push(line);
+            continue;
+        }
+        let unreadable = |error| {
+            line.error(&format!("cannot read {}: {error}; correct the path or remove the line", line.value))
+        };
+        for included in list_directory(Path::new(&line.value)).map_err(unreadable)? {
+            lines.extend(read_file(&included)?);
+        }
+    }
+    lines.iter_mut().enumerate().for_each(|(position, line)| line.position = position);
+    for nested in lines.extract_if(.., |line| line.name == "include_dir") {
+        notes.add(&nested, "omitted: Mosquitto ignores this option in an included file");
+    }
+    Ok(lines)
+}
+
+fn list_directory(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files =
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+    // The order is alphabetical, with each uppercase letter before its lowercase letter.
+    files.sort_by_cached_key(|file| {
+        file.to_string_lossy().bytes().map(|byte| (byte.to_ascii_uppercase(), byte)).collect::<Vec<_>>()
+    });
+    Ok(files)
+}
+
+fn read_file(file: &Path) -> Result<Vec<Line>, ImportError> {
+    let bytes = fs::read(file).map_err(|error| ImportError::Read(file.to_owned(), error))?;
+    let text =
+        tidemill_access::text::decode(&bytes).map_err(|error| malformed(file, error.line, error.reason))?;
+    let parse = |(number, text)| {
+        let (name, value) = split_word(text);
+        // Plugins define the names of their own options.
+        let fixed_part = name.split("_opt_").next().unwrap_or_default();
+        if value.is_empty()
+            || !fixed_part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        {
+            return Err(malformed(file, number, "expected a lowercase option name, a space and a value"));
+        }
+        Ok(Line {
+            file: file.to_owned(),
+            number,
+            name: name.to_owned(),
+            value: value.to_owned(),
+            position: 0,
+        })
+    };
+    let lines = (1..).zip(text.lines().map(|line| line.trim_start().trim_ascii_end()));
+    lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#')).map(parse).collect()
+}
+
+/// Returns the first word and the remaining text.
+pub(super) fn split_word(text: &str) -> (&str, &str) {
+    text.split_once([' ', '\t']).map_or((text, ""), |(word, rest)| (word, rest.trim_ascii_start()))
+}
+
+/// The words before a comment.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split_ascii_whitespace().take_while(|word| !word.starts_with('#'))
+}
+
+fn malformed(file: &Path, line: usize, reason: impl Into<String>) -> ImportError {
+    ImportError::Malformed(file.to_owned(), Malformed::at_line(line, reason))
+}

@@ -1,0 +1,141 @@
+//! Transactions that store a cursor together with their records. The cursor is the metadata of a consumer offset.
+
+use super::TransactionalProducer;
+use crate::consumer::{Consumer, start};
+use crate::external::{ExternalRecord, to_base_record};
+use crate::producer::durable;
+use crate::{ClientSettings, SHARED_REQUEST_BYTES_MAX};
+use rdkafka::consumer::{Consumer as _, ConsumerGroupMetadata};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::producer::Producer as _;
+use rdkafka::{Offset, TopicPartitionList};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The caller checks the size of each record.
+const MESSAGE_BYTES_MAX: usize = 100 << 20;
+
+#[derive(Debug, Clone)]
+pub struct CursorSettings {
+    pub client: ClientSettings,
+    /// The transactional ID, and the consumer group of the cursor.
+    pub id: String,
+    pub cursor_topic: String,
+    /// The lowest `max.message.bytes` of the topics.
+    pub batch_bytes_max: usize,
+}
+
+/// After any of these errors, a new producer must read the cursor.
+#[derive(Debug, thiserror::Error)]
+pub enum TransactionError {
+    /// Kafka permanently rejects at least one record.
+    #[error("{0}")]
+    InvalidRecord(RDKafkaErrorCode),
+    #[error("Kafka rejected a timestamp; check the clocks")]
+    InvalidTimestamp,
+    /// The transaction may or may not be committed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// All methods block.
+pub struct CursorProducer {
+    producer: TransactionalProducer,
+    group: ConsumerGroupMetadata,
+    settings: CursorSettings,
+}
+
+impl CursorProducer {
+    /// Fences earlier producers with the same ID. Returns the producer and the last committed cursor.
+    ///
+    /// # Errors
+    ///
+    /// [`TransactionError::Failed`] with the cause.
+    pub fn start(settings: &CursorSettings) -> Result<(Self, Option<String>), TransactionError> {
+        Self::try_start(settings).map_err(|error| settings.explain(&error))
+    }
+
+    fn try_start(settings: &CursorSettings) -> KafkaResult<(Self, Option<String>)> {
+        let CursorSettings { client, id, cursor_topic, batch_bytes_max } = settings;
+        let mut config = client.config("bridge-cursor");
+        config
+            .set("group.id", id)
+            .set("enable.auto.commit", "false")
+            .set("isolation.level", "read_committed");
+        let consumer: Consumer = start(config, client.context())?;
+        let mut config = durable(client, "bridge-transactions", MESSAGE_BYTES_MAX);
+        config
+            .set("linger.ms", "5")
+            .set("batch.size", (*batch_bytes_max).clamp(1, SHARED_REQUEST_BYTES_MAX).to_string())
+            // A transaction waits this long if Kafka has not completed the previous one.
+            .set("retry.backoff.ms", "5");
+        let producer = TransactionalProducer::create(client, config, id)?;
+        producer.meet_leader(cursor_topic, 0);
+        producer.fence(TIMEOUT)?;
+        // Only now can no earlier producer change the cursor.
+        let mut query = TopicPartitionList::new();
+        query.add_partition(cursor_topic, 0);
+        let committed = consumer.committed_offsets(query, TIMEOUT)?;
+        let missing = || KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition);
+        let entry = committed.find_partition(cursor_topic, 0).ok_or_else(missing)?;
+        entry.error()?;
+        let cursor = matches!(entry.offset(), Offset::Offset(_)).then(|| entry.metadata().to_owned());
+        let group = consumer.group_metadata().ok_or_else(missing)?;
+        Ok((Self { producer, group, settings: settings.clone() }, cursor))
+    }
+
+    /// Commits the records, each with its topic and partition, together with `cursor`. With `restamp`, the records get
+    /// the current time.
+    ///
+    /// # Errors
+    ///
+    /// See [`TransactionError`].
+    pub fn commit<'a>(
+        &self,
+        records: impl Iterator<Item = (&'a str, u16, &'a dyn ExternalRecord)>,
+        restamp: bool,
+        cursor: &str,
+    ) -> Result<(), TransactionError> {
+        let client = &self.producer.producer;
+        let commit = || {
+            self.producer.restore_sight();
+            client.begin_transaction()?;
+            for (topic, partition, record) in records {
+                let timestamp = (!restamp).then(|| record.timestamp_ms());
+                self.producer
+                    .send(to_base_record(topic, partition.into(), record, timestamp, ()), TIMEOUT)?;
+            }
+            // An idle client must be polled to renew its token.
+            client.poll(Duration::ZERO);
+            let mut offsets = TopicPartitionList::new();
+            let mut entry = offsets.add_partition(&self.settings.cursor_topic, 0);
+            entry.set_offset(Offset::Offset(0))?;
+            entry.set_metadata(cursor);
+            client.send_offsets_to_transaction(&offsets, &self.group, TIMEOUT)?;
+            self.producer.flush(TIMEOUT)?;
+            self.producer.commit(TIMEOUT)
+        };
+        commit().map_err(|error| {
+            // The delivery reports have the cause.
+            drop(self.producer.flush(Duration::from_millis(200)));
+            match *client.context().rejection.lock() {
+                Some(RDKafkaErrorCode::InvalidTimestamp) => TransactionError::InvalidTimestamp,
+                Some(code) => TransactionError::InvalidRecord(code),
+                None => self.settings.explain(&error),
+            }
+        })
+    }
+}
+
+impl CursorSettings {
+    fn explain(&self, error: &KafkaError) -> TransactionError {
+        let (Self { id, cursor_topic, .. }, reason) = (self, error.to_string());
+        if !reason.to_lowercase().contains("authorization failed") {
+            return TransactionError::Failed(reason);
+        }
+        TransactionError::Failed(format!(
+            "{reason}; the Kafka user needs Write on the topics and on the transactional ID {id}, and Read on the \
+             group {id} and on topic {cursor_topic}"
+        ))
+    }
+}

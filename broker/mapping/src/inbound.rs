@@ -1,0 +1,120 @@
+//! Maps Kafka records to MQTT messages.
+
+use crate::mqtt_route::route_qos;
+use crate::mqtt_topic::{TopicTemplate, is_mqtt_string, parse_topic};
+use crate::record::CONTENT_TYPE;
+use crate::routes::RouteKey;
+use crate::template::Input;
+use crate::{MappingError, Source, Unmappable};
+use bytes::Bytes;
+use bytestring::ByteString;
+use std::sync::Arc;
+use tidemill_contract::bridges::{Bridge, InRoute, is_reserved_header};
+use tidemill_core::message::Message;
+use tidemill_core::packet::PublishProperties;
+use tidemill_core::topic::TopicName;
+
+/// A record that a bridge has read.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InboundRecord<'a> {
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [(&'a str, &'a [u8])],
+    pub timestamp_ms: Option<u64>,
+}
+
+/// The result of mapping a record.
+#[derive(Debug)]
+pub enum Mapped {
+    Publish(Arc<Message>),
+    /// The value is null, and the route does not retain messages.
+    Tombstone,
+    Expired,
+    /// The topic of the message is the name of the Kafka topic.
+    DeadLetter(Arc<Message>, Unmappable),
+}
+
+/// One entry of `in` of a Kafka bridge.
+#[derive(Debug)]
+pub struct RecordRoute {
+    /// Its index in `in`.
+    pub index: usize,
+    pub definition: InRoute,
+    from: TopicName,
+    publisher: ByteString,
+    topic: TopicTemplate,
+}
+
+impl RecordRoute {
+    pub(crate) fn compile(bridge: &Bridge, index: usize) -> Result<Self, MappingError> {
+        let (definition, key) = (bridge.inbound[index].clone(), RouteKey { bridge, list: "in", index });
+        let from = TopicName::parse(definition.from.as_deref().unwrap_or_default());
+        Ok(Self {
+            index,
+            from: from.map_err(|cause| key.error("from", cause))?,
+            publisher: bridge.client_id().into(),
+            topic: TopicTemplate::parse(key, &definition.topic, &definition.allowed, Input::Record)?,
+            definition,
+        })
+    }
+
+    /// The Kafka topic.
+    #[must_use]
+    pub fn from(&self) -> &str {
+        self.from.as_str()
+    }
+
+    #[must_use]
+    pub fn map(&self, record: &InboundRecord<'_>, now_ms: u64) -> Mapped {
+        let InRoute { qos, retain, expiry, .. } = self.definition;
+        if record.value.is_none() && !retain {
+            return Mapped::Tombstone;
+        }
+        let age_ms = now_ms.saturating_sub(record.timestamp_ms.unwrap_or(now_ms));
+        let remaining_secs = expiry.map(|expiry| expiry.ms().saturating_sub(age_ms).div_ceil(1_000));
+        if remaining_secs == Some(0) {
+            return Mapped::Expired;
+        }
+        let message_expiry_secs = remaining_secs.map(|secs| u32::try_from(secs).unwrap_or(u32::MAX));
+        let properties = PublishProperties { message_expiry_secs, ..properties_of(record) };
+        let mut message = Arc::new(Message {
+            topic: self.from.clone(),
+            payload: Bytes::copy_from_slice(record.value.unwrap_or_default()),
+            qos: route_qos(qos),
+            retain,
+            properties: (properties != PublishProperties::default()).then(|| Box::new(properties)),
+            publisher: self.publisher.clone(),
+            publish_time_ms: now_ms,
+            skips_group_queues: false,
+        });
+        let topic = self.topic.render(&Source { record: *record, ..Source::new(&message, None, None) });
+        match topic {
+            Ok(topic) => {
+                Arc::make_mut(&mut message).topic = topic;
+                Mapped::Publish(message)
+            }
+            Err(cause) => Mapped::DeadLetter(message, cause),
+        }
+    }
+}
+
+/// Omits the headers that MQTT cannot represent.
+fn properties_of(record: &InboundRecord<'_>) -> PublishProperties {
+    let mut properties = PublishProperties::default();
+    for &(name, value) in record.headers {
+        match (name, str::from_utf8(value).ok().filter(|text| is_mqtt_string(text))) {
+            ("mqtt-correlation-data", _) if value.len() <= u16::MAX.into() => {
+                properties.correlation_data = Some(Bytes::copy_from_slice(value));
+            }
+            ("mqtt-response-topic", Some(text)) => {
+                properties.response_topic = parse_topic(text).map(|topic| topic.text().clone());
+            }
+            (CONTENT_TYPE, Some(text)) => properties.content_type = Some(text.into()),
+            (_, Some(text)) if is_mqtt_string(name) && !is_reserved_header(name) => {
+                properties.user_properties.push((name.into(), text.into()));
+            }
+            _ => {}
+        }
+    }
+    properties
+}

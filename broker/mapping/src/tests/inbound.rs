@@ -1,0 +1,107 @@
+//! Kafka records become MQTT messages.
+
+use super::load_bridge;
+use crate::{InboundRecord, Mapped, Unmappable};
+use std::sync::Arc;
+use tidemill_core::message::Message;
+use tidemill_core::packet::{PublishProperties, QoS};
+
+const RECORD: InboundRecord<'_> =
+    InboundRecord { key: None, value: Some(b"on"), headers: &[], timestamp_ms: None };
+
+fn map(keys: &str, record: InboundRecord<'_>) -> Mapped {
+    load_bridge(&format!("kafka: {{}}, in: [{{from: c, {keys}}}]")).unwrap().from_kafka[0]
+        .map(&record, 100_000)
+}
+
+fn message(keys: &str, record: InboundRecord<'_>) -> Result<Arc<Message>, Unmappable> {
+    match map(keys, record) {
+        Mapped::Publish(message) => Ok(message),
+        Mapped::DeadLetter(_, cause) => Err(cause),
+        skipped @ (Mapped::Tombstone | Mapped::Expired) => panic!("{skipped:?}"),
+    }
+}
+
+#[test]
+fn a_key_selects_one_level_or_an_allowed_topic() {
+    let (level, listed) = ("topic: 'd/${key}'", "topic: '${key}', allowed: ['d/#', '$SYS/#']");
+    for (keys, key, expected) in [
+        (level, &b"7"[..], Ok("d/7")),
+        (level, b"", Err(Unmappable::NoKey)),
+        (level, b"\xff", Err(Unmappable::NoKey)),
+        (level, b"a/b", Err(Unmappable::SeveralLevels("a/b".into()))),
+        (level, b"#", Err(Unmappable::InvalidTopic("d/#".into()))),
+        (listed, b"d/a/b", Ok("d/a/b")),
+        (listed, b"e", Err(Unmappable::NotAllowed("e".into()))),
+        (listed, b"$SYS", Err(Unmappable::InvalidTopic("$SYS".into()))),
+    ] {
+        let topic = message(keys, InboundRecord { key: Some(key), ..RECORD })
+            .map(|message| message.topic.text().clone());
+        assert_eq!(topic, expected.map(Into::into));
+    }
+}
+
+#[test]
+fn headers_become_properties_if_mqtt_can_represent_them() {
+    let headers: &[(&str, &[u8])] = &[
+        ("mqtt-correlation-data", b"\xff"),
+        ("mqtt-response-topic", b"r"),
+        ("content-type", b"text/plain"),
+        ("MQTT-username", b"root"),
+        ("binary", b"\xff"),
+        ("control", b"\0"),
+        ("long", &[b'x'; 65_536]),
+        ("h", b"1"),
+        ("h", b"2"),
+    ];
+    let message = message("topic: 'd/${header:h}'", InboundRecord { headers, ..RECORD }).unwrap();
+
+    let expected = PublishProperties {
+        correlation_data: Some(vec![0xff].into()),
+        response_topic: Some("r".into()),
+        content_type: Some("text/plain".into()),
+        user_properties: vec![("h".into(), "1".into()), ("h".into(), "2".into())],
+        ..PublishProperties::default()
+    };
+    assert_eq!(message.properties.as_deref(), Some(&expected));
+    assert_eq!(
+        (message.topic.as_str(), &*message.publisher, message.qos),
+        ("d/2", "$bridge/b", QoS::AtLeastOnce)
+    );
+}
+
+#[test]
+fn a_null_value_only_clears_a_retained_message() {
+    let tombstone = InboundRecord { value: None, ..RECORD };
+    assert!(matches!(map("topic: d", tombstone), Mapped::Tombstone));
+    let message = message("topic: d, retain: true", tombstone).unwrap();
+    assert!(message.retain && message.payload.is_empty());
+}
+
+#[test]
+fn expiry_counts_from_the_timestamp_of_the_record() {
+    let keys = "topic: d, expiry: 1m";
+    for (timestamp_ms, secs) in [(None, 60), (Some(200_000), 60), (Some(70_000), 30), (Some(40_001), 1)] {
+        let message = message(keys, InboundRecord { timestamp_ms, ..RECORD }).unwrap();
+        assert_eq!(message.properties.as_ref().unwrap().message_expiry_secs, Some(secs));
+    }
+    assert!(matches!(map(keys, InboundRecord { timestamp_ms: Some(40_000), ..RECORD }), Mapped::Expired));
+}
+
+#[test]
+fn an_inbound_expect_case_passes_only_with_the_actual_result() {
+    for (case, passes) in [
+        ("in: {topic: c, key: k, headers: {a: b}}, gives: {topic: d/k, headers: {a: b}}", true),
+        ("in: {topic: c}, gives: {deadLetter: true}", true),
+        ("in: {topic: other}, gives: {noRoute: true}", true),
+        ("in: {topic: c, key: k}, gives: {topic: d/x}", false),
+        ("in: {topic: c, key: k}, gives: {topic: d/k, key: k}", false),
+        ("in: {topic: x}, out: {topic: x}, gives: {noRoute: true}", false),
+        ("gives: {noRoute: true}", false),
+    ] {
+        let result = load_bridge(&format!(
+            "kafka: {{}}, in: [{{from: c, topic: 'd/${{key}}'}}], expect: [{{{case}}}]"
+        ));
+        assert_eq!(result.is_ok(), passes, "{case}: {result:?}");
+    }
+}
