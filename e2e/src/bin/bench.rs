@@ -48,11 +48,13 @@ struct Arguments {
     /// Another build of the broker, to be measured instead of mosquitto.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
-    /// The Kafka of the rows "on Kafka", "direct bridge" and "cluster", instead of one that is started for each of them.
+    /// An existing Kafka cluster. By default, the benchmarks start their own.
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
     #[command(flatten)]
     streams: streams::Sizes,
+    #[command(flatten)]
+    bridges: bridge::BridgeSizes,
     #[command(flatten)]
     scale: scale::Sizes,
     #[command(subcommand)]
@@ -225,12 +227,13 @@ async fn main() -> Result<()> {
         let servers = kafka.as_ref().map(|kafka| kafka.servers.as_str());
         println!("{}", row.measure(arguments.streams, arguments.runs, servers).await.context(row.name)?);
     }
-    if arguments.chooses(bridge::ROW) {
-        begin_table(head(Some("librdkafka alone")));
-        let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));
-        let runs = arguments.runs.unwrap_or(3);
-        println!("{}", bridge::measure(&kafka.servers, runs, duration).await.context(bridge::ROW)?);
+    let mut bridges = bridge::Suite::new(arguments.kafka.clone(), arguments.bridges);
+    for row in bridge::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(Some(row.baseline)));
+        let (runs, duration) = (arguments.runs.unwrap_or(3), Duration::from_secs_f64(arguments.seconds));
+        println!("{}", Box::pin(bridges.measure(row, runs, duration)).await.context(row.name)?);
     }
+    drop(bridges);
     for row in cluster::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
         begin_table(head(None));
         let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));

@@ -1,35 +1,155 @@
-//! A direct bridge from MQTT to Kafka, compared with a plain librdkafka producer that writes the same records.
+//! Compares bridges with their baselines. docs/contributing/bridge-benchmarks.md describes the method.
 
+mod broker;
+mod buffer;
+mod consumer;
+mod direct;
+mod frozen;
+mod inbound;
+mod messages;
+mod mosquitto;
 mod producer;
 mod publishers;
+mod subscribers;
+mod topic;
 
-use anyhow::{Result, anyhow, ensure};
-use producer::PlainProducer;
-use publishers::Publishers;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::BaseConsumer;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use anyhow::{Context, Result};
+use buffer::Guarantee;
+use std::time::Duration;
 use tidemill_e2e::bench::pair::Pace;
 use tidemill_e2e::bench::pairs::Latencies;
-use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, lines, order};
-use tokio::task::block_in_place;
-
-pub(crate) const ROW: &str = "direct bridge";
+use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
 const PUBLISHERS: u32 = 1_000;
-const PARTITIONS: i32 = 16;
-const PAYLOAD: &[u8] = &[b'x'; 256];
 const BRIDGED_TOPIC: &str = "bench/bridged";
 const UNROUTED_TOPIC: &str = "bench/ignored";
-/// Per publisher. The total is below the backlog limit of a Kafka topic.
-const SATURATED: Pace = Pace::Window(10);
-/// Per publisher.
-const FIXED_RATE: Pace = Pace::Every(Duration::from_secs(1));
-const WARM_UP: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Longer than the maximum reconnect delay of a bridge.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LATENCY_WARM_UP: Duration = Duration::from_secs(1);
+const LIBRDKAFKA: &str = "librdkafka alone";
+
+pub(crate) const ROWS: [Row; 7] = [
+    Row { name: "direct bridge", baseline: LIBRDKAFKA, load: Load::Direct },
+    Row { name: "bridge buffer drain", baseline: LIBRDKAFKA, load: Load::Drain(Guarantee::AtLeastOnce) },
+    Row { name: "bridge exactlyOnce drain", baseline: LIBRDKAFKA, load: Load::Drain(Guarantee::ExactlyOnce) },
+    Row { name: "bridge exactlyOnce latency", baseline: LIBRDKAFKA, load: Load::ExactlyOnceLatency },
+    Row { name: "inbound bridge", baseline: LIBRDKAFKA, load: Load::Inbound },
+    Row { name: "MQTT bridge drain", baseline: "mosquitto", load: Load::Mqtt },
+    Row { name: "frozen bridge target", baseline: "undisturbed", load: Load::Frozen },
+];
+
+pub(crate) struct Row {
+    pub(crate) name: &'static str,
+    pub(crate) baseline: &'static str,
+    load: Load,
+}
+
+enum Load {
+    Direct,
+    Drain(Guarantee),
+    ExactlyOnceLatency,
+    Inbound,
+    Mqtt,
+    Frozen,
+}
+
+#[derive(Clone, Copy, clap::Args)]
+pub(crate) struct BridgeSizes {
+    /// Messages in the buffer of a Kafka bridge. The other bridge benchmarks use a fraction of this number.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(50_000..=10_000_000))]
+    buffer: u32,
+}
+
+/// All rows share one Kafka broker, which starts on first use.
+pub(crate) struct Suite {
+    existing_kafka: Option<String>,
+    own_kafka: Option<KafkaCluster>,
+    sizes: BridgeSizes,
+}
+
+impl Suite {
+    pub(crate) fn new(existing_kafka: Option<String>, sizes: BridgeSizes) -> Self {
+        Self { existing_kafka, own_kafka: None, sizes }
+    }
+
+    /// Returns the table lines of all runs.
+    pub(crate) async fn measure(&mut self, row: &Row, runs: u32, duration: Duration) -> Result<String> {
+        let (mut bridge, mut baseline, mut targets) = (Vec::new(), Vec::new(), Vec::new());
+        for number in 0..runs {
+            let run = Run { number, duration, sizes: self.sizes };
+            let comparison = match row.load {
+                Load::Direct => direct::compare(run, &self.servers().await?).await,
+                Load::Drain(guarantee) => buffer::compare_drain(run, &self.servers().await?, guarantee).await,
+                Load::ExactlyOnceLatency => buffer::compare_latency(run, &self.servers().await?).await,
+                Load::Inbound => inbound::compare(run, &self.servers().await?).await,
+                Load::Mqtt => mosquitto::compare(run).await,
+                Load::Frozen => frozen::compare(run, self.own_kafka().await?).await,
+            }?;
+            bridge.push(comparison.bridge);
+            baseline.push(comparison.baseline);
+            targets.push(comparison.targets);
+        }
+        Ok(format!("{}\n{}", lines(row.name, &bridge, &baseline), lines(row.name, &targets, &[])))
+    }
+
+    async fn servers(&mut self) -> Result<String> {
+        match &self.existing_kafka {
+            Some(servers) => Ok(servers.clone()),
+            None => Ok(self.own_kafka().await?.bootstrap_servers()),
+        }
+    }
+
+    async fn own_kafka(&mut self) -> Result<&KafkaCluster> {
+        let kafka = match self.own_kafka.take() {
+            Some(kafka) => kafka,
+            None => KafkaCluster::start(Settings { reach: Reach::Direct, ..Settings::default() }).await?,
+        };
+        Ok(self.own_kafka.insert(kafka))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Run {
+    number: u32,
+    duration: Duration,
+    sizes: BridgeSizes,
+}
+
+impl Run {
+    /// A fraction of `--buffer`, rounded up so that all publishers have equal shares.
+    fn messages(self, divisor: u32) -> usize {
+        (self.sizes.buffer / divisor).next_multiple_of(PUBLISHERS) as usize
+    }
+
+    /// Returns the results of the bridge (`true`) and of the baseline (`false`). The order of the calls alternates.
+    async fn both<T>(self, mut measure: impl AsyncFnMut(bool) -> Result<T>) -> Result<[T; 2]> {
+        let ([first, second], names) = (order(self.number), ["the bridge", "the baseline"]);
+        let mut results = [
+            measure(first == 0).await.context(names[first])?,
+            measure(second == 0).await.context(names[second])?,
+        ];
+        results.rotate_left(first);
+        Ok(results)
+    }
+}
+
+/// The results of one run.
+struct Comparison {
+    bridge: Vec<Figure>,
+    baseline: Vec<Figure>,
+    targets: Vec<Figure>,
+}
+
+impl Comparison {
+    fn with_ratio(name: &'static str, [bridge, baseline]: [f64; 2], ratio: &'static str) -> Self {
+        Self {
+            bridge: vec![Figure::new(name, bridge)],
+            baseline: vec![Figure::new(name, baseline)],
+            targets: vec![Figure::new(ratio, bridge / baseline)],
+        }
+    }
+}
 
 /// The measurements under one load.
 struct Phase {
@@ -46,117 +166,18 @@ impl Phase {
     }
 }
 
-/// The results of the bridge or of the plain producer in one run.
-#[derive(Default)]
-struct Outcome {
-    acknowledged: usize,
-    per_second: f64,
-    cpu_micros: f64,
-    added_cpu_micros: f64,
-    p99_millis: f64,
+/// The pace of each publisher for a total of 1,000 messages per second.
+fn fixed_rate(publishers: u32) -> Pace {
+    Pace::Every(Duration::from_millis(publishers.into()))
 }
 
-impl Outcome {
-    fn new(warm_up: &Phase, saturated: &Phase, fixed_rate: Phase, unrouted_cpu_micros: f64) -> Self {
-        Self {
-            acknowledged: warm_up.ack_micros.len() + saturated.ack_micros.len() + fixed_rate.ack_micros.len(),
-            per_second: saturated.ack_micros.len() as f64 / saturated.elapsed.as_secs_f64(),
-            cpu_micros: saturated.cpu_micros_per_message(),
-            added_cpu_micros: saturated.cpu_micros_per_message() - unrouted_cpu_micros,
-            p99_millis: Latencies::new(fixed_rate.ack_micros).micros(99) / 1e3,
-        }
-    }
-
-    fn figures(&self) -> Vec<Figure> {
-        vec![
-            Figure::new("messages per second", self.per_second),
-            Figure::new("CPU µs per message", self.cpu_micros),
-            Figure::new("CPU µs beyond an unrouted publish", self.added_cpu_micros),
-            Figure::new("acknowledgment p99 at 1,000/s, ms", self.p99_millis),
-        ]
-    }
-
-    fn compared_with(&self, plain: &Self) -> Vec<Figure> {
-        vec![
-            Figure::new(
-                "added CPU / librdkafka (target: at most 1.5)",
-                self.added_cpu_micros / plain.cpu_micros,
-            ),
-            Figure::new("rate / librdkafka (target: at least 0.8)", self.per_second / plain.per_second),
-            Figure::new("p99 above librdkafka, ms (target: at most 3)", self.p99_millis - plain.p99_millis),
-        ]
-    }
+/// The number of messages that [`fixed_rate`] sends in `duration`.
+fn fixed_rate_messages(duration: Duration) -> usize {
+    duration.as_nanos().div_ceil(1_000_000) as usize
 }
 
-/// Returns the table lines of all runs. Each run writes to a new Kafka topic and then deletes it.
-pub(crate) async fn measure(servers: &str, runs: u32, duration: Duration) -> Result<String> {
-    let admin: AdminClient<DefaultClientContext> =
-        ClientConfig::new().set("bootstrap.servers", servers).create()?;
-    let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
-    let (mut bridged, mut plain, mut comparisons) = (Vec::new(), Vec::new(), Vec::new());
-    for number in 0..runs {
-        let topic = format!("bench.bridge.{}", SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros());
-        let new = NewTopic::new(&topic, PARTITIONS, TopicReplication::Fixed(1));
-        for created in admin.create_topics([&new], &options).await? {
-            created.map_err(|(topic, code)| anyhow!("cannot create {topic}: {code}"))?;
-        }
-        let outcomes = run(servers, &topic, number, duration).await;
-        admin.delete_topics(&[&topic], &options).await?;
-        let [bridge, producer] = outcomes?;
-        bridged.push(bridge.figures());
-        plain.push(producer.figures());
-        comparisons.push(bridge.compared_with(&producer));
-    }
-    Ok(format!("{}\n{}", lines(ROW, &bridged, &plain), lines(ROW, &comparisons, &[])))
-}
-
-async fn run(servers: &str, topic: &str, number: u32, duration: Duration) -> Result<[Outcome; 2]> {
-    let mut outcomes = <[Outcome; 2]>::default();
-    for column in order(number) {
-        let before = block_in_place(|| count_records(servers, topic))?;
-        outcomes[column] = if column == 0 {
-            run_bridge(servers, topic, duration).await?
-        } else {
-            block_in_place(|| run_producer(servers, topic, duration))?
-        };
-        let stored = block_in_place(|| count_records(servers, topic))? - before;
-        let acknowledged = outcomes[column].acknowledged;
-        ensure!(stored == acknowledged, "Kafka has {stored} records for {acknowledged} acknowledgments");
-    }
-    Ok(outcomes)
-}
-
-async fn run_bridge(servers: &str, topic: &str, duration: Duration) -> Result<Outcome> {
-    let bridges = serde_json::json!([{
-        "name": "bench",
-        "kafka": { "bootstrapServers": servers },
-        "out": [{ "filter": BRIDGED_TOPIC, "topic": topic }],
-    }]);
-    let subject = Subject::start(&BrokerKind::Tidemill, &[format!("bridges={bridges}")]).await?;
-    subject.wait_until_ready().await?;
-    let mut publishers = Publishers::connect(&subject).await?;
-    let warm_up = publishers.run(BRIDGED_TOPIC, SATURATED, WARM_UP).await?;
-    let saturated = publishers.run(BRIDGED_TOPIC, SATURATED, duration).await?;
-    let fixed_rate = publishers.run(BRIDGED_TOPIC, FIXED_RATE, duration).await?;
-    let unrouted = publishers.run(UNROUTED_TOPIC, SATURATED, duration).await?;
-    Ok(Outcome::new(&warm_up, &saturated, fixed_rate, unrouted.cpu_micros_per_message()))
-}
-
-fn run_producer(servers: &str, topic: &str, duration: Duration) -> Result<Outcome> {
-    let producer = PlainProducer::start(servers, topic)?;
-    let warm_up = producer.run(SATURATED, WARM_UP)?;
-    let saturated = producer.run(SATURATED, duration)?;
-    Ok(Outcome::new(&warm_up, &saturated, producer.run(FIXED_RATE, duration)?, 0.0))
-}
-
-/// Also waits until each partition has a leader.
-fn count_records(servers: &str, topic: &str) -> Result<usize> {
-    let consumer: BaseConsumer = ClientConfig::new().set("bootstrap.servers", servers).create()?;
-    let mut records = 0;
-    for partition in 0..PARTITIONS {
-        records += usize::try_from(tidemill_kafka::watermarks(&consumer, topic, partition)?.1)?;
-    }
-    Ok(records)
+fn p99_millis(micros: Vec<u32>) -> f64 {
+    Latencies::new(micros).micros(99) / 1e3
 }
 
 fn client_id(number: u32) -> String {

@@ -1,6 +1,10 @@
 //! The baseline. [`GaplessProducer`] has the client settings of a bridge and passes each record directly to librdkafka.
 
-use super::{BRIDGED_TOPIC, PAYLOAD, PUBLISHERS, Phase, TIMEOUT, client_id, micros};
+use super::buffer::Guarantee;
+use super::messages::{DrainRate, Payload};
+use super::publishers::BURST;
+use super::topic::{MESSAGE_BYTES_MAX, Topic};
+use super::{BRIDGED_TOPIC, Phase, TIMEOUT, client_id, micros};
 use anyhow::{Context, Result, anyhow};
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -12,7 +16,6 @@ use tidemill_kafka::{ClientSettings, ExternalRecord, GaplessProducer, KafkaError
 
 /// Makes librdkafka choose the partition from the key.
 const UNASSIGNED_PARTITION: i32 = -1;
-const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// More than the records of the longest fixed-rate phase, which reads its reports at the end.
 const REPORTS_MAX: usize = 1 << 20;
 
@@ -28,18 +31,40 @@ pub(super) struct PlainProducer<'a> {
 }
 
 impl<'a> PlainProducer<'a> {
-    pub(super) fn start(servers: &str, topic: &'a str) -> Result<Self> {
-        let mut kafka = Kafka::at(servers.to_owned());
+    /// With `buffer`, the producer has the settings and headers of a buffered bridge.
+    pub(super) fn start(topic: &'a Topic, keys: u32, buffer: Option<Guarantee>) -> Result<Self> {
+        let mut kafka = Kafka::at(topic.servers.clone());
+        if buffer == Some(Guarantee::ExactlyOnce) {
+            kafka.client.insert("linger.ms".to_owned(), "5".to_owned());
+        }
         kafka.client.insert("partitioner".to_owned(), "murmur2".to_owned());
         let (sender, reports) = sync_channel(REPORTS_MAX);
         let settings = ClientSettings::new(&kafka, None);
         let (client, _) = GaplessProducer::start(&settings, "bench", MESSAGE_BYTES_MAX, Reports(sender))?;
-        let records = (0..PUBLISHERS).map(|number| Record { client_id: client_id(number) }).collect();
-        Ok(Self { client, reports, topic, records })
+        let record = |number| Record {
+            client_id: client_id(number),
+            payload: Payload::new(number),
+            has_message_id: buffer.is_some(),
+        };
+        Ok(Self { client, reports, topic: &topic.name, records: (0..keys).map(record).collect() })
+    }
+
+    /// Sends `messages` with at most `window` in flight, and returns the acknowledgments per second.
+    pub(super) fn send_all(&mut self, messages: usize, window: usize) -> Result<f64> {
+        let (mut rate, mut sent, keys) = (DrainRate::new(messages), 0, self.records.len());
+        for acknowledged in 0..messages {
+            while sent < messages.min(acknowledged + window) {
+                self.send(sent / BURST % keys)?;
+                sent += 1;
+            }
+            self.next_report()?;
+            rate.observe(acknowledged + 1);
+        }
+        rate.per_second()
     }
 
     /// Sends for `duration` and waits for all delivery reports. `pace` applies to each key.
-    pub(super) fn run(&self, pace: Pace, duration: Duration) -> Result<Phase> {
+    pub(super) fn run(&mut self, pace: Pace, duration: Duration) -> Result<Phase> {
         let mut in_flight = vec![VecDeque::<Instant>::new(); self.records.len()];
         let (before, started) = (own_cpu_micros(), Instant::now());
         let mut pending = 0_u32;
@@ -48,7 +73,7 @@ impl<'a> PlainProducer<'a> {
                 Pace::Window(window) if in_flight[number].len() as u64 == window => break,
                 Pace::Window(_) => {}
                 Pace::Every(interval) => {
-                    let due = interval * pending / PUBLISHERS;
+                    let due = interval * pending / u32::try_from(self.records.len())?;
                     if due >= duration {
                         break;
                     }
@@ -60,8 +85,7 @@ impl<'a> PlainProducer<'a> {
         }
         let mut ack_micros = Vec::new();
         while pending > 0 {
-            let (number, acknowledged) =
-                self.reports.recv_timeout(TIMEOUT).context("no delivery report")??;
+            let (number, acknowledged) = self.next_report()?;
             let sent = in_flight[number].pop_front().context("an unexpected delivery report")?;
             ack_micros.push(micros(acknowledged.duration_since(sent)));
             if matches!(pace, Pace::Window(_)) && acknowledged < started + duration {
@@ -73,9 +97,13 @@ impl<'a> PlainProducer<'a> {
         Ok(Phase { ack_micros, elapsed: started.elapsed(), cpu_micros: own_cpu_micros() - before })
     }
 
+    fn next_report(&self) -> Report {
+        self.reports.recv_timeout(TIMEOUT).context("no delivery report")?
+    }
+
     /// Returns the send time.
-    fn send(&self, number: usize) -> Result<Instant> {
-        let now = Instant::now();
+    fn send(&mut self, number: usize) -> Result<Instant> {
+        let now = self.records[number].payload.advance();
         self.client.send_external(self.topic, UNASSIGNED_PARTITION, number, &self.records[number], None)?;
         Ok(now)
     }
@@ -83,6 +111,8 @@ impl<'a> PlainProducer<'a> {
 
 struct Record {
     client_id: String,
+    payload: Payload,
+    has_message_id: bool,
 }
 
 impl ExternalRecord for Record {
@@ -91,7 +121,7 @@ impl ExternalRecord for Record {
     }
 
     fn value(&self) -> Option<&[u8]> {
-        Some(PAYLOAD)
+        Some(self.payload.bytes())
     }
 
     // Not used: librdkafka sets the current time.
@@ -103,6 +133,9 @@ impl ExternalRecord for Record {
         visit("mqtt-topic", BRIDGED_TOPIC.as_bytes());
         visit("mqtt-client-id", self.client_id.as_bytes());
         visit("mqtt-qos", b"1");
+        if self.has_message_id {
+            visit("mqtt-message-id", &self.payload.hex_id());
+        }
     }
 
     fn bytes(&self) -> usize {
