@@ -86,6 +86,11 @@ Publish over MQTT, and read the record that the bridge writes to Kafka (docs/bri
   mosquitto_pub -h $service -i pump-7 -q 1 -t telemetry/temp -m 21.5
   java -cp '$TIDEMILL_E2E_KAFKA_JARS/*' -Dorg.slf4j.simpleLogger.defaultLogLevel=error org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server $TIDEMILL_E2E_KAFKA --topic telemetry --from-beginning --max-messages 1 --property print.key=true
 
+Write a command to Kafka, and receive it over MQTT:
+  mosquitto_sub -h $service -i valve-3 -c -q 1 -t devices/valve-3/cmd -E
+  echo valve-3:close | java -cp '$TIDEMILL_E2E_KAFKA_JARS/*' -Dorg.slf4j.simpleLogger.defaultLogLevel=error org.apache.kafka.tools.ConsoleProducer --bootstrap-server $TIDEMILL_E2E_KAFKA --topic commands --property parse.key=true --property key.separator=:
+  mosquitto_sub -h $service -i valve-3 -c -q 1 -t devices/valve-3/cmd -C 1 -v
+
 Any broker, through the Service $name-mqtt:
   mosquitto_sub -h $service -t 'demo/#' -v
 

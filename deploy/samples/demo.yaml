@@ -18,3 +18,5 @@ spec:
       createTopics: {partitions: 4}
       out:
         - {filter: "telemetry/#", topic: telemetry}
+      in:
+        - {from: commands, topic: "devices/${key}/cmd", start: earliest}
