@@ -1,0 +1,6 @@
+//! Bridges from Kafka to MQTT on a single broker. `processes_bridge_inbound.rs` tests a cluster.
+
+mod outages;
+mod positions;
+mod records;
+pub(crate) mod source;
