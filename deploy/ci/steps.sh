@@ -138,6 +138,8 @@ step_processes() { needs_processes; e2e processes; }
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
 step_chains() { needs_chains; e2e chains; }
+# The failover time of bridges, and a target that is frozen for 10 minutes. Only in `make soak`.
+step_bridges() { needs_bridges; e2e bridges; }
 # Repeats the tests without services while every core is busy, to find tests that depend on timing. Only in `make soak`.
 step_load() {
   local runs=${TIDEMILL_LOAD_RUNS:-20} lanes=$(($(nproc) + 1)) lane run core logs pids=()
@@ -206,17 +208,17 @@ needs_archives() {
   export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
 }
 needs_kafka() {
-  deploy/local/packages.sh kafka
+  deploy/local/packages.sh kafka clocks
   deploy/local/tools.sh kafka
   $cluster kafka 1
 }
 needs_processes() {
   needs_clients
   needs_kafka
-  deploy/local/packages.sh clocks
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }
+needs_bridges() { needs_processes; }
 needs_chains() { needs_processes; }
 needs_released() {
   TIDEMILL_E2E_RELEASED=$(deploy/local/released.sh "$LAST_RELEASE")
@@ -253,6 +255,7 @@ declare -A TESTS=(
   [kafka]='kafka* !(released)_kafka*'
   [processes]='*processes* api_server* leases* released_kafka'
   [released]='upgrade*'
+  [bridges]='long_bridges'
   [chains]='fault_chains'
   [kubernetes]='pods!(_outages|_upgrades)'
   [upgrades]='pods_upgrades'
@@ -466,7 +469,7 @@ run_services() {
   run_step processes || failed=1
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    for name in released chains fuzz; do run_step "$name" || failed=1; done
+    for name in released chains bridges fuzz; do run_step "$name" || failed=1; done
   fi
   $cluster down
   run_step recipe || failed=1

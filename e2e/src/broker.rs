@@ -124,6 +124,11 @@ impl Broker {
         &self.admin
     }
 
+    #[must_use]
+    pub fn config_file(&self) -> &Path {
+        &self.config_file
+    }
+
     /// What the broker has written to its log so far.
     ///
     /// # Errors

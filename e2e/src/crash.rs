@@ -5,6 +5,7 @@
 //! Everything random comes from one seed, except how the machine schedules the processes.
 
 pub mod auditor;
+pub mod bridges;
 pub mod cluster;
 pub mod plan;
 mod publisher;

@@ -8,6 +8,7 @@ mod gate;
 mod listener;
 mod process;
 
+pub use gate::{ApiKey, CutPoint};
 pub use listener::{Listener, PLAIN, Protocol};
 
 use crate::certificates::Authority;
@@ -238,6 +239,26 @@ impl KafkaCluster {
     /// When there is no such broker or listener.
     pub fn cut(&self, listener: Listener, id: u16) -> Result<()> {
         self.gates.set_open(listener, id, false)
+    }
+
+    /// As [`Self::cut`], at the next matching request on a listener without TLS. The future completes at the cut.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener. The future fails if no client sends the request.
+    pub fn cut_at(
+        &self,
+        listener: Listener,
+        id: u16,
+        point: CutPoint,
+    ) -> Result<impl Future<Output = Result<()>>> {
+        let mut is_open = self.gates.close_at(listener, id, point)?;
+        Ok(async move {
+            let closed =
+                tokio::time::timeout(crate::broker::READY_LIMIT, is_open.wait_for(|is_open| !is_open));
+            closed.await.with_context(|| format!("no request for the cut {point:?}"))??;
+            Ok(())
+        })
     }
 
     /// Lets packets pass again.

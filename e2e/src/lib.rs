@@ -20,7 +20,7 @@ pub mod outage;
 pub mod processes;
 pub mod random;
 pub mod raw_client;
-mod relay;
+pub mod relay;
 pub mod site;
 pub mod streams;
 pub mod wait;

@@ -19,7 +19,7 @@ const CHUNKS_MAX: usize = 1_024;
 
 /// A connection that has lost bytes passes nothing more, and is closed when the state changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LinkState {
+pub enum LinkState {
     /// Bytes arrive after this delay.
     Open(Duration),
     /// Bytes are lost.
@@ -31,12 +31,12 @@ pub(crate) enum LinkState {
 }
 
 impl LinkState {
-    pub(crate) const HEALTHY: Self = Self::Open(Duration::ZERO);
+    pub const HEALTHY: Self = Self::Open(Duration::ZERO);
 }
 
-pub(crate) struct Relay {
+pub struct Relay {
     /// Where clients connect.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     /// Where the server listens.
     pub(crate) target: SocketAddr,
     /// One for each source of connections.
@@ -46,7 +46,11 @@ pub(crate) struct Relay {
 
 impl Relay {
     /// A relay with one state for all connections.
-    pub(crate) async fn open(target: SocketAddr) -> Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// When no port is free.
+    pub async fn open(target: SocketAddr) -> Result<Self> {
         Self::open_for(target, 1, |_, _| Some(0)).await
     }
 
@@ -83,7 +87,7 @@ impl Relay {
     }
 
     /// Sets the state of all connections.
-    pub(crate) fn set(&self, state: LinkState) {
+    pub fn set(&self, state: LinkState) {
         (0..self.states.len()).for_each(|source| self.set_from(source, state));
     }
 

@@ -250,6 +250,11 @@ impl Auditor {
         }
     }
 
+    /// For each sequence number of each stream, whether the message was acknowledged.
+    pub(super) fn sent(&self) -> &BTreeMap<Stream, Vec<bool>> {
+        &self.sent
+    }
+
     fn is_sent(&self, stream: Stream, sequence: u64) -> bool {
         self.sent.get(&stream).is_some_and(|sent| index(sequence) < sent.len())
     }

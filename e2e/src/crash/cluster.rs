@@ -16,6 +16,7 @@ use futures::future::try_join_all;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tidemill_contract::bridges::Bridge;
 use tidemill_contract::config::Config;
 
 /// Long enough for new messages to reach an owner between the start of a link and the first frames of its host.
@@ -28,8 +29,19 @@ const SLOW: LinkState = LinkState::Open(Duration::from_millis(200));
 ///
 /// When a broker did anything that it must not do, ends by itself or does not start again.
 pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<()> {
+    audit_cluster(losses, ways, &[], async |_| Ok(())).await
+}
+
+/// `audit_targets` runs after the last loss, while all brokers are running.
+pub(super) async fn audit_cluster(
+    losses: u32,
+    ways: &'static [Loss],
+    bridges: &[Bridge],
+    audit_targets: impl AsyncFnOnce(&World) -> Result<()>,
+) -> Result<()> {
     let proxies = try_join_all((0..BROKERS).map(async |_| Relay::open(free_address()?).await)).await?;
-    let behind_proxy = |number: usize, config: &mut Config| {
+    let configure = |number: usize, config: &mut Config| {
+        config.bridges = bridges.to_vec();
         if let Some(peers) = &mut config.peers {
             peers.address = proxies[number].target.to_string();
             peers.advertised = Some(proxies[number].address.to_string());
@@ -42,10 +54,13 @@ pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<(
         membership["onCoordinationLoss"] = "disconnect".into();
         surroundings.membership = serde_json::from_value(membership)?;
     }
-    let mut cluster = Processes::start_with(&unique("crash"), surroundings, behind_proxy).await?;
+    let mut cluster = Processes::start_with(&unique("crash"), surroundings, configure).await?;
     cluster.wait_for_balance().await?;
     let endpoints = cluster.endpoints();
-    let disasters = async |world: &World| run(&mut cluster, &proxies, world, losses, ways).await;
+    let disasters = async |world: &World| {
+        run(&mut cluster, &proxies, world, losses, ways).await?;
+        audit_targets(world).await
+    };
     let audited = audit(endpoints, losses * ROUNDS_PER_LOSS, Disaster::BrokersLost(ways), disasters).await;
     audited.inspect_err(|_| println!("the last warnings, newest first:\n{}", cluster.warnings()))
 }

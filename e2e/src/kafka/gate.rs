@@ -4,8 +4,10 @@ use super::Reach;
 use super::listener::{Listener, Ports};
 use anyhow::{Context, Result};
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,6 +17,38 @@ use tokio::task::JoinSet;
 
 /// Bytes that one direction of a connection reads at a time.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// The type of a Kafka request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ApiKey {
+    InitProducerId = 22,
+    EndTxn = 26,
+}
+
+/// The request at which a gate closes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CutPoint {
+    /// Kafka gets the request when the gate opens again.
+    Before(ApiKey),
+    /// Kafka gets the request at once. The client gets the response when the gate opens again.
+    After(ApiKey),
+}
+
+impl CutPoint {
+    /// Whether one of the complete requests at the start of `bytes` has this type.
+    fn matches(self, mut bytes: &[u8]) -> bool {
+        let (Self::Before(key) | Self::After(key)) = self;
+        while let Some((size, rest)) = bytes.split_first_chunk()
+            && let Some((request, next)) = rest.split_at_checked(u32::from_be_bytes(*size) as usize)
+        {
+            if request.starts_with(&[0, key as u8]) {
+                return true;
+            }
+            bytes = next;
+        }
+        false
+    }
+}
 
 /// All ways from a client to a broker, and from one broker to another.
 pub(super) struct Gates {
@@ -26,9 +60,11 @@ pub(super) struct Gates {
     runtime: Option<Runtime>,
 }
 
+#[derive(Clone)]
 struct Gate {
     address: SocketAddr,
     is_open: watch::Sender<bool>,
+    cut_point: Arc<Mutex<Option<CutPoint>>>,
 }
 
 impl Gates {
@@ -80,9 +116,24 @@ impl Gates {
     }
 
     pub(super) fn set_open(&self, listener: Listener, id: u16, is_open: bool) -> Result<()> {
+        self.gate(listener, id)?.is_open.send(is_open).context("this Kafka is reached without gates")
+    }
+
+    /// The receiver tells whether the gate is open.
+    pub(super) fn close_at(
+        &self,
+        listener: Listener,
+        id: u16,
+        point: CutPoint,
+    ) -> Result<watch::Receiver<bool>> {
+        let gate = self.gate(listener, id)?;
+        *gate.cut_point.lock() = Some(point);
+        Ok(gate.is_open.subscribe())
+    }
+
+    fn gate(&self, listener: Listener, id: u16) -> Result<&Gate> {
         let gate = usize::from(id).checked_sub(1).and_then(|index| self.of(listener).get(index));
-        let gate = gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))?;
-        gate.is_open.send(is_open).context("this Kafka is reached without gates")
+        gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))
     }
 
     pub(super) fn set_quorum_open(&self, id: u16, is_open: bool) {
@@ -111,27 +162,43 @@ impl Gate {
     fn open(runtime: &Runtime, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
         if reach == Reach::Direct {
-            return Ok(Self { address: SocketAddr::new(reach.host().parse()?, port), is_open });
+            return Ok(Self {
+                address: SocketAddr::new(reach.host().parse()?, port),
+                is_open,
+                cut_point: Arc::default(),
+            });
         }
         let listener = std::net::TcpListener::bind((reach.host(), 0))?;
         listener.set_nonblocking(true)?;
-        let address = listener.local_addr()?;
+        let gate = Self { address: listener.local_addr()?, is_open, cut_point: Arc::default() };
         let _context = runtime.enter();
-        runtime.spawn(serve(TcpListener::from_std(listener)?, port, open));
-        Ok(Self { address, is_open })
+        runtime.spawn(serve(TcpListener::from_std(listener)?, port, gate.clone(), open));
+        Ok(gate)
+    }
+
+    /// Closes the gate if `request` is its cut point. Completes when the request may pass.
+    async fn inspect(&self, request: &[u8]) -> Result<()> {
+        let Some(point) = self.cut_point.lock().take_if(|point| point.matches(request)) else {
+            return Ok(());
+        };
+        self.is_open.send_replace(false);
+        if matches!(point, CutPoint::Before(_)) {
+            self.is_open.subscribe().wait_for(|open| *open).await?;
+        }
+        Ok(())
     }
 }
 
-async fn serve(listener: TcpListener, port: u16, open: watch::Receiver<bool>) {
+async fn serve(listener: TcpListener, port: u16, gate: Gate, open: watch::Receiver<bool>) {
     let mut connections = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
-        connections.spawn(pass(client, port, open.clone()));
+        connections.spawn(pass(client, port, gate.clone(), open.clone()));
         while connections.try_join_next().is_some() {}
     }
 }
 
 /// Passes bytes in both directions until both sides have closed, or one connection breaks.
-async fn pass(client: TcpStream, port: u16, mut open: watch::Receiver<bool>) -> Result<()> {
+async fn pass(client: TcpStream, port: u16, gate: Gate, mut open: watch::Receiver<bool>) -> Result<()> {
     open.wait_for(|open| *open).await?;
     let kafka = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true)?;
@@ -139,8 +206,8 @@ async fn pass(client: TcpStream, port: u16, mut open: watch::Receiver<bool>) -> 
     let (from_client, to_client) = client.into_split();
     let (from_kafka, to_kafka) = kafka.into_split();
     tokio::try_join!(
-        pass_one_way(from_client, to_kafka, open.clone()),
-        pass_one_way(from_kafka, to_client, open.clone()),
+        pass_one_way(from_client, to_kafka, open.clone(), Some(&gate)),
+        pass_one_way(from_kafka, to_client, open.clone(), None),
     )?;
     Ok(())
 }
@@ -151,6 +218,7 @@ async fn pass_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut open: watch::Receiver<bool>,
+    inspector: Option<&Gate>,
 ) -> Result<()> {
     let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
     loop {
@@ -159,6 +227,9 @@ async fn pass_one_way(
         open.wait_for(|open| *open).await?;
         if count? == 0 {
             return Ok(to.shutdown().await?);
+        }
+        if let Some(gate) = inspector {
+            gate.inspect(&buffer).await?;
         }
         to.write_all_buf(&mut buffer).await?;
     }

@@ -1,9 +1,13 @@
 //! Bridges from MQTT to Kafka on a single broker. `processes_bridges.rs` tests a cluster.
 
+mod buffer_outages;
+mod buffers;
 mod changes;
 mod consumers;
 mod dead_letters;
 pub(crate) mod fixture;
+pub(crate) mod inbound;
 mod outages;
 mod records;
 pub(crate) mod topic;
+mod transactions;

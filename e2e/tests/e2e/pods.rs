@@ -2,10 +2,10 @@
 //!
 //! `make test` installs the operator and the charts before; each test applies its own `MqttCluster`.
 
+mod bridges;
+
 use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::Pod;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use std::time::{Duration, Instant};
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load, Verdict};
@@ -55,7 +55,7 @@ async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
     assert_eq!(subscriber.next_message().await.unwrap(), "news/local again");
 
     add_and_remove_a_stream(&kube, &name).await;
-    add_a_bridge(&kube, &name).await.unwrap();
+    bridges::add_bridges(&kube, &name).await.unwrap();
     change_limits(&kube, &name).await.unwrap();
 
     // Story 2: a subscriber that was away gets its message, although the broker that accepted it was killed in between.
@@ -112,49 +112,6 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     deleted.await.unwrap();
     publish(&pods[1].mqtt, "chat/lobby", "waits for no topic", 1, &[]).await.unwrap();
     assert_eq!(wait_for_brokers(kube, NAMESPACE, name, 3, None).await.unwrap(), pods, "no pod was replaced");
-}
-
-/// A new bridge restarts no broker, and every broker uses it when `BridgesReady` is true.
-async fn add_a_bridge(kube: &kube::Client, name: &str) -> anyhow::Result<()> {
-    let pods = wait_for_brokers(kube, NAMESPACE, name, 3, None).await?;
-    let containers = format!("get pod {name}-0 {name}-1 {name}-2 -o jsonpath={{..containerID}}");
-    let before = kubectl(&containers, "").await?;
-    let topic = format!("bridged-{}", pods[0].uid);
-    let bridge = serde_json::json!({
-        "name": "backend",
-        "kafka": {},
-        "createTopics": {"partitions": 1, "replicationFactor": 1},
-        "out": [{"filter": "plant/#", "topic": topic, "key": "${topic}"}],
-    });
-
-    apply(kube, NAMESPACE, &format!("{}  bridges: [{bridge}]\n", cluster_yaml())).await?;
-    let clusters = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE);
-    let is_ready = async || {
-        let conditions = clusters.get(name).await?.status.unwrap_or_default().conditions;
-        ensure!(
-            conditions.iter().any(|it| it.type_ == "BridgesReady" && it.status == "True"),
-            "{conditions:?}"
-        );
-        Ok(Some(()))
-    };
-    until("BridgesReady", Duration::from_secs(240), is_ready).await?;
-
-    let consumer: BaseConsumer = ClientConfig::new()
-        .set("bootstrap.servers", kafka()?)
-        .set("group.id", &topic)
-        .set("enable.auto.commit", "false")
-        .create()?;
-    let mut partitions = TopicPartitionList::new();
-    partitions.add_partition_offset(&topic, 0, Offset::Beginning)?;
-    consumer.assign(&partitions)?;
-    for pod in &pods {
-        publish(&pod.mqtt, "plant/pump", &pod.name, 1, &[]).await?;
-        let record =
-            tokio::task::block_in_place(|| consumer.poll(Duration::from_secs(60))).context("no record")??;
-        assert_eq!((record.key(), record.payload()), (Some(&b"plant/pump"[..]), Some(pod.name.as_bytes())));
-    }
-    assert_eq!(kubectl(&containers, "").await?, before, "no broker was restarted");
-    Ok(())
 }
 
 /// Changed limits restart no broker and disconnect no client, and are in effect when the cluster is ready.

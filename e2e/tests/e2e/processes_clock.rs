@@ -156,13 +156,13 @@ fn is_ahead(status: &BrokerStatus) -> bool {
 }
 
 /// Replaces the file as a whole, because the broker may read it at any moment.
-fn set_clock(clock: &Path, offset: &str) {
+pub(crate) fn set_clock(clock: &Path, offset: &str) {
     let next = clock.with_extension("next");
     std::fs::write(&next, offset).unwrap();
     std::fs::rename(next, clock).unwrap();
 }
 
-async fn restart_with_clock(broker: &mut Broker, clock: &Path) {
+pub(crate) async fn restart_with_clock(broker: &mut Broker, clock: &Path) {
     let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
     assert!(Path::new(&library).exists(), "{library} is missing: run `deploy/local/packages.sh clocks`");
     let (source, exception) = (clock.with_extension("c"), clock.with_extension("so"));

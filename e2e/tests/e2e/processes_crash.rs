@@ -8,7 +8,7 @@ use tidemill_e2e::crash::cluster::expect_no_violation;
 use tidemill_e2e::crash::plan::Loss::{
     Frozen, LinksCut, LinksSlow, Replaced, Restarted, SecondDuringReconnects, SecondDuringRecovery,
 };
-use tidemill_e2e::crash::streams;
+use tidemill_e2e::crash::{bridges, streams};
 use tidemill_e2e::environment::is_soak;
 use tokio::sync::Mutex;
 
@@ -39,4 +39,18 @@ async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_links_
 async fn a_stream_keeps_its_messages_timestamps_and_guarantees_when_its_owners_are_killed_at_random() {
     let _turn = MACHINE.lock().await;
     streams::on_three_brokers(if is_soak() { 30 } else { 3 }).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_bridge_keeps_its_guarantee_when_brokers_are_killed_or_frozen_at_random() {
+    let _turn = MACHINE.lock().await;
+    let audited = if is_soak() {
+        bridges::on_three_brokers(
+            30,
+            &[Restarted, Frozen, SecondDuringReconnects, Replaced, SecondDuringRecovery],
+        )
+    } else {
+        bridges::on_three_brokers(2, &[Restarted, Frozen])
+    };
+    audited.await.unwrap();
 }

@@ -87,13 +87,13 @@ async fn a_topic_outside_allowed_or_a_missing_value_causes_a_dead_letter() {
     assert_eq!(status.dead_letters[0].client_id, "pump");
 }
 
-async fn subscribe(fixture: &Fixture) -> Client {
+pub(super) async fn subscribe(fixture: &Fixture) -> Client {
     let mut subscriber = fixture.client("monitor").await;
     subscriber.subscribe(&[("$dead/bridge/data", QoS::AtLeastOnce)]).await;
     subscriber
 }
 
-async fn expect_dead_letter(subscriber: &mut Client, reason: &str, topic: &str, payload: &[u8]) {
+pub(super) async fn expect_dead_letter(subscriber: &mut Client, reason: &str, topic: &str, payload: &[u8]) {
     let packet = publish_of(&subscriber.receive().await, Version::V5);
     subscriber.puback(packet.packet_id.unwrap().get()).await;
     assert_eq!(packet.payload, payload);

@@ -2,8 +2,9 @@
 
 use super::topic::Topic;
 use crate::client::{Client, connect, publish};
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -22,12 +23,30 @@ pub(super) const CRASH: Listener = Listener { name: "CRASH", protocol: Protocol:
 pub(super) const CONGESTION: Listener = Listener { name: "CONGESTION", protocol: Protocol::Plaintext };
 pub(super) const STARTUP: Listener = Listener { name: "STARTUP", protocol: Protocol::Plaintext };
 pub(super) const PREVIOUS: Listener = Listener { name: "PREVIOUS", protocol: Protocol::Plaintext };
+pub(super) const LONG_OUTAGE: Listener = Listener { name: "LONG_OUTAGE", protocol: Protocol::Plaintext };
+pub(super) const COMMIT: Listener = Listener { name: "COMMIT", protocol: Protocol::Plaintext };
+pub(super) const RESTORE: Listener = Listener { name: "RESTORE", protocol: Protocol::Plaintext };
+pub(super) const REJECTION: Listener = Listener { name: "REJECTION", protocol: Protocol::Plaintext };
+pub(crate) const LATE_INIT: Listener = Listener { name: "LATE_INIT", protocol: Protocol::Plaintext };
+pub(crate) const LATE_COMMIT: Listener = Listener { name: "LATE_COMMIT", protocol: Protocol::Plaintext };
 pub(super) const SASL: Listener = Listener { name: "SASL", protocol: Protocol::SaslPlaintext };
 
-pub(super) async fn kafka() -> &'static KafkaCluster {
+pub(crate) async fn kafka() -> &'static KafkaCluster {
     static KAFKA: OnceCell<KafkaCluster> = OnceCell::const_new();
     let settings = Settings {
-        listeners: vec![CRASH, CONGESTION, STARTUP, PREVIOUS, SASL],
+        listeners: vec![
+            CRASH,
+            CONGESTION,
+            STARTUP,
+            PREVIOUS,
+            LONG_OUTAGE,
+            COMMIT,
+            RESTORE,
+            REJECTION,
+            LATE_INIT,
+            LATE_COMMIT,
+            SASL,
+        ],
         users: vec![("bridge".into(), "secret".into())],
         properties: vec!["group.initial.rebalance.delay.ms=0".into()],
         ..Settings::default()
@@ -45,82 +64,93 @@ pub(crate) fn bridge(name: &str, topic: &Topic) -> Value {
 }
 
 pub(super) async fn bridge_through(listener: Listener, name: &str, topic: &Topic) -> Value {
+    through(listener, bridge(name, topic)).await
+}
+
+/// As [`bridge`], with a buffer of 1 MiB.
+pub(crate) fn buffered(name: &str, topic: &Topic) -> Value {
     let mut bridge = bridge(name, topic);
+    bridge["buffer"] = json!({"bytes": 1 << 20});
+    bridge
+}
+
+/// As [`buffered`], with transactions. The bridge creates its cursor topic.
+pub(crate) fn exactly_once(name: &str, topic: &Topic) -> Value {
+    let mut bridge = buffered(name, topic);
+    bridge["exactlyOnce"] = json!({});
+    bridge["createTopics"] = json!({"partitions": 1});
+    bridge
+}
+
+pub(crate) async fn through(listener: Listener, mut bridge: Value) -> Value {
     bridge["kafka"]["bootstrapServers"] = kafka().await.bootstrap_servers_of(listener).into();
     bridge
 }
 
 /// A single broker with the embedded log.
-pub(super) struct Fixture {
-    pub(super) broker: Broker,
+pub(crate) struct Fixture {
+    pub(crate) broker: Broker,
     folder: TempDir,
 }
 
 impl Fixture {
-    pub(super) async fn start(bridges: &[Value]) -> Self {
+    pub(crate) async fn start(bridges: &[Value]) -> Self {
         Self::with_config(json!({"bridges": bridges})).await
     }
 
-    pub(super) async fn with_config(config: Value) -> Self {
+    pub(crate) async fn with_config(config: Value) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let broker =
             Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
         Self { broker, folder }
     }
 
-    pub(super) fn config_file(&self) -> PathBuf {
+    pub(crate) fn config_file(&self) -> PathBuf {
         self.folder.path().join("broker.yaml")
     }
 
-    pub(super) fn set_bridges(&self, bridges: &[Value]) {
-        let mut config: Value = serde_json::from_slice(&std::fs::read(self.config_file()).unwrap()).unwrap();
-        config["bridges"] = json!(bridges);
-        let next = self.folder.path().join("next.yaml");
-        std::fs::write(&next, config.to_string()).unwrap();
-        std::fs::rename(next, self.config_file()).unwrap();
+    pub(crate) fn set_bridges(&self, bridges: &[Value]) {
+        set_bridges(&self.broker, bridges);
     }
 
-    pub(super) async fn client(&self, client_id: &str) -> Client {
+    pub(crate) async fn client(&self, client_id: &str) -> Client {
         open(&self.broker, connect(Version::V5, client_id)).await
     }
 
-    pub(super) async fn wait_for(
+    pub(crate) async fn wait_for(
         &self,
         name: &str,
         condition: impl Fn(&BridgeStatus) -> bool,
     ) -> BridgeStatus {
         let check = || async {
-            let (code, body) = get(self.broker.admin(), &format!("/v1/bridges/{name}")).await?;
-            ensure!(code == 200, "{code}: {body}");
-            let status = serde_json::from_str(&body)?;
-            ensure!(condition(&status), "{body}");
+            let status = bridge_status(&self.broker, name).await?;
+            ensure!(condition(&status), "{status:?}");
             Ok(Some(status))
         };
         until("the expected bridge status", LIMIT, check).await.unwrap()
     }
 
-    pub(super) async fn wait_until_running(&self, name: &str) -> BridgeStatus {
+    pub(crate) async fn wait_until_running(&self, name: &str) -> BridgeStatus {
         self.wait_for(name, |status| status.state == BridgeState::Running && status.backlog == 0).await
     }
 
-    pub(super) async fn wait_for_metric(&self, name: &str, metric: &str, condition: impl Fn(f64) -> bool) {
-        let series = format!("tidemill_bridge_{metric}{{bridge=\"{name}\"}}");
+    pub(crate) async fn wait_for_metric(&self, name: &str, metric: &str, condition: impl Fn(f64) -> bool) {
         let check = || async {
-            let value = self.broker.metric(&series).await?;
+            let value = bridge_metric(&self.broker, name, metric).await?;
             ensure!(condition(value), "the value is {value}");
             Ok(Some(()))
         };
-        until(&series, LIMIT, check).await.unwrap();
+        until(&format!("{metric} of bridge {name}"), LIMIT, check).await.unwrap();
     }
 
-    pub(super) async fn wait_for_issue(&self, affected: Affected, text: &str) {
+    pub(crate) async fn wait_for_issue(&self, affected: Affected, text: &str) {
         let status = self.broker.wait_for_status(text, |status| {
             status.troubles.iter().any(|issue| issue.affected == affected && issue.reason.contains(text))
         });
         status.await.unwrap();
     }
 
-    pub(super) async fn wait_until_healthy(&self) {
+    pub(crate) async fn wait_until_healthy(&self) {
         self.broker.wait_for_status("no health issues", |status| status.troubles.is_empty()).await.unwrap();
     }
 }
@@ -130,6 +160,45 @@ impl Drop for Fixture {
         if std::thread::panicking() {
             println!("the last warnings, newest first:\n{}", self.broker.warnings());
         }
+    }
+}
+
+pub(crate) fn set_bridges(broker: &Broker, bridges: &[Value]) {
+    let mut config: Value = serde_json::from_slice(&std::fs::read(broker.config_file()).unwrap()).unwrap();
+    config["bridges"] = json!(bridges);
+    let next = broker.config_file().with_file_name("next.yaml");
+    std::fs::write(&next, config.to_string()).unwrap();
+    std::fs::rename(next, broker.config_file()).unwrap();
+}
+
+pub(crate) async fn bridge_status(broker: &Broker, name: &str) -> Result<BridgeStatus> {
+    let (code, body) = get(broker.admin(), &format!("/v1/bridges/{name}")).await?;
+    ensure!(code == 200, "{code}: {body}");
+    Ok(serde_json::from_str(&body)?)
+}
+
+pub(crate) async fn bridge_metric(broker: &Broker, name: &str, metric: &str) -> Result<f64> {
+    broker.metric(&format!("tidemill_bridge_{metric}{{bridge=\"{name}\"}}")).await
+}
+
+pub(crate) fn has_error(status: &BridgeStatus, text: &str) -> bool {
+    status.last_error.as_ref().is_some_and(|error| error.reason.contains(text))
+}
+
+/// Fills the buffer of a [`buffered`] bridge with blank messages. Returns when each broker drops QoS 0 messages.
+pub(crate) async fn fill_buffer(brokers: &[&Broker], name: &str) {
+    let mut client = open(brokers[0], connect(Version::V5, "filler")).await;
+    for _ in 0..2 {
+        send(&mut client, name, &" ".repeat(600_000)).await;
+    }
+    for broker in brokers {
+        let drops = || async {
+            let mut probe = open(broker, connect(Version::V5, "probe")).await;
+            probe.publish(name, b"", None).await;
+            probe.ping().await;
+            Ok((bridge_metric(broker, name, "dropped_total").await? > 0.0).then_some(()))
+        };
+        until("a full buffer", LIMIT, drops).await.unwrap();
     }
 }
 
@@ -151,12 +220,18 @@ pub(crate) async fn send(client: &mut Client, topic: &str, payload: &str) {
     send_packet(client, publish(topic, payload.as_bytes(), Some(1))).await;
 }
 
+pub(crate) async fn send_numbers(client: &mut Client, topic: &str, numbers: RangeInclusive<u16>) {
+    for number in numbers {
+        send(client, topic, &number.to_string()).await;
+    }
+}
+
 pub(crate) async fn send_packet(client: &mut Client, packet: PublishPacket) {
     client.send(Packet::Publish(packet)).await;
     assert_eq!(puback(client).await, 0);
 }
 
-pub(super) async fn assert_unacknowledged(client: &mut Client) {
+pub(crate) async fn assert_unacknowledged(client: &mut Client) {
     let packet = tokio::time::timeout(Duration::from_millis(100), client.receive()).await;
     assert!(packet.is_err(), "{packet:?}");
 }
@@ -173,7 +248,7 @@ pub(super) async fn publish_numbers(client: &mut Client, topic: &str, last: u16)
     }
 }
 
-pub(super) async fn expect_pubacks(client: &mut Client, count: u16) {
+pub(crate) async fn expect_pubacks(client: &mut Client, count: u16) {
     for _ in 0..count {
         assert_eq!(puback(client).await, 0);
     }

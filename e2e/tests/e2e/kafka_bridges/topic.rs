@@ -1,6 +1,7 @@
 //! Creates, alters and reads the target topic of a bridge.
 
 use super::fixture::{LIMIT, kafka};
+use anyhow::ensure;
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
@@ -63,8 +64,25 @@ impl Topic {
         topic
     }
 
+    /// The existing topic whose name satisfies `condition`.
+    pub(crate) fn find(servers: String, condition: impl Fn(&str) -> bool) -> Self {
+        let any = Self::missing(servers);
+        let metadata = any.admin.inner().fetch_metadata(None, LIMIT).unwrap();
+        let topic = metadata.topics().iter().find(|topic| condition(topic.name())).unwrap();
+        Self { name: topic.name().to_owned(), ..any }
+    }
+
     pub(crate) async fn create(&self, partitions: i32) {
-        let topic = NewTopic::new(&self.name, partitions, TopicReplication::Fixed(1));
+        self.create_as(NewTopic::new(&self.name, partitions, TopicReplication::Fixed(1))).await;
+    }
+
+    /// `replicas` has the Kafka broker IDs of each partition.
+    pub(crate) async fn create_on(&self, replicas: &[&[i32]]) {
+        let partitions = replicas.len().try_into().unwrap();
+        self.create_as(NewTopic::new(&self.name, partitions, TopicReplication::Variable(replicas))).await;
+    }
+
+    async fn create_as(&self, topic: NewTopic<'_>) {
         self.admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
         until("the new topic", LIMIT, || async { Ok((!self.partitions().is_empty()).then_some(())) })
             .await
@@ -99,8 +117,16 @@ impl Topic {
 
     /// Reads all partitions up to their current end.
     pub(crate) async fn records(&self) -> Vec<Record> {
-        let consumer: StreamConsumer =
-            self.consumer_config().set("enable.partition.eof", "true").create().unwrap();
+        self.read("read_committed").await
+    }
+
+    async fn read(&self, isolation: &str) -> Vec<Record> {
+        let consumer: StreamConsumer = self
+            .consumer_config()
+            .set("isolation.level", isolation)
+            .set("enable.partition.eof", "true")
+            .create()
+            .unwrap();
         let mut unfinished = self.partitions();
         let mut assignment = TopicPartitionList::new();
         for partition in &unfinished {
@@ -122,6 +148,34 @@ impl Topic {
 
     pub(crate) async fn values(&self) -> Vec<String> {
         self.records().await.iter().map(Record::text).collect()
+    }
+
+    /// Waits for the value `last`. Returns all values without padding, and omits blank ones.
+    pub(crate) async fn values_through(&self, last: &str) -> Vec<String> {
+        let read = || async {
+            let mut values: Vec<_> =
+                self.values().await.iter().map(|value| value.trim().to_owned()).collect();
+            values.retain(|value| !value.is_empty());
+            ensure!(values.iter().any(|value| value == last), "{values:?}");
+            Ok(Some(values))
+        };
+        until(&format!("the value {last}"), LIMIT, read).await.unwrap()
+    }
+
+    /// The values, including those of open and aborted transactions.
+    pub(crate) async fn uncommitted_values(&self) -> Vec<String> {
+        self.read("read_uncommitted").await.iter().map(Record::text).collect()
+    }
+
+    /// The log start offset of partition 0.
+    pub(crate) fn start_offset(&self) -> i64 {
+        self.admin.inner().fetch_watermarks(&self.name, 0, LIMIT).unwrap().0
+    }
+
+    /// All consumer groups of the Kafka cluster.
+    pub(crate) fn consumer_groups(&self) -> Vec<String> {
+        let list = self.admin.inner().fetch_group_list(None, LIMIT).unwrap();
+        list.groups().iter().map(|group| group.name().to_owned()).collect()
     }
 
     /// The values without the duplicates that a retry can cause.

@@ -1,0 +1,158 @@
+//! The crash harness with bridges. Each kind of bridge copies all messages to its own Kafka topic, which is audited at
+//! the end of the run.
+
+mod auditor;
+
+use super::plan::{Disaster, Loss};
+use super::stream::{self, Stream};
+use super::world::World;
+use crate::broker::{Broker, READY_LIMIT};
+use crate::environment::kafka;
+use crate::processes::unique;
+use crate::wait::until;
+use anyhow::{Context, Result, ensure};
+use auditor::{Guarantee, Record, Violation};
+use rdkafka::consumer::{Consumer, StreamConsumer};
+use rdkafka::error::KafkaError;
+use rdkafka::message::{BorrowedMessage, Headers};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use serde_json::json;
+use std::collections::BTreeSet;
+use tidemill_contract::bridges::Bridge;
+use tidemill_contract::config::Config;
+
+const PARTITIONS: i32 = 4;
+/// The bridge `inbound` reads the topic of `exact`, and `echo` writes those messages to Kafka again.
+const AUDITED: [(&str, Guarantee); 4] = [
+    ("direct", Guarantee::AtLeastOnce),
+    ("buffered", Guarantee::AtLeastOnce),
+    ("exact", Guarantee::ExactlyOnce),
+    ("echo", Guarantee::AtLeastOnce),
+];
+
+/// Kills a single broker with the embedded log `rounds` times.
+///
+/// # Errors
+///
+/// If a client or a target topic shows a violation.
+pub async fn on_one_broker(rounds: u32) -> Result<()> {
+    let (target, folder) = (Target::new()?, tempfile::tempdir()?);
+    let config = Config { bridges: target.bridges()?, ..Config::default() };
+    let mut broker = Broker::start(folder.path(), config, &[]).await?;
+    let endpoints = vec![broker.mqtt().clone()];
+    let faults = async |world: &World| {
+        super::run(&mut broker, None, world).await?;
+        target.audit(world).await
+    };
+    let audited = super::audit(endpoints, rounds, Disaster::BrokerKilled, faults).await;
+    audited.inspect_err(|_| println!("the last warnings, newest first:\n{}", broker.warnings()))
+}
+
+/// As [`super::cluster::expect_no_violation`], with bridges.
+///
+/// # Errors
+///
+/// If a client or a target topic shows a violation.
+pub async fn on_three_brokers(losses: u32, ways: &'static [Loss]) -> Result<()> {
+    let target = Target::new()?;
+    super::cluster::audit_cluster(losses, ways, &target.bridges()?, async |world| target.audit(world).await)
+        .await
+}
+
+struct Target {
+    servers: String,
+    prefix: String,
+}
+
+impl Target {
+    fn new() -> Result<Self> {
+        Ok(Self { servers: kafka()?, prefix: unique("audited") })
+    }
+
+    fn topic(&self, bridge: &str) -> String {
+        format!("{}.{bridge}", self.prefix)
+    }
+
+    fn bridges(&self) -> Result<Vec<Bridge>> {
+        let out = |name| json!([{"filter": "crash/#", "topic": self.topic(name)}]);
+        let inbound = json!([{
+            "from": self.topic("exact"), "topic": "echo/${header:mqtt-topic}", "allowed": ["echo/#"], "start": "earliest",
+        }]);
+        let bridges = [
+            json!({"name": "direct", "out": out("direct")}),
+            json!({"name": "buffered", "out": out("buffered"), "buffer": {"partitions": 6}}),
+            json!({"name": "exact", "out": out("exact"), "buffer": {"partitions": 6}, "exactlyOnce": {}}),
+            json!({"name": "inbound", "in": inbound}),
+            json!({"name": "echo", "out": [{"filter": "echo/#", "topic": self.topic("echo"), "key": "${level:3}"}]}),
+        ];
+        let complete = bridges.map(|mut bridge| {
+            bridge["kafka"] = json!({"bootstrapServers": self.servers});
+            bridge["createTopics"] = json!({"partitions": PARTITIONS, "replicationFactor": 1});
+            bridge
+        });
+        Ok(serde_json::from_value(json!(complete))?)
+    }
+
+    /// Each publisher has published after the last fault. So a topic without missing messages has all its duplicates.
+    async fn audit(&self, world: &World) -> Result<()> {
+        let sent = world.auditor.lock().sent().clone();
+        let mut failures = Vec::new();
+        for (bridge, guarantee) in AUDITED {
+            let complete = || async {
+                let records = self.read(bridge).await?;
+                let violations = auditor::audit(&sent, &records, guarantee);
+                let is_lost = |violation: &Violation| matches!(violation, Violation::Lost(..));
+                ensure!(!violations.iter().any(is_lost), summary(&violations));
+                println!("bridge {bridge}: {} records", records.len());
+                Ok(Some(violations))
+            };
+            match until("all acknowledged messages", READY_LIMIT, complete).await {
+                Ok(violations) if violations.is_empty() => {}
+                Ok(violations) => failures.push(format!("bridge {bridge}: {}", summary(&violations))),
+                Err(error) => failures.push(format!("bridge {bridge}: {error}")),
+            }
+        }
+        ensure!(failures.is_empty(), failures.join("\n"));
+        Ok(())
+    }
+
+    /// Reads the committed records of all partitions.
+    async fn read(&self, bridge: &str) -> Result<Vec<Record>> {
+        let consumer: StreamConsumer = ClientConfig::new()
+            .set("bootstrap.servers", &self.servers)
+            .set("group.id", &self.prefix)
+            .set("isolation.level", "read_committed")
+            .set("enable.auto.commit", "false")
+            .set("enable.partition.eof", "true")
+            .set("fetch.wait.max.ms", "100")
+            .create()?;
+        let mut assignment = TopicPartitionList::new();
+        assignment.add_partition_range(&self.topic(bridge), 0, PARTITIONS - 1);
+        assignment.set_all_offsets(Offset::Beginning)?;
+        consumer.assign(&assignment)?;
+        let (mut unfinished, mut records) = (BTreeSet::from_iter(0..PARTITIONS), Vec::new());
+        while !unfinished.is_empty() {
+            match tokio::time::timeout(READY_LIMIT, consumer.recv()).await? {
+                Err(KafkaError::PartitionEOF(partition)) => unfinished.retain(|other| *other != partition),
+                message => records.push(parse(&message?)?),
+            }
+        }
+        Ok(records)
+    }
+}
+
+fn parse(message: &BorrowedMessage<'_>) -> Result<Record> {
+    let header =
+        |name| str::from_utf8(message.headers()?.iter().find(|header| header.key == name)?.value?).ok();
+    let topic = header("mqtt-topic").context("a record has no header mqtt-topic")?;
+    Ok(Record {
+        partition: message.partition(),
+        stream: Stream::parse(topic.strip_prefix("echo/").unwrap_or(topic))?,
+        sequence: stream::sequence(message.payload().unwrap_or_default())?,
+        message_id: header("mqtt-message-id").map(str::to_owned),
+    })
+}
+
+fn summary(violations: &[Violation]) -> String {
+    format!("{} violations, starting with {:?}", violations.len(), &violations[..violations.len().min(10)])
+}

@@ -1,0 +1,88 @@
+//! TLS, passwords and the ACL of the remote broker.
+
+use super::*;
+use tidemill_e2e::broker::free_port;
+use tidemill_e2e::environment::binary;
+use tidemill_e2e::site::output_of;
+
+#[tokio::test]
+async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
+    let (site, other, port) = (Site::create().unwrap(), Site::create().unwrap(), free_port().unwrap());
+    output_of(&mut site.command("mosquitto_passwd -c -b passwords site secret")).await.unwrap();
+    let settings = format!(
+        "allow_anonymous true\npassword_file passwords\nlistener {port} {HOST}\ncafile ca.crt\n\
+         certfile {HOST}.crt\nkeyfile {HOST}.key\nrequire_certificate true"
+    );
+    let remote = site.mosquitto(&settings).await.unwrap();
+    let mut there = subscriber(&remote.endpoint, "#").await;
+    let mut bridge = bridge(port, "5");
+    bridge["mqtt"] = json!({
+        "url": format!("mqtts://{HOST}:{port}"), "clientId": CLIENT_ID, "stateTopic": "state",
+        "username": "site", "passwordFile": site.write("password", "wrong").unwrap(),
+        "tls": {
+            "caFile": other.path("ca.crt"),
+            "certificateFile": site.path("pump-7.crt"), "keyFile": site.path("pump-7.key"),
+        },
+    });
+    let local = Fixture::start(&[bridge]).await;
+    let mut check = tokio::process::Command::new(binary("tidemill-broker").unwrap());
+    check.args(["check-bridge", NAME, "--topic", "up", "--connect", "--config"]).arg(local.config_file());
+    wait_for_error(&local, "TLS failed: invalid peer certificate").await;
+    std::fs::copy(site.path("ca.crt"), other.path("ca.crt")).unwrap();
+    wait_for_error(&local, "refused the connection: 0x87").await;
+    assert!(output_of(&mut check).await.unwrap_err().to_string().contains("0x87"));
+    site.write("password", "secret\n").unwrap();
+    assert_eq!(next(&mut there).await, "state 1 retained");
+
+    // A takeover by the check would change the state topic.
+    output_of(&mut check).await.unwrap();
+    let (mut here, payload) = (subscriber(local.broker.mqtt(), "#").await, "x".repeat(500_000));
+    send(&mut here, "up", &payload).await;
+    assert!(next(&mut there).await == format!("up {payload}"));
+    send(&mut there, "down", &payload).await;
+    assert!(next(&mut here).await == format!("down {payload}"));
+}
+
+#[tokio::test]
+async fn a_denied_message_blocks_outbound_messages_until_on_denied_is_dead_letter() {
+    let site = Site::create().unwrap();
+    site.write("acl", "topic readwrite up/allowed\ntopic readwrite down\n").unwrap();
+    let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    let mut bridge = bridge(remote.endpoint.port, "5");
+    let local = start(&bridge).await;
+    let (mut here, mut there) =
+        (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+    send(&mut here, "up/denied", "1").await;
+    wait_for_error(&local, "up/denied: the remote broker refused the message: 0x87").await;
+    send(&mut here, "up/allowed", "2").await;
+    send(&mut there, "down", "3").await;
+    assert_eq!(next(&mut here).await, "down 3");
+    local.wait_for(NAME, |status| status.backlog == 2 && status.dead_letters.is_empty()).await;
+    there.round_trip().await.unwrap();
+    assert_eq!(there.take_deliveries(), []);
+
+    bridge["mqtt"]["onDenied"] = "deadLetter".into();
+    local.set_bridges(&[bridge]);
+    assert_eq!(next(&mut there).await, "up/allowed 2");
+    wait_for_dead_letter(&local, "up/denied", "0x87").await;
+    local.wait_until_running(NAME).await;
+}
+
+#[tokio::test]
+async fn check_bridge_keeps_the_session_if_the_remote_broker_replaces_the_client_id() {
+    for version in ["3.1.1", "5"] {
+        let port = free_port().unwrap();
+        let (_site, remote) =
+            mosquitto(&format!("listener {port} {HOST}\nuse_username_as_clientid true")).await;
+        let mut bridge = bridge(port, version);
+        bridge["mqtt"]["username"] = json!("site");
+        let mut local = start(&bridge).await;
+        local.broker.kill().await.unwrap();
+        send(&mut subscriber(&remote.endpoint, "up").await, "down", "queued").await;
+
+        let mut check = tokio::process::Command::new(binary("tidemill-broker").unwrap());
+        check.args(["check-bridge", NAME, "--topic", "up", "--connect", "--config"]).arg(local.config_file());
+        output_of(&mut check).await.unwrap();
+        start(&bridge).await.wait_for_metric(NAME, "received_total", |count| count > 0.0).await;
+    }
+}

@@ -1,0 +1,111 @@
+//! The failover time of bridges, and a long outage of a direct target. Only `make soak` runs this file.
+
+use crate::client::{connect, will};
+use crate::kafka_bridges::fixture::{
+    LIMIT, assert_unacknowledged, bridge, bridge_metric, bridge_status, expect_pubacks, open, send,
+};
+use crate::kafka_bridges::topic::Topic;
+use crate::message::Seen;
+use crate::processes_buffers::load::{COUNTERS, Load, next_active_broker};
+use crate::processes_buffers::start_cluster;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_e2e::broker::get;
+use tidemill_e2e::environment::{kafka, number};
+use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::wait::until;
+use tokio::sync::Mutex;
+
+/// The other test would affect the measurement.
+static MACHINE: Mutex<()> = Mutex::const_new(());
+
+/// The time starts when the first group of the killed broker opens, so it is an upper bound.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_bridge_runs_within_3_seconds_after_its_group_has_opened() {
+    let _turn = MACHINE.lock().await;
+    let (load, mut delays) = (Load::new().await, Vec::new());
+    let mut cluster = start_cluster(&unique("failover"), &load.bridges()).await;
+    load.run(&mut cluster, async |cluster| {
+        for counter @ (bridge, _) in COUNTERS {
+            cluster.wait_for_balance().await.unwrap();
+            load.wait_for_progress(cluster).await;
+            let owner = next_active_broker(cluster, counter).await;
+            cluster.brokers[owner].kill().await.unwrap();
+            let before = served_groups(cluster).await;
+            let has_opened =
+                || async { Ok((!served_groups(cluster).await.is_subset(&before)).then(Instant::now)) };
+            let (opened, resumed) = tokio::join!(until("a failover", LIMIT, has_opened), async {
+                next_active_broker(cluster, counter).await;
+                Instant::now()
+            });
+            let delay = resumed.saturating_duration_since(opened.unwrap());
+            println!("bridge {bridge} runs {delay:.2?} after its group has opened");
+            delays.push(delay);
+            cluster.brokers[owner].restart().await.unwrap();
+        }
+    })
+    .await;
+    assert!(delays.iter().all(|delay| *delay <= Duration::from_secs(3)), "{delays:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_direct_target_affects_only_its_publishers() {
+    const CLIENT_INTERVAL: Duration = Duration::from_millis(60);
+    const GROWTH_BYTES_MAX: f64 = 256e6;
+    let _turn = MACHINE.lock().await;
+    // 10,000 clients take 10 minutes.
+    let clients = usize::try_from(number("TIDEMILL_BRIDGE_WILLS", 10_000).unwrap()).unwrap();
+    let target = KafkaCluster::start(Settings::default()).await.unwrap();
+    let [frozen, other] = [target.bootstrap_servers(), kafka().unwrap()].map(Topic::missing);
+    tokio::join!(frozen.create(1), other.create(1));
+    let cluster = start_cluster(&unique("frozen"), &[bridge("data", &frozen), bridge("other", &other)]).await;
+    cluster.wait_for_balance().await.unwrap();
+    let broker = &cluster.brokers[0];
+    let mut sensor = open(broker, connect(Version::V5, "sensor")).await;
+    let mut blocked = open(broker, connect(Version::V5, "blocked")).await;
+    let mut subscriber = open(broker, connect(Version::V5, "subscriber")).await;
+    subscriber.subscribe(&[("data/will", QoS::AtMostOnce)]).await;
+    send(&mut blocked, "data", "before").await;
+    let (groups, memory) = (served_groups(&cluster).await, broker.resident_bytes().unwrap());
+
+    target.freeze(1).unwrap();
+    blocked.publish("data", b"blocked", Some(1)).await;
+    let mut interval = tokio::time::interval(CLIENT_INTERVAL);
+    for number in 0..clients {
+        interval.tick().await;
+        sensor.publish("data", &vec![b' '; 200_000], None).await;
+        let mut device =
+            Connect { will: will("data/will", 0), ..connect(Version::V5, &format!("device-{number}")) };
+        device.session_expiry_secs = Some(600);
+        device.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
+        send(&mut open(&cluster.brokers[number % 3], device).await, "other", &number.to_string()).await;
+        assert_eq!(Seen::of(&subscriber.receive().await, Version::V5).topic, "data/will");
+    }
+
+    assert_eq!(served_groups(&cluster).await, groups);
+    assert_eq!(other.values().await.len(), clients);
+    assert!(bridge_metric(broker, "data", "dropped_total").await.unwrap() > 0.0);
+    for broker in &cluster.brokers {
+        let growth = broker.resident_bytes().unwrap() - memory;
+        let backlog = bridge_status(broker, "data").await.unwrap().backlog;
+        println!("backlog: {backlog} messages; memory growth: {:.0} MB", growth / 1e6);
+        assert!(growth < GROWTH_BYTES_MAX);
+        assert_eq!(get(broker.admin(), "/readyz").await.unwrap().0, 200);
+    }
+    assert_unacknowledged(&mut blocked).await;
+    target.thaw(1).unwrap();
+    expect_pubacks(&mut blocked, 1).await;
+    frozen.values_through("blocked").await;
+}
+
+/// The partition groups that running brokers serve, each with its owner epoch.
+async fn served_groups(cluster: &Processes) -> BTreeSet<(u16, u32)> {
+    let mut served = BTreeSet::new();
+    for broker in &cluster.brokers {
+        let groups = broker.status().await.into_iter().flat_map(|status| status.partition_groups);
+        served.extend(groups.filter(|group| group.serving).map(|group| (group.group, group.epoch)));
+    }
+    served
+}
