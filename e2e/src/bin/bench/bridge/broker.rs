@@ -19,7 +19,10 @@ impl BridgeBroker {
     pub(super) async fn start(bridges: &[Value]) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let queue = json!({ "messages": 100_000_000, "bytes": BACKLOG_BYTES_MAX });
-        let config = serde_json::from_value(json!({ "bridges": bridges, "sessions": { "queue": queue } }))?;
+        // Clean sessions apply no back-pressure, so their mailboxes must hold an inbound backlog.
+        let limits = json!({ "mailboxMessages": 60_000, "mailboxBytes": 64 << 20 });
+        let config = json!({ "bridges": bridges, "limits": limits, "sessions": { "queue": queue } });
+        let config = serde_json::from_value(config)?;
         Ok(Self { process: Broker::start(folder.path(), config, &[]).await?, folder })
     }
 
