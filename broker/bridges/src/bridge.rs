@@ -72,10 +72,10 @@ impl Bridge {
         if (plan.is_buffered || !plan.definition.inbound.is_empty())
             && host.format.current() < StorageFormat::V2
         {
-            return Some(
-                "the bridge requires storage format 2; upgrade all brokers and unset allowRollback"
-                    .to_owned(),
-            );
+            let reasons = host.format.status().waiting_for;
+            // A new cluster switches by itself. Its tasks are connecting until then.
+            return (!reasons.is_empty())
+                .then(|| format!("the bridge waits for storage format 2: {}", reasons.join(", ")));
         }
         match plan.is_buffered.then(|| self.buffer.intake())? {
             Some(Intake::Open) => None,

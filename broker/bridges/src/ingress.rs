@@ -7,12 +7,18 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_cluster_api::Validity;
 use tidemill_core::message::Message;
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_server::router::{PublishDone, PublishEnd, RouteCache};
 use tidemill_store::AppendError;
 use tokio::sync::oneshot;
+
+/// A task is failing if its inbound messages make no progress for this time.
+pub(crate) const STALL: Duration = Duration::from_secs(10);
+pub(crate) const STALL_REASON: &str =
+    "inbound messages are waiting for the log, a stream, a peer or another bridge";
 
 /// Messages of one ingress keep their order.
 pub(crate) struct Ingress {

@@ -28,6 +28,8 @@ pub(crate) struct Outlet {
     /// Locked while the mode changes.
     switching: tokio::sync::Mutex<()>,
     error: Mutex<Option<String>>,
+    /// When `error` was last set. That error explains the age of the earlier records.
+    failed_at: Mutex<Option<Instant>>,
 }
 
 pub(crate) enum Mode {
@@ -40,13 +42,14 @@ pub(crate) enum Mode {
 
 impl Outlet {
     pub(crate) fn new(topic: &str) -> Arc<Self> {
-        let (held, switching, error) = Default::default();
+        let (held, switching, error, failed_at) = Default::default();
         Arc::new(Self {
             backlog: Arc::new(Backlog::new(topic)),
             mode: RwLock::new(Mode::Holding),
             held,
             switching,
             error,
+            failed_at,
         })
     }
 
@@ -101,13 +104,16 @@ impl Outlet {
     }
 
     pub(crate) fn set_error(&self, error: Option<String>) {
-        *self.error.lock() = error;
+        if std::mem::replace(&mut *self.error.lock(), error).is_some() {
+            *self.failed_at.lock() = Some(Instant::now());
+        }
     }
 
     pub(crate) fn status(&self) -> BridgeTopic {
         let (backlog, age) = self.backlog.size_and_age();
         let error = self.error.lock().clone();
-        let error = error.or_else(|| (age > BACKLOG_AGE_MAX).then(|| self.describe_delay(age)));
+        let delay = self.failed_at.lock().map_or(age, |time| age.min(time.elapsed()));
+        let error = error.or_else(|| (delay > BACKLOG_AGE_MAX).then(|| self.describe_delay(age)));
         let partitions = self.layout().map(|layout| layout.partitions);
         let state = match (&error, partitions) {
             (Some(_), _) => BridgeState::Failing,
@@ -125,7 +131,8 @@ impl Outlet {
             }
             Mode::Holding | Mode::Closed => None,
         };
-        let cause = failure.as_deref().unwrap_or("check its partition leaders and in-sync replicas");
+        let cause =
+            failure.as_deref().unwrap_or("check the network, the partition leaders and the in-sync replicas");
         format!("Kafka has not acknowledged records of topic {} in time: {cause}", self.topic())
     }
 }

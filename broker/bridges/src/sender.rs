@@ -2,6 +2,7 @@
 
 mod at_least_once;
 mod exactly_once;
+mod transaction_size;
 
 use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
@@ -46,6 +47,7 @@ pub(crate) async fn run(
 ) {
     loop {
         let bridge = bridges.borrow_and_update().get(&partition.bridge).cloned();
+        partition.report_bridge(bridge.is_some());
         let Some(bridge) = bridge else {
             // Other brokers may have the bridge already.
             let dropped = partition.enforce_limit();
@@ -139,6 +141,10 @@ impl Session<'_> {
             self.partition.put_back(messages.drain(ready..).len());
             if ready > 0 {
                 return messages;
+            }
+            if is_valid {
+                self.status
+                    .note_delay("a message has no route on this broker and waits up to 3 minutes for one");
             }
             sleep(CHECK_INTERVAL).await;
         }

@@ -1,14 +1,18 @@
 //! The status of a part of a bridge that an owner runs.
 
 use parking_lot::Mutex;
+use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::{BridgeState, BridgeTask};
 use tidemill_runtime::clock::unix_ms;
+
+const DELAY_VALIDITY: Duration = Duration::from_secs(1);
 
 /// The bridge lists a task until it is dropped.
 pub(crate) struct TaskStatus {
     name: String,
     state: Mutex<(BridgeState, Option<String>)>,
     backlog: Mutex<Backlog>,
+    delay: Mutex<Option<(Instant, &'static str)>>,
 }
 
 /// The messages that wait for a task.
@@ -23,7 +27,12 @@ pub(crate) struct Backlog {
 
 impl TaskStatus {
     pub(crate) fn new(name: String) -> Self {
-        Self { name, state: Mutex::new((BridgeState::Connecting, None)), backlog: Mutex::default() }
+        Self {
+            name,
+            state: Mutex::new((BridgeState::Connecting, None)),
+            backlog: Mutex::default(),
+            delay: Mutex::default(),
+        }
     }
 
     pub(crate) fn set_state(&self, state: BridgeState) {
@@ -34,13 +43,20 @@ impl TaskStatus {
         *self.state.lock() = (BridgeState::Failing, Some(reason));
     }
 
+    /// Adds `cause` to the stall of the backlog for the next second.
+    pub(crate) fn note_delay(&self, cause: &'static str) {
+        *self.delay.lock() = Some((Instant::now(), cause));
+    }
+
     pub(crate) fn set_backlog(&self, backlog: Backlog) {
         *self.backlog.lock() = backlog;
     }
 
     pub(crate) fn document(&self) -> BridgeTask {
         let ((state, error), backlog) = (self.state.lock().clone(), self.backlog.lock().clone());
-        let error = error.or(backlog.stall);
+        let delay = self.delay.lock().filter(|(time, _)| time.elapsed() < DELAY_VALIDITY);
+        let cause = delay.map(|(_, cause)| format!(": {cause}")).unwrap_or_default();
+        let error = error.or(backlog.stall.map(|stall| stall + &cause));
         BridgeTask {
             name: self.name.clone(),
             state: if error.is_some() { BridgeState::Failing } else { state },

@@ -66,6 +66,8 @@ impl ExternalConsumer {
             .set("enable.partition.eof", "true")
             // A partition that starts waits for the current fetch request.
             .set("fetch.wait.max.ms", "100")
+            // A response can take minutes on a slow link. The caller replaces a client that makes no progress.
+            .set("socket.timeout.ms", "300000")
             .set("fetch.max.bytes", FETCH_BYTES.to_string())
             .set("queued.max.messages.kbytes", "8192")
             .set("queued.min.messages", "30000")

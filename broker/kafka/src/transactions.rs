@@ -77,7 +77,7 @@ impl TransactionalProducer {
         let stored = Arc::new(Mutex::new(Stored::default()));
         let context = settings.context();
         let reports =
-            Reports { context: context.clone(), stored: Arc::clone(&stored), rejection: Mutex::default() };
+            Reports { context: context.clone(), stored: Arc::clone(&stored), failure: Mutex::default() };
         let producer: BaseProducer<Reports> = config.create(reports)?;
         // The client asks for a token when it is polled, and fencing blocks without that.
         for _ in 0..TOKEN_POLLS_MAX {
@@ -186,8 +186,8 @@ impl TransactionalProducer {
 /// Notes where records were stored.
 struct Reports {
     context: Context,
-    /// The first error with which Kafka rejected the content of a batch.
-    rejection: Mutex<Option<RDKafkaErrorCode>>,
+    /// The first error that rejects the content of a batch, or else the first error. It includes the topic.
+    failure: Mutex<Option<(RDKafkaErrorCode, String)>>,
     stored: Arc<Mutex<Stored>>,
 }
 
@@ -214,11 +214,15 @@ impl ProducerContext for Reports {
     fn delivery(&self, report: &DeliveryResult<'_>, (): ()) {
         let message = match report {
             Ok(message) => message,
-            Err((error, _)) => {
+            Err((error, message)) => {
                 let is_rejection =
                     |code: &_| INVALID_BATCH.contains(code) || *code == RDKafkaErrorCode::InvalidTimestamp;
-                let mut first = self.rejection.lock();
-                *first = first.or(error.rdkafka_error_code().filter(is_rejection));
+                let mut first = self.failure.lock();
+                if let Some(code) = error.rdkafka_error_code()
+                    && first.as_ref().is_none_or(|(known, _)| !is_rejection(known) && is_rejection(&code))
+                {
+                    *first = Some((code, message.topic().to_owned()));
+                }
                 return;
             }
         };

@@ -106,6 +106,11 @@ impl BufferSink {
 
 impl Sink for BufferSink {
     fn accept(&self, message: &Arc<Message>, context: PublishContext<'_>, confirmation: Confirmation) {
+        // A CONNECT waits for the will of its previous connection, so a will must not wait for the catalog.
+        if context.publisher == Publisher::Other && self.capture().is_none() {
+            self.dropped.inc();
+            return confirmation.confirm(Ok(()));
+        }
         let unique_id = context.unique_id.map(|id| UniqueId { id, covers_content: false });
         self.append(message, context.username, unique_id, |outcome| confirmation.confirm(outcome));
     }

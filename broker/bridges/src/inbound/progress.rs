@@ -13,6 +13,8 @@ const COPY_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The clients are replaced if a partition with lag returns nothing for this time (librdkafka issue 5430).
 const FETCH_STALL: Duration = Duration::from_secs(30);
+/// The time doubles up to this limit while there is lag, because a fetch response can take longer on a slow link.
+const FETCH_STALL_MAX: Duration = Duration::from_secs(480);
 
 /// The stored offset of each partition, and whether it is paused.
 pub(super) type GroupPositions = BTreeMap<u16, (u64, bool)>;
@@ -33,7 +35,9 @@ pub(super) fn stored_positions(state: &State) -> GroupPositions {
 pub(super) async fn measure_lag(route: &Route) {
     // When each partition was first seen waiting for an offset.
     let mut waits = BTreeMap::<(u16, u64), Instant>::new();
-    let mut has_failed = false;
+    let (mut has_failed, mut stall_limit) = (false, FETCH_STALL);
+    // The partition and the offset that caused the last replacement of the clients.
+    let mut stalled = None;
     loop {
         tokio::time::sleep(LAG_INTERVAL).await;
         let Some(source) = route.source() else { continue };
@@ -49,22 +53,33 @@ pub(super) async fn measure_lag(route: &Route) {
         route.update(|state| {
             // A single failure is normal during a leader election.
             let had_failed = std::mem::replace(&mut has_failed, error.is_some());
-            state.lag_error = error.filter(|_| had_failed);
+            let fetched = |partition: &u16| state.readers.all.get(partition).map(|reader| reader.fetched);
+            let has_lag = |partition: &u16| {
+                fetched(partition).is_some_and(|offset| ends.get(partition).is_none_or(|end| *end > offset))
+            };
+            stalled.take_if(|(partition, offset)| fetched(partition) != Some(*offset) || !has_lag(partition));
+            if !state.readers.all.keys().any(has_lag) {
+                stall_limit = FETCH_STALL;
+            }
+            let stall = stalled.map(|(partition, _)| {
+                format!(
+                    "partition {partition} of Kafka topic {} returns no records in time; check the network",
+                    route.topic
+                )
+            });
+            state.lag_error = error.filter(|_| had_failed).or(stall);
             let was_full = std::mem::take(&mut state.readers.was_full);
             waits = (state.readers.all.iter())
-                .filter(|(_, reader)| reader.fetch == Fetch::Started && !was_full)
+                .filter(|(partition, reader)| {
+                    reader.fetch == Fetch::Started && !was_full && has_lag(partition)
+                })
                 .map(|(partition, reader)| (*partition, reader.fetched))
-                .filter(|(partition, fetched)| ends.get(partition).is_none_or(|end| end > fetched))
                 .map(|key| (key, waits.get(&key).copied().unwrap_or_else(Instant::now)))
                 .collect();
             state.ends.extend(ends);
         });
-        if let Some(((partition, _), _)) = waits.iter().find(|(_, since)| since.elapsed() >= FETCH_STALL) {
-            let reason = format!(
-                "partition {partition} of Kafka topic {} returns no records; reconnecting",
-                route.topic
-            );
-            route.bridge.context.monitor.record_error(reason);
+        if let Some((key, _)) = waits.iter().find(|(_, since)| since.elapsed() >= stall_limit) {
+            (stalled, stall_limit) = (Some(*key), FETCH_STALL_MAX.min(2 * stall_limit));
             source.clients.discard();
             waits.clear();
         }

@@ -2,7 +2,7 @@
 
 use super::group::Group;
 use crate::dead_letter::Reason;
-use crate::ingress::Ingress;
+use crate::ingress::{Ingress, STALL, STALL_REASON};
 use crate::pending::{BridgeContext, Completion};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -21,8 +21,6 @@ const IN_FLIGHT_MAX: usize = 1_000;
 const RECORD_OVERHEAD_BYTES: usize = 256;
 /// The delay before a partition is fetched again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The route is failing if no record of a partition has finished for this time.
-const STALL: Duration = Duration::from_secs(10);
 
 pub(super) struct Reader {
     /// The offset of the first unfinished record.
@@ -120,9 +118,7 @@ impl Reader {
     }
 
     pub(super) fn error(&self) -> Option<String> {
-        let stall =
-            || "inbound messages are waiting for the log, a stream, a peer or another bridge".to_owned();
-        self.error.clone().or_else(|| self.is_blocked_for(STALL).then(stall))
+        self.error.clone().or_else(|| self.is_blocked_for(STALL).then(|| STALL_REASON.to_owned()))
     }
 
     /// Publishes no more records. In-flight records still move the position.

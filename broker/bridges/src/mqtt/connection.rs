@@ -203,9 +203,9 @@ impl<'c, 'a> Connection<'c, 'a> {
         self.requests.tick(now)
     }
 
-    fn report(&self) {
+    fn report(&mut self) {
         let Client { session, outgoing, .. } = &*self.client;
-        match outgoing.window.error().or_else(|| self.requests.error()) {
+        match outgoing.window.error().or_else(|| self.requests.error()).or(self.incoming.error()) {
             Some(reason) => session.status.fail(reason),
             None => session.status.set_state(BridgeState::Running),
         }

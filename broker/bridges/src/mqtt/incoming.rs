@@ -6,7 +6,7 @@
 use super::error::Failure;
 use super::feed::first_match;
 use crate::dead_letter::Reason;
-use crate::ingress::Ingress;
+use crate::ingress::{Ingress, STALL, STALL_REASON};
 use crate::pending::Completion;
 use crate::sender::Session;
 use bytestring::ByteString;
@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Instant;
 use tidemill_codec::DecodeError;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, PacketId, PublishPacket, QoS, ReasonCode};
@@ -52,12 +53,23 @@ pub(super) struct Incoming<'a> {
     back_pressure: Option<BoxFuture<'static, ()>>,
     /// No more QoS 1 messages are accepted on this connection.
     is_closed: bool,
+    /// When the oldest unfinished message was first seen by [`Self::error`].
+    waiting_since: Option<Instant>,
 }
 
 impl<'a> Incoming<'a> {
     pub(super) fn new(session: &'a Session<'a>) -> Self {
         let (publisher, (queued, started)) = (session.plan.definition.client_id().into(), Default::default());
-        Self { session, publisher, queued, started, bytes: 0, back_pressure: None, is_closed: false }
+        Self {
+            session,
+            publisher,
+            queued,
+            started,
+            bytes: 0,
+            back_pressure: None,
+            is_closed: false,
+            waiting_since: None,
+        }
     }
 
     /// Leaves the QoS 1 messages that were not published yet to the next connection.
@@ -71,6 +83,13 @@ impl<'a> Incoming<'a> {
         let queued = self.queued.iter().map(|(_, receipt)| receipt);
         let started = self.started.iter().map(|(_, receipt)| receipt);
         self.is_closed && started.chain(queued).all(|receipt| receipt.ack.is_none())
+    }
+
+    /// It must be called regularly.
+    pub(super) fn error(&mut self) -> Option<String> {
+        let is_stalled =
+            self.bytes > 0 && self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= STALL;
+        is_stalled.then(|| STALL_REASON.to_owned())
     }
 
     pub(super) fn receive(&mut self, packet: PublishPacket, error: Option<DecodeError>) {
@@ -175,6 +194,7 @@ impl<'a> Incoming<'a> {
                 acks.extend(receipt.ack.map(|(kind, id)| Ack::new(kind, id, ReasonCode::SUCCESS)));
                 self.bytes -= receipt.bytes;
                 self.started.pop_front();
+                self.waiting_since = None;
                 has_progress = true;
             }
             if has_progress { Poll::Ready(Ok(())) } else { Poll::Pending }

@@ -2,6 +2,7 @@
 //! cursor, so the target decides where a new producer continues.
 
 use super::Session;
+use super::transaction_size::TransactionSize;
 use crate::blocking::{self, Blocking};
 use crate::dead_letter::Reason;
 use crate::outlet::SizedRecord;
@@ -9,7 +10,7 @@ use crate::target::{Layout, Target};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
 use tidemill_core::stream::timestamp::Timestamp;
@@ -18,7 +19,6 @@ use tidemill_runtime::backoff::Backoff;
 use tidemill_streams::owner::buffer::Buffered;
 
 const TRANSACTION_MESSAGES: usize = 20_000;
-const TRANSACTION_BYTES: usize = 8 << 20;
 /// The version of the cursor.
 const CURSOR_PREFIX: &str = "1:";
 const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,6 +26,7 @@ const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
 struct Sender<'a> {
     session: &'a Session<'a>,
     settings: &'a ExactlyOnce,
+    size: TransactionSize,
     /// Kafka rejects at least one of this many next messages. The transactions are halved until one message is left.
     suspects: usize,
     /// The unconfirmed messages that are dead letters already.
@@ -35,8 +36,8 @@ struct Sender<'a> {
 }
 
 pub(super) async fn run(session: &Session<'_>, settings: &ExactlyOnce) {
-    let (suspects, rejected, restamp_through) = Default::default();
-    let mut sender = Sender { session, settings, suspects, rejected, restamp_through };
+    let (size, suspects, rejected, restamp_through) = Default::default();
+    let mut sender = Sender { session, settings, size, suspects, rejected, restamp_through };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     while let Err(error) = sender.send(&mut backoff).await {
         session.partition.rewind();
@@ -65,7 +66,7 @@ impl Sender<'_> {
             let batch = tokio::select! {
                 biased;
                 () = &mut stopping => return Ok(()),
-                batch = session.take(most, TRANSACTION_BYTES) => batch,
+                batch = session.take(most, self.size.bytes()) => batch,
             };
             if let Err(error) = self.commit(&producer, &batch).await {
                 self.handle_failure(&batch, &error).await?;
@@ -137,7 +138,10 @@ impl Sender<'_> {
                 .map(|(partition, sized)| (topics[sized.record.topic].as_str(), *partition, sized as _));
             producer.commit(records, restamp, &cursor)
         };
-        producer.call(commit).await?;
+        let started = Instant::now();
+        producer.call(commit).await.inspect_err(|_| self.size.failed())?;
+        self.size
+            .committed(batch.iter().map(|buffered| buffered.message.queue_bytes()).sum(), started.elapsed());
         self.session.context.monitor.sent.inc_by(count as u64);
         self.rejected.retain(|timestamp| *timestamp > last.timestamp);
         Ok(())

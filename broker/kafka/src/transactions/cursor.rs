@@ -2,7 +2,7 @@
 
 use super::TransactionalProducer;
 use crate::consumer::{Consumer, start};
-use crate::external::{ExternalRecord, to_base_record};
+use crate::external::{ExternalRecord, INVALID_BATCH, to_base_record};
 use crate::producer::durable;
 use crate::{ClientSettings, SHARED_REQUEST_BYTES_MAX};
 use rdkafka::consumer::{Consumer as _, ConsumerGroupMetadata};
@@ -118,9 +118,12 @@ impl CursorProducer {
         commit().map_err(|error| {
             // The delivery reports have the cause.
             drop(self.producer.flush(Duration::from_millis(200)));
-            match *client.context().rejection.lock() {
-                Some(RDKafkaErrorCode::InvalidTimestamp) => TransactionError::InvalidTimestamp,
-                Some(code) => TransactionError::InvalidRecord(code),
+            match client.context().failure.lock().take() {
+                Some((RDKafkaErrorCode::InvalidTimestamp, _)) => TransactionError::InvalidTimestamp,
+                Some((code, _)) if INVALID_BATCH.contains(&code) => TransactionError::InvalidRecord(code),
+                Some((code, topic)) => {
+                    self.settings.explain(&format!("{error}; Kafka topic {topic}: {code}"))
+                }
                 None => self.settings.explain(&error),
             }
         })
@@ -128,7 +131,7 @@ impl CursorProducer {
 }
 
 impl CursorSettings {
-    fn explain(&self, error: &KafkaError) -> TransactionError {
+    fn explain(&self, error: &impl ToString) -> TransactionError {
         let (Self { id, cursor_topic, .. }, reason) = (self, error.to_string());
         if !reason.to_lowercase().contains("authorization failed") {
             return TransactionError::Failed(reason);

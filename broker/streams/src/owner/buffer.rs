@@ -1,6 +1,7 @@
 //! A partition of the buffer of a bridge, at its owner.
 
 use super::answer::Fetched;
+use super::monitor::Work;
 use super::served::Served;
 use crate::buffer_sink::take_username;
 use bytes::Bytes;
@@ -132,6 +133,12 @@ impl BufferPartition {
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         self.served.owner.monitor.trouble(&self.served.address)
+    }
+
+    /// Reports a health issue if the partition has messages and this broker does not have its bridge.
+    pub fn report_bridge(&self, is_configured: bool) {
+        let reason = "the buffer has unsent messages, but its bridge is not in the config of this broker";
+        self.served.tell(Work::Bridge, (!is_configured && self.unsent().messages > 0).then_some(reason));
     }
 
     /// Blocks the publishers or drops the oldest messages if the partition is full. Returns the number of dropped messages.

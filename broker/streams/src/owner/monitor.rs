@@ -25,6 +25,7 @@ pub enum Work {
     Sweep,
     Clock,
     Delete,
+    Bridge,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

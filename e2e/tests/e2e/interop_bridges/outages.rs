@@ -83,3 +83,16 @@ async fn an_old_buffered_value_does_not_replace_the_current_retained_message() {
     local.set_bridges(&[bridge(remote.endpoint.port, "5")]);
     assert_eq!([next(&mut there).await, next(&mut there).await], ["up old retained", "up new retained"]);
 }
+
+#[tokio::test]
+async fn the_status_reports_inbound_messages_that_wait_for_another_bridge() {
+    let (_site, remote) = mosquitto("").await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let kafka = json!({"bootstrapServers": silent.local_addr().unwrap()});
+    let blocked = json!({"name": "blocked", "kafka": kafka, "out": [{"filter": "down", "topic": "down"}]});
+    let local = Fixture::start(&[bridge(remote.endpoint.port, "5"), blocked]).await;
+    local.wait_until_running(NAME).await;
+
+    send(&mut subscriber(&remote.endpoint, "up").await, "down", "1").await;
+    wait_for_error(&local, "inbound messages are waiting").await;
+}

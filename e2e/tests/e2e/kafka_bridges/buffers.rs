@@ -11,7 +11,8 @@ use std::pin::pin;
 use std::time::Duration;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_core::packet::{Connect, QoS, Version, Will};
+use tidemill_core::topic::TopicName;
 use tidemill_e2e::broker::get;
 use tidemill_e2e::streams::{Refused, StreamClient};
 use tidemill_e2e::wait::until;
@@ -163,6 +164,7 @@ async fn the_buffer_of_a_removed_bridge_remains_until_it_is_deleted() {
     wait_until_removed(&fixture, "/v1/bridges/kept").await;
     fixture.broker.terminate().await.unwrap();
     fixture.broker.restart().await.unwrap();
+    fixture.wait_for_issue(Affected::Streams, "bridge-kept: the buffer has unsent messages").await;
     StreamClient::new(fixture.broker.admin(), "bridge-deleted").call("DELETE", "", "").await.unwrap();
     wait_until_removed(&fixture, "/v1/streams/bridge-deleted").await;
     topic.create(1).await;
@@ -171,6 +173,28 @@ async fn the_buffer_of_a_removed_bridge_remains_until_it_is_deleted() {
     assert_eq!(topic.values_through("3").await, numbers(3));
     send(&mut fixture.client("pump").await, "deleted", "4").await;
     assert_eq!(topic.values_through("4").await, numbers(4));
+}
+
+#[tokio::test]
+async fn a_will_does_not_delay_a_connect_while_the_catalog_lacks_the_buffer() {
+    let catalog = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&catalog, "{revision: 1, streams: []}").unwrap();
+    let config =
+        json!({"streamsFile": catalog.path(), "bridges": [buffered("data", &missing_topic().await)]});
+    let fixture = Fixture::with_config(config).await;
+    let will = Will {
+        topic: TopicName::parse("data").unwrap(),
+        payload: "offline".into(),
+        qos: QoS::AtLeastOnce,
+        retain: false,
+        delay_secs: 0,
+        properties: None,
+        author: None,
+    };
+    drop(open(&fixture.broker, Connect { will: Some(Box::new(will)), ..connect(Version::V5, "pump") }).await);
+
+    fixture.client("pump").await;
+    fixture.wait_for_metric("data", "dropped_total", |count| count > 0.0).await;
 }
 
 #[tokio::test]
