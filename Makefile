@@ -43,6 +43,7 @@ bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/packages.sh build mosquitto kafka
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
+	@deploy/local/tools.sh mosquitto || echo "using the Mosquitto in PATH for the MQTT bridge benchmark"
 	cargo build --release --locked -p tidemill-broker
 # The rows of a cluster need leases. The API server stays until `make down`.
 ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS))$(findstring scale,$(ARGS)),all),)

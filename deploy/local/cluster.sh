@@ -134,6 +134,8 @@ cmd_env() {
   echo "export TIDEMILL_E2E_KAFKA_JARS='$(tool kafka)/jars'"
   local valkey=$TOOLS/valkey-$VALKEY_VERSION/bin/valkey-server
   [ ! -x "$valkey" ] || echo "export TIDEMILL_E2E_VALKEY='$valkey'"
+  local mosquitto=$TOOLS/mosquitto-$MOSQUITTO_VERSION/bin/mosquitto
+  [ ! -x "$mosquitto" ] || echo "export TIDEMILL_E2E_BRIDGE_MOSQUITTO='$mosquitto'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"
   if [ "$ROOTED" = yes ] && [ -e "/run/netns/$NETNS" ]; then echo "export TIDEMILL_E2E_NETNS='$NETNS'"; fi
   echo "export PATH='$TOOLS/kubernetes-$KUBERNETES_VERSION/bin:$TOOLS/helm-$HELM_VERSION/bin:'\"\$PATH\""

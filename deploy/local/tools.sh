@@ -2,7 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey
+#                        seaweedfs hadoop azurite duckdb valkey mosquitto
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -10,7 +10,8 @@
 # tool is made in a sibling folder and renamed when it is whole, so an interruption leaves nothing that looks finished.
 #
 # Where micromamba is installed, what CONDA_FORGE lists comes ready-made within seconds. Everything else, and all of it
-# without micromamba, is built from its source packages: Go modules, crates.io. Only seaweedfs and valkey need micromamba.
+# without micromamba, is built from its source packages: Go modules, crates.io. Only seaweedfs, valkey and mosquitto need
+# micromamba.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=versions.env
@@ -56,7 +57,8 @@ version() {
     azurite) echo "$AZURITE_VERSION" ;;
     duckdb) echo "$DUCKDB_VERSION" ;;
     valkey) echo "$VALKEY_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey; cluster, all)" >&2; return 2 ;;
+    mosquitto) echo "$MOSQUITTO_VERSION" ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, mosquitto; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -236,6 +238,12 @@ build_valkey() {
   mv "$1/src/env/bin" "$1/src/env/lib" "$1/"
 }
 
+build_mosquitto() {
+  conda_forge "$1" "mosquitto=$MOSQUITTO_VERSION" || needs_micromamba mosquitto
+  mv "$1/src/env/sbin" "$1/bin"
+  mv "$1/src/env/lib" "$1/"
+}
+
 build_hadoop() {
   cd "$1/src"
   cat > pom.xml <<XML
@@ -267,7 +275,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey mosquitto) ;;
     *) wanted+=("$name") ;;
   esac
 done

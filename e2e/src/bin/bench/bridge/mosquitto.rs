@@ -71,7 +71,8 @@ impl Mosquitto {
              max_inflight_messages {IN_FLIGHT}\n{bridge}"
         );
         std::fs::write(&config, text)?;
-        let mut command = Command::new("mosquitto");
+        let mut command =
+            Command::new(std::env::var_os("TIDEMILL_E2E_BRIDGE_MOSQUITTO").unwrap_or("mosquitto".into()));
         command.arg("-c").arg(config.path()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let child = command.spawn().context("cannot start mosquitto")?;
         until("mosquitto", TIMEOUT, || async { Ok(Some(TcpStream::connect((host, port)).await?)) }).await?;
