@@ -122,15 +122,9 @@ pub(crate) async fn update_credentials(
 ) -> bool {
     let (client, topic) = (client.clone(), topic.to_owned());
     let update = move || {
-        let Some(credentials) = client.security.read_changes().map_err(|error| error.to_string())? else {
+        let Some(credentials) = client.changed_credentials(is_connected.then_some(&topic))? else {
             return Ok(false);
         };
-        if is_connected {
-            client
-                .with_credentials(credentials.clone())
-                .check_admission(&topic)
-                .map_err(|error| error.reason)?;
-        }
         client.security.adopt(credentials);
         Ok::<_, String>(true)
     };

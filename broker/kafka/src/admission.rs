@@ -53,6 +53,20 @@ impl ClientSettings {
         }
     }
 
+    /// Reads the credential files. Returns their content if it has changed. With `topic`, it first checks that Kafka
+    /// accepts the new credentials. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Why the files cannot be used.
+    pub fn changed_credentials(&self, topic: Option<&str>) -> Result<Option<Credentials>, String> {
+        let changed = self.security.read_changes().map_err(|error| error.to_string())?;
+        if let Some((credentials, topic)) = changed.clone().zip(topic) {
+            self.with_credentials(credentials).check_admission(topic).map_err(|error| error.to_string())?;
+        }
+        Ok(changed)
+    }
+
     /// The same settings with other credentials.
     #[must_use]
     pub fn with_credentials(&self, credentials: Credentials) -> Self {

@@ -60,11 +60,9 @@ async fn run(storage: Weak<KafkaStorage>) {
 /// Adopts what has changed, if Kafka lets a client in with it. Blocks.
 fn look(storage: &KafkaStorage) -> Result<Clients, String> {
     let client = &storage.settings.client;
-    let Some(credentials) = client.security.read_changes().map_err(|error| error.to_string())? else {
+    let Some(credentials) = client.changed_credentials(Some(&storage.settings.topics.log()))? else {
         return Ok(Clients::Current);
     };
-    let changed = client.with_credentials(credentials.clone());
-    changed.check_admission(&storage.settings.topics.log()).map_err(|error| error.to_string())?;
     let former = client.security.adopt(credentials);
     storage.renew().map_err(|error| {
         // So that the next look tries again.

@@ -1,8 +1,7 @@
 //! The stored value of a slot.
 
 use crate::target::Layout;
-use tidemill_core::binary::{FormatError, Reader, Writer};
-use tidemill_core::stream::field::Field;
+use tidemill_core::stream::field::fields;
 use tidemill_kafka::Offsets;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,25 +21,12 @@ impl Positions {
     }
 }
 
-impl Field for Positions {
-    fn write(&self, writer: &mut Writer) {
-        self.topic_id.write(writer);
-        self.is_paused.write(writer);
-        self.offsets.write(writer);
-    }
-
-    fn read(reader: &mut Reader, _: &'static str) -> Result<Self, FormatError> {
-        Ok(Self {
-            topic_id: Field::read(reader, "topic_id")?,
-            is_paused: Field::read(reader, "is_paused")?,
-            offsets: Field::read(reader, "offsets")?,
-        })
-    }
-}
+fields!(Positions { topic_id, is_paused, offsets });
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidemill_core::stream::field::Field;
 
     #[test]
     fn the_stored_format_is_stable() {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use tidemill_contract::bridges::{BridgeMqtt, OutRoute};
-use tidemill_core::binary::{FormatError, Reader, Writer};
-use tidemill_core::stream::field::Field;
+use tidemill_core::stream::field::fields;
 use tidemill_mapping::MqttRoute;
 
 /// The QoS of a subscription, and whether its connection had the bridge bit.
@@ -60,25 +59,12 @@ fn active_routes(routes: &[OutRoute]) -> BTreeMap<String, String> {
         .collect()
 }
 
-impl Field for RemoteState {
-    fn write(&self, writer: &mut Writer) {
-        self.remote.write(writer);
-        self.subscriptions.write(writer);
-        self.retained.write(writer);
-    }
-
-    fn read(reader: &mut Reader, _: &'static str) -> Result<Self, FormatError> {
-        Ok(Self {
-            remote: Field::read(reader, "remote")?,
-            subscriptions: Field::read(reader, "subscriptions")?,
-            retained: Field::read(reader, "retained")?,
-        })
-    }
-}
+fields!(RemoteState { remote, subscriptions, retained });
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidemill_core::stream::field::Field;
 
     const GOLDEN: &[u8] = b"\x01\x01u\x01c\x02\x01a\x01\x01\x00\x01b\x00\x01\x01f\x01t";
 

@@ -39,6 +39,7 @@ pub trait Field: Sized {
 }
 
 /// Implements [`Field`] by two closures.
+#[macro_export]
 macro_rules! field {
     ($type:ty, |$value:ident, $writer:ident| $write:expr, |$reader:ident, $field:pat_param| $read:expr) => {
         impl $crate::stream::field::Field for $type {
@@ -58,6 +59,7 @@ macro_rules! field {
 }
 
 /// Implements [`Field`] for a struct.
+#[macro_export]
 macro_rules! fields {
     ($type:ident { $($name:ident),* $(,)? }) => {
         $crate::stream::field::field!(
@@ -91,7 +93,8 @@ macro_rules! variants {
     };
 }
 
-pub(crate) use {field, fields, variants};
+pub(super) use variants;
+pub use {field, fields};
 
 field!(bool, |value, writer| writer.u8((*value).into()), |reader, field| Ok(reader.u8(field)? != 0));
 field!(u16, |value, writer| writer.number((*value).into()), |reader, field| reader.number_u16(field));
