@@ -142,7 +142,12 @@ impl Sink for Bridge {
     }
 
     fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
-        let plan = self.plan()?;
+        let current = self.plan.borrow();
+        let plan = current.as_ref()?;
+        let of_topics = plan.outlets.iter().map(|outlet| outlet.congestion());
+        if !of_topics.chain([&self.context.congestion]).any(Congestion::is_congested) {
+            return None;
+        }
         let route = plan.active_route(topic)?;
         let must_wait = |limit: &Congestion| {
             limit.is_congested() && (qos != QoS::AtMostOnce || !limit.is_blocked_for(STALL))

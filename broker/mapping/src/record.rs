@@ -14,6 +14,7 @@ const JSON_BYTES_MAX: usize = 1 << 20;
 /// Upper limits of the bytes that Kafka's encoding adds to a batch of one record, and to each header.
 const BATCH_OVERHEAD_BYTES: usize = 100;
 const HEADER_OVERHEAD_BYTES: usize = 6;
+const HEX: &[u8; 16] = b"0123456789abcdef";
 pub(crate) const CONTENT_TYPE: &str = "content-type";
 
 /// A message that is being mapped.
@@ -74,8 +75,11 @@ impl KafkaRecord {
             visit("mqtt-retain", b"true");
         }
         if let Some(id) = self.unique_id {
-            let digit = |index: usize| b"0123456789abcdef"[(id >> (124 - 4 * index)) as usize & 0xf];
-            visit("mqtt-message-id", &std::array::from_fn::<_, 32, _>(digit));
+            let mut digits = [[0; 2]; 16];
+            for (pair, byte) in digits.iter_mut().zip(id.to_be_bytes()) {
+                *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 0xf)]];
+            }
+            visit("mqtt-message-id", digits.as_flattened());
         }
         for (name, value) in &self.route_headers {
             visit(name, value.as_bytes());

@@ -129,7 +129,7 @@ impl Appender {
     fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
         let settings = Arc::new(settings);
         let lane = |_| {
-            let queue = if settings.is_external { Queue::probing() } else { Queue::default() };
+            let queue = if settings.is_external { Queue::external() } else { Queue::default() };
             Mutex::new(Lane {
                 queue,
                 producer: 1,

@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
@@ -15,6 +16,8 @@ pub const BYTES_HIGH: usize = 32 << 20;
 pub struct Congestion {
     load: Mutex<Load>,
     congested: watch::Sender<bool>,
+    /// A copy of `congested` that each publish reads without a lock.
+    is_congested: AtomicBool,
 }
 
 #[derive(Default)]
@@ -56,7 +59,11 @@ impl Congestion {
     /// Congested above `records_high` appends or `bytes_high` bytes.
     pub fn with_marks(records_high: usize, bytes_high: usize) -> Self {
         let load = Load { records_high, bytes_high, ..Load::default() };
-        Self { load: Mutex::new(load), congested: watch::Sender::new(false) }
+        Self {
+            load: Mutex::new(load),
+            congested: watch::Sender::new(false),
+            is_congested: AtomicBool::new(false),
+        }
     }
 
     /// Whether it is congested, and no append has completed for `duration`.
@@ -95,7 +102,7 @@ impl Congestion {
     }
 
     pub fn is_congested(&self) -> bool {
-        self.load.lock().congested
+        self.is_congested.load(Ordering::Acquire)
     }
 
     /// Whether every append was answered.
@@ -125,6 +132,7 @@ impl Congestion {
         let mut load = self.load.lock();
         change(&mut load);
         if load.judge() {
+            self.is_congested.store(load.congested, Ordering::Release);
             // Sent under the lock, so that receivers see two changes in their order.
             self.congested.send_replace(load.congested);
         }

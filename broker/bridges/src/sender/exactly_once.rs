@@ -8,6 +8,7 @@ use crate::dead_letter::Reason;
 use crate::outlet::SizedRecord;
 use crate::target::{Layout, Target};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,14 +62,21 @@ impl Sender<'_> {
         if session.partition.unsent().messages == 0 {
             session.status.set_state(BridgeState::Running);
         }
+        let mut next = Vec::new();
         loop {
             let most = if self.suspects > 0 { self.suspects.div_ceil(2) } else { TRANSACTION_MESSAGES };
+            let (ready, bytes) = (std::mem::take(&mut next), self.size.bytes());
             let batch = tokio::select! {
                 biased;
                 () = &mut stopping => return Ok(()),
-                batch = session.take(most, self.size.bytes()) => batch,
+                batch = async { if ready.is_empty() { session.take(most, bytes).await } else { ready } } => batch,
             };
-            if let Err(error) = self.commit(&producer, &batch).await {
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.commit(&producer, &batch) => outcome,
+                never = read_ahead(session, &mut next, bytes), if self.suspects == 0 => match never {},
+            };
+            if let Err(error) = outcome {
                 self.handle_failure(&batch, &error).await?;
                 return Err(error);
             }
@@ -140,8 +148,7 @@ impl Sender<'_> {
         };
         let started = Instant::now();
         producer.call(commit).await.inspect_err(|_| self.size.failed())?;
-        self.size
-            .committed(batch.iter().map(|buffered| buffered.message.queue_bytes()).sum(), started.elapsed());
+        self.size.committed(queue_bytes(batch), started.elapsed());
         self.session.context.monitor.sent.inc_by(count as u64);
         self.rejected.retain(|timestamp| *timestamp > last.timestamp);
         Ok(())
@@ -216,6 +223,20 @@ impl Sender<'_> {
         }
         Ok(())
     }
+}
+
+/// Reads the messages of the next transaction while Kafka commits the current one. Cancel-safe.
+async fn read_ahead(session: &Session<'_>, next: &mut Vec<Buffered>, mut bytes: usize) -> Infallible {
+    while next.len() < TRANSACTION_MESSAGES && bytes > 0 {
+        let more = session.take(TRANSACTION_MESSAGES - next.len(), bytes).await;
+        bytes = bytes.saturating_sub(queue_bytes(&more));
+        next.extend(more);
+    }
+    std::future::pending().await
+}
+
+fn queue_bytes(batch: &[Buffered]) -> usize {
+    batch.iter().map(|buffered| buffered.message.queue_bytes()).sum()
 }
 
 fn parse_cursor(text: &str) -> Option<Timestamp> {

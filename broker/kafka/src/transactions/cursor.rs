@@ -9,11 +9,13 @@ use rdkafka::consumer::{Consumer as _, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::Producer as _;
 use rdkafka::{Offset, TopicPartitionList};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The caller checks the size of each record.
 const MESSAGE_BYTES_MAX: usize = 100 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub struct CursorSettings {
@@ -66,7 +68,7 @@ impl CursorProducer {
         let mut config = durable(client, "bridge-transactions", MESSAGE_BYTES_MAX);
         config
             .set("linger.ms", "5")
-            .set("batch.size", (*batch_bytes_max).clamp(1, SHARED_REQUEST_BYTES_MAX).to_string())
+            .set("batch.size", (*batch_bytes_max).clamp(1, BATCH_BYTES_MAX).to_string())
             // A transaction waits this long if Kafka has not completed the previous one.
             .set("retry.backoff.ms", "5");
         let producer = TransactionalProducer::create(client, config, id)?;
@@ -100,11 +102,7 @@ impl CursorProducer {
         let commit = || {
             self.producer.restore_sight();
             client.begin_transaction()?;
-            for (topic, partition, record) in records {
-                let timestamp = (!restamp).then(|| record.timestamp_ms());
-                self.producer
-                    .send(to_base_record(topic, partition.into(), record, timestamp, ()), TIMEOUT)?;
-            }
+            self.send(records, restamp)?;
             // An idle client must be polled to renew its token.
             client.poll(Duration::ZERO);
             let mut offsets = TopicPartitionList::new();
@@ -127,6 +125,28 @@ impl CursorProducer {
                 None => self.settings.explain(&error),
             }
         })
+    }
+
+    /// Waits for Kafka before a partition gets a second batch. See [`crate::UNCONFIRMED_RECORDS_MAX`].
+    fn send<'a>(
+        &self,
+        records: impl Iterator<Item = (&'a str, u16, &'a dyn ExternalRecord)>,
+        restamp: bool,
+    ) -> KafkaResult<()> {
+        // Waiting after each small batch would limit the throughput.
+        let bytes_max = self.settings.batch_bytes_max.clamp(SHARED_REQUEST_BYTES_MAX, BATCH_BYTES_MAX);
+        let mut queued = BTreeMap::new();
+        for (topic, partition, record) in records {
+            let bytes = queued.entry((partition, topic)).or_insert(0);
+            *bytes += record.bytes();
+            if *bytes > bytes_max {
+                self.producer.flush(TIMEOUT)?;
+                queued = [((partition, topic), record.bytes())].into();
+            }
+            let timestamp = (!restamp).then(|| record.timestamp_ms());
+            self.producer.send(to_base_record(topic, partition.into(), record, timestamp, ()), TIMEOUT)?;
+        }
+        Ok(())
     }
 }
 

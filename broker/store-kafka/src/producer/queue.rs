@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use tidemill_core::partition::Offset;
-use tidemill_kafka::{ExternalRecord, LINGER, UNCONFIRMED_RECORDS_MAX};
+use tidemill_kafka::{ExternalRecord, LINGER, SHARED_REQUEST_BYTES_MAX, UNCONFIRMED_RECORDS_MAX};
 use tidemill_store::AppendDone;
 use tidemill_store::retained::CompactionKey;
 
@@ -57,8 +57,8 @@ pub(super) struct Queue {
     collects_until: Option<Instant>,
     /// The lowest offset that the next one can get, as far as Kafka told.
     next_offset: Offset,
-    /// See [`Self::probing`].
-    needs_probe: bool,
+    /// See [`Self::external`].
+    is_external: bool,
     /// Kafka has stored a record of the current client.
     is_probed: bool,
     /// Records below this sequence number may have been in an invalid batch. They are sent one at a time.
@@ -68,10 +68,12 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// A queue whose clients send their first record alone. Kafka accepts any sequence number from a producer that has
-    /// stored nothing yet, so a second batch could overtake a rejected first one.
-    pub(super) fn probing() -> Self {
-        Self { needs_probe: true, ..Self::default() }
+    /// A queue for the topic of a user. Its clients send their first record alone. Kafka accepts any sequence number
+    /// from a producer that has stored nothing yet, so a second batch could overtake a rejected first one.
+    ///
+    /// Its clients also get one batch at a time, because the link can be slow. See [`UNCONFIRMED_RECORDS_MAX`].
+    pub(super) fn external() -> Self {
+        Self { is_external: true, ..Self::default() }
     }
 
     pub(super) fn end_probe(&mut self) {
@@ -120,7 +122,7 @@ impl Queue {
             }
             self.collects_until = Some(now + LINGER);
         }
-        let is_alone = self.first < self.suspect_below || (self.needs_probe && !self.is_probed);
+        let is_alone = self.first < self.suspect_below || (self.is_external && !self.is_probed);
         if is_alone && self.handed == 0 {
             self.sent_alone = self.oldest();
         }
@@ -130,8 +132,13 @@ impl Queue {
             && let Some(append) = self.appends.get(self.handed)
         {
             if let Some(append) = append {
+                let bytes = self.handed_bytes + append.content.bytes();
+                let must_wait = self.handed >= UNCONFIRMED_RECORDS_MAX && bytes > SHARED_REQUEST_BYTES_MAX;
+                if must_wait && self.is_external && room == Room::Left {
+                    break;
+                }
                 send(self.first + self.handed as u64, append)?;
-                self.handed_bytes += append.content.bytes();
+                self.handed_bytes = bytes;
             }
             self.handed += 1;
         }
@@ -293,6 +300,23 @@ mod tests {
 
         queue.take(1).unwrap();
         assert_eq!(handed_at(&mut queue, now + LINGER), [6, 7]);
+    }
+
+    #[test]
+    fn the_client_of_an_external_topic_gets_one_batch_at_a_time() {
+        let (mut queue, now) = (Queue::external(), Instant::now());
+        queue.end_probe();
+        for _ in 0..30 {
+            let record = vec![0; SHARED_REQUEST_BYTES_MAX / 10].into();
+            queue.push(Append { content: Content::Log { key: None, record }, ..append() });
+        }
+        assert_eq!(handed_at(&mut queue, now), Vec::from_iter(0..10));
+
+        let acknowledge = |sequence| {
+            queue.take(sequence).unwrap();
+            handed_at(&mut queue, now + LINGER)
+        };
+        assert_eq!((0..10).flat_map(acknowledge).collect::<Vec<_>>(), Vec::from_iter(10..20));
     }
 
     #[test]

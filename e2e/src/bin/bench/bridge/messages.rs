@@ -38,9 +38,11 @@ impl Payload {
 
     /// A unique value in the format of `mqtt-message-id`.
     pub(super) fn hex_id(&self) -> [u8; 32] {
-        std::array::from_fn(|index| {
-            b"0123456789abcdef"[usize::from(self.bytes[index / 2] >> (4 - index % 2 * 4) & 0xf)]
-        })
+        let mut digits = [0; 32];
+        for (index, digit) in digits.iter_mut().enumerate() {
+            *digit = b"0123456789abcdef"[usize::from(self.bytes[index / 2] >> (4 - index % 2 * 4) & 0xf)];
+        }
+        digits
     }
 }
 
