@@ -7,8 +7,10 @@ use std::path::PathBuf;
 use tidemill_bridges::{Layout, Target, TargetError, check_mqtt_files, check_mqtt_login};
 use tidemill_contract::bridges::{Bridge, SampleMessage, SampleRecord};
 use tidemill_contract::config::{Config, Kafka};
+use tidemill_contract::yaml::parse_catalog;
 use tidemill_kafka::ClientSettings;
 use tidemill_mapping::{Mapping, Outcome, Trial};
+use tidemill_server::reload::read_text;
 
 #[derive(Debug, clap::Args)]
 pub struct CheckBridge {
@@ -148,7 +150,7 @@ async fn check_target(
             (layout.partitions, "")
         }
         (Err(TargetError::Missing(_)), Some(create)) => {
-            (create.partitions, " (the broker will create the topic)")
+            (create.partitions, " (the topic does not exist; the broker will try to create it)")
         }
         (Err(error), _) => return Err(error.into()),
     };
@@ -176,6 +178,51 @@ pub fn recommend_buffers(config: &Config) {
             );
         }
     }
+}
+
+/// Warns about route settings that are valid but probably unintended.
+pub fn warn_about_routes(config: &Config) {
+    for Bridge { name, out, inbound, .. } in &config.bridges {
+        let check_filter = |list: &str, index: usize, filter: &str| {
+            if filter.contains('*') {
+                tracing::warn!("bridges[{name}].{list}[{index}].filter: * is not a wildcard; use + or #");
+            }
+        };
+        for (index, route) in out.iter().enumerate() {
+            check_filter("out", index, &route.filter);
+            if route.key.as_ref().is_some_and(|key| key != "none" && !key.contains("${")) {
+                tracing::warn!(
+                    "bridges[{name}].out[{index}].key has no placeholder, so all records use one partition"
+                );
+            }
+        }
+        for (index, route) in inbound.iter().enumerate() {
+            check_filter("in", index, route.filter.as_deref().unwrap_or_default());
+        }
+    }
+}
+
+/// Checks that `streamsFile` defines every buffer, for `check-config`. A broker starts without the entry, because the
+/// file can be updated after the config.
+///
+/// # Errors
+///
+/// The first buffer that is missing or conflicts with its entry.
+pub fn check_buffers(config: &Config) -> anyhow::Result<()> {
+    let Some(path) = &config.streams_file else { return Ok(()) };
+    let catalog = parse_catalog(&read_text(path)?).map_err(anyhow::Error::msg)?;
+    for bridge in &config.bridges {
+        bridge.check_against(&catalog)?;
+        if let Some(buffer) = bridge.buffer_stream().filter(|buffer| catalog.get(&buffer.name).is_none()) {
+            bail!(
+                "bridges[{}]: streamsFile does not define the buffer {}; add it to {} (see docs/bridges/buffers.md)",
+                bridge.name,
+                buffer.name,
+                path.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Checks the client properties and credential files of all bridges, for `check-config`. A broker starts despite these

@@ -169,7 +169,9 @@ fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     let config = config_file::load(Some(file), &Overrides::default(), &Environment::read())?;
     assembly::check_files(&config)?;
     bridge_command::check_clients(&config)?;
+    bridge_command::check_buffers(&config)?;
     bridge_command::recommend_buffers(&config);
+    bridge_command::warn_about_routes(&config);
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 

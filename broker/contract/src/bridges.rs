@@ -13,7 +13,7 @@ pub use mqtt::{BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 use crate::config::{Compression, Kafka, KafkaSasl, KafkaTls};
 use crate::span::Span;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use std::collections::BTreeMap;
 
 /// The start of [`Bridge::client_id`].
@@ -34,16 +34,16 @@ pub struct Bridge {
     /// The name of the bridge: 1 to 56 characters from `a-z`, `0-9` and `-`.
     pub name: String,
     /// The target Kafka cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub kafka: Option<BridgeKafka>,
     /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<BridgeMqtt>,
     /// Stores outbound messages until the target has acknowledged them. An MQTT bridge always has a buffer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub buffer: Option<Buffer>,
     /// Writes buffered messages to Kafka in transactions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub exactly_once: Option<ExactlyOnce>,
     /// Creates missing Kafka topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,7 +67,7 @@ pub struct BridgeKafka {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_servers: Option<String>,
     /// As `kafka.tls`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub tls: Option<KafkaTls>,
     /// As `kafka.sasl`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,6 +183,12 @@ pub enum StartOffset {
     /// The next record that is written.
     #[default]
     Latest,
+}
+
+/// Rejects a section without a value. Serde would treat it as absent, which disables the feature.
+fn not_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    let reason = "the key has no value; write {} to use the defaults, or remove the key";
+    Option::deserialize(deserializer)?.map(Some).ok_or_else(|| de::Error::custom(reason))
 }
 
 /// Declares the limits of a map of headers or user properties in the CRD.

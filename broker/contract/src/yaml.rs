@@ -74,15 +74,30 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
     });
     parsed.map_err(|error| {
         let error = error.without_snippet();
+        let place = error.location().map(|location| (location.line(), location.column()));
+        let hint = place.and_then(|place| syntax_hint(text, place)).map(|hint| format!(" ({hint})"));
+        let hint = hint.unwrap_or_default();
         // The path has a question mark for what it cannot name, such as a duplicate key.
         match explain(path.trim_end_matches('?').trim_matches('.'), error) {
-            Some(message) => {
-                let place = error.location().map(|location| (location.line(), location.column()));
-                Fault { message, place }
-            }
-            None => Fault { message: error.to_string(), place: None },
+            Some(message) => Fault { message: message + &hint, place },
+            None => Fault { message: error.to_string() + &hint, place: None },
         }
     })
+}
+
+/// The remedy for a common syntax mistake at the location of an error.
+fn syntax_hint(text: &str, (line, column): (u64, u64)) -> Option<String> {
+    let mut lines = (1..).zip(text.lines()).skip_while(|(number, _)| *number < line).peekable();
+    let from_previous = lines.peek()?.1.chars().skip(usize::try_from(column).ok()?.saturating_sub(2));
+    if from_previous.take(2).eq("${".chars()) {
+        return Some("put quotes around a value that contains ${...}".to_owned());
+    }
+    // The parser reports invalid indentation at the parent key, so the next line is also checked.
+    let (number, _) = lines.take(2).find(|(_, line)| {
+        let code = line.split('#').next().unwrap_or_default().trim_start_matches([' ', '-']);
+        code.starts_with('\u{a0}') || code.contains(":\u{a0}") || code.contains("\u{a0}:")
+    })?;
+    Some(format!("replace the no-break space U+00A0 in line {number} with a normal space"))
 }
 
 /// `None` if the error is in the YAML itself and not in its content.
@@ -102,6 +117,11 @@ fn explain(path: &str, error: &Error) -> Option<String> {
             expected_words(expected),
             found_words(unexpected)
         ));
+    }
+    if let Error::Message { msg, .. } = error
+        && !path.is_empty()
+    {
+        return Some(format!("{path}: {msg}"));
     }
     if let Error::MultipleDocuments { .. } = error {
         return Some("expected one YAML document, found a second one".to_owned());
@@ -211,6 +231,12 @@ mod tests {
             ("member: a\nmember: b", "duplicate field 'member'"),
             ("member: a\n---\nmember: b", "expected one YAML document, found a second one"),
             ("- a", "the config: expected a map"),
+            ("bridges:\n- exactlyOnce:\n  name: b", "bridges[0].exactlyOnce: the key has no value; write {}"),
+            ("bridges: [{buffer: null}]", "bridges[0].buffer: the key has no value"),
+            ("bridges: [{kafka: }]", "bridges[0].kafka: the key has no value"),
+            ("bridges: [{kafka: {tls: }}]", "bridges[0].kafka.tls: the key has no value"),
+            ("bridges: [{in: [{expiry: 3600}]}]", "bridges[0].in[0].expiry: expected a duration"),
+            ("bridges: [{mqtt: {keepAlive: 60}}]", "bridges[0].mqtt.keepAlive: expected a duration"),
         ];
 
         for (text, told) in cases {
@@ -219,6 +245,22 @@ mod tests {
             assert!(fault.place.is_some(), "{text}");
             assert!(!fault.message.contains("struct") && !fault.message.contains('`'), "{}", fault.message);
         }
+    }
+
+    #[test]
+    fn a_common_syntax_mistake_is_reported_with_its_remedy() {
+        for (text, remedy) in [
+            ("member:\u{a0}a", "U+00A0 in line 1"),
+            ("member\u{a0}: a", "U+00A0 in line 1"),
+            ("cluster: c\nmember:\u{a0}a\nthreads: 1", "U+00A0 in line 2"),
+            ("limits:\n\u{a0}connections: 1", "U+00A0 in line 2"),
+            ("bridges: [{out: [{key: ${clientid}}]}]", "put quotes around"),
+        ] {
+            let fault = parse_config(text).unwrap_err();
+            assert!(fault.message.contains(remedy), "{text}: {fault}");
+        }
+        assert!(!parse_config("threads: x # note:\u{a0}a").unwrap_err().message.contains("U+00A0"));
+        parse_config("member: 'a:\u{a0}b'").unwrap();
     }
 
     #[test]

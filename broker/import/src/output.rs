@@ -50,7 +50,7 @@ pub(crate) fn write_bridges(
             .inspect_err(|_| files().take(written).for_each(|file| drop(fs::remove_file(file))))?;
     }
     Ok(format!(
-        "# Bridges: {}. Add this to the broker's config:\n{config}{}",
+        "# Imported bridges: {}\n# Add this to the broker's config:\n{config}{}",
         bridges.len(),
         build_notes(notes)
     ))

@@ -90,6 +90,16 @@ pub(crate) fn is_mqtt_string(text: &str) -> bool {
         && !text.contains(|one: char| one.is_control() || is_noncharacter(one.into()))
 }
 
+/// Whether `wide` matches every topic that `narrow` matches.
+pub(crate) fn filter_covers(wide: &str, narrow: &str) -> bool {
+    let mut levels = narrow.split('/');
+    let covers_next =
+        |level| levels.next().is_some_and(|other| other != "#" && (level == "+" || level == other));
+    wide.starts_with('$') == narrow.starts_with('$')
+        && wide.split('/').take_while(|level| *level != "#").all(covers_next)
+        && (wide.ends_with('#') || levels.next().is_none())
+}
+
 /// Whether a topic can match both filters.
 #[must_use]
 pub fn filters_overlap(one: &str, other: &str) -> bool {

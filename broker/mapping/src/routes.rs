@@ -1,5 +1,6 @@
 //! The compiled routes of a bridge.
 
+use crate::mqtt_topic::filter_covers;
 use crate::record::{KafkaRecord, Source};
 use crate::template::{Input, Template, Unmappable, quote};
 use crate::{MqttRoute, RecordRoute, hops};
@@ -43,7 +44,15 @@ impl<'a> RouteKey<'a> {
             let reason = "an earlier route has the same filter; use a second bridge to write a second copy";
             return Err(self.error("filter", reason));
         }
-        TopicFilter::parse(filter_at(self.index)).map_err(|cause| self.error("filter", cause))
+        let filter =
+            TopicFilter::parse(filter_at(self.index)).map_err(|cause| self.error("filter", cause))?;
+        if let Some(wider) =
+            (0..self.index).map(filter_at).find(|wider| filter_covers(wider, filter.as_str()))
+        {
+            let reason = format!("the earlier filter {wider:?} matches all its topics; put this route first");
+            return Err(self.error("filter", reason));
+        }
+        Ok(filter)
     }
 }
 
@@ -151,7 +160,13 @@ impl Route {
                         "must not be empty; use none for records without a key".to_owned(),
                     ));
                 }
-                Some(text) => Key::Template(parse("key", text)?),
+                Some(text) => {
+                    if let Some(intended) = intended_key(text, &filter) {
+                        let reason = format!("{text:?} gives every record the same key; write {intended:?}");
+                        return Err(error("key", reason));
+                    }
+                    Key::Template(parse("key", text)?)
+                }
             },
             headers: headers.iter().map(header).collect::<Result<_, _>>()?,
             tombstones: *tombstones,
@@ -206,4 +221,18 @@ impl Route {
             message: Arc::clone(message),
         })
     }
+}
+
+/// The correct spelling, if the key `text` is a misspelling of a placeholder or of `none`.
+fn intended_key(text: &str, filter: &TopicFilter) -> Option<String> {
+    if text.contains("${") {
+        return None;
+    }
+    let name = text.trim_matches(['$', '{', '}', '(', ')', ' ']);
+    if name.eq_ignore_ascii_case("none") {
+        return Some("none".to_owned());
+    }
+    let normalized = name.to_ascii_lowercase().replace(['_', '-'], "");
+    let templates = [name, &normalized].map(|name| format!("${{{name}}}"));
+    templates.into_iter().find(|template| Template::parse(template, Input::Local(filter)).is_ok())
 }

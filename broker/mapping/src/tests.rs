@@ -110,9 +110,23 @@ fn an_invalid_route_is_rejected_with_its_key() {
         ("filter: a, topic: t, headers: {mqtt-username: x}", "out[0].headers"),
         ("filter: a, topic: t, key: none, tombstones: true", "out[0].tombstones"),
         ("filter: a, topic: t}, {filter: a, topic: u", "out[1].filter"),
+        ("filter: 'a/#', topic: t}, {filter: a, topic: u", "out[1].filter: the earlier filter"),
+        ("filter: +/+, topic: t}, {filter: a/+, topic: u", "out[1].filter: the earlier filter"),
+        ("filter: a, topic: t, key: clientId", "out[0].key"),
+        ("filter: a, topic: t, key: $clientid", "out[0].key"),
+        ("filter: a, topic: t, key: '{clientid}'", "out[0].key"),
+        ("filter: a, topic: t, key: 'level:1'", "out[0].key"),
+        ("filter: a, topic: t, key: None", "out[0].key"),
     ] {
         let error = load(&format!("{{{route}}}"), "").unwrap_err();
         assert!(error.starts_with(&format!("bridges[b].{key}")), "{route}: {error}");
+    }
+}
+
+#[test]
+fn a_route_is_accepted_if_one_topic_can_reach_it() {
+    for (first, second) in [("a/+", "a/#"), ("a/b", "a/+"), ("a", "a/b"), ("a/+/#", "a"), ("#", "$dead/a")] {
+        load(&format!("{{filter: '{first}', topic: t}}, {{filter: '{second}', topic: u}}"), "").unwrap();
     }
 }
 

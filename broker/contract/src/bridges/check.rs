@@ -1,7 +1,7 @@
 //! Checks the names and limits of bridges. The crate `tidemill-mapping` checks templates and runs `expect`.
 
 use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, TOPICS_MAX, buffer_name};
-use crate::config::{Config, ConfigError, conflict};
+use crate::config::{Config, ConfigError, Kafka, conflict};
 use crate::names::Topics;
 use crate::span::Span;
 use crate::streams::{is_capturable, is_stream_name};
@@ -47,11 +47,10 @@ impl Config {
         check_each("in", &bridge.inbound, |route| check_qos(route.qos))?;
         if let Some(buffer) = bridge.buffer {
             require("buffer.bytes", buffer.bytes >= 1 << 20, "must be at least 1048576")?;
-            require(
-                "buffer.partitions",
-                (1..=self.partition_count()).contains(&buffer.partitions),
-                "must be at least 1 and at most the partition count of the session message log",
-            )?;
+            let (value, most) = (buffer.partitions, self.partition_count());
+            if !(1..=most).contains(&value) {
+                return Err(ConfigError::BufferPartitions { value, most });
+            }
         }
         let Some(mqtt) = &bridge.mqtt else { return self.check_kafka_bridge(bridge) };
         mqtt.check().map_err(|error| error.within("mqtt".to_owned()))?;
@@ -63,7 +62,9 @@ impl Config {
             key: "kafka.bootstrapServers",
             reason: "this broker does not store its messages in Kafka, so the bridge needs an address",
         };
-        bridge.connection(self.kafka.as_ref()).ok_or(missing)?.check()?;
+        let kafka = bridge.connection(self.kafka.as_ref()).ok_or(missing)?;
+        kafka.check()?;
+        check_schemes(&kafka)?;
         if let Some(create) = bridge.create_topics {
             require("createTopics.partitions", create.partitions > 0, "must be at least 1")?;
             require(
@@ -158,6 +159,22 @@ impl Config {
         is_own(topic)
             || (kafka.topic_prefix.is_none() && topic.split_once('.').is_some_and(|(_, rest)| is_own(rest)))
     }
+}
+
+/// The Kafka client accepts only its security protocol as the scheme of an address.
+fn check_schemes(kafka: &Kafka) -> Result<(), ConfigError> {
+    let protocol = match (&kafka.sasl, &kafka.tls) {
+        (None, None) => "PLAINTEXT",
+        (None, Some(_)) => "SSL",
+        (Some(_), None) => "SASL_PLAINTEXT",
+        (Some(_), Some(_)) => "SASL_SSL",
+    };
+    let mut urls = kafka.bootstrap_servers.split(',').filter_map(|server| server.trim().split_once("://"));
+    require(
+        "kafka.bootstrapServers",
+        urls.all(|(scheme, _)| scheme.eq_ignore_ascii_case(protocol)),
+        "write host:port without a scheme; kafka.tls and kafka.sasl select the protocol",
+    )
 }
 
 fn check_mqtt_bridge(bridge: &Bridge) -> Result<(), ConfigError> {

@@ -66,6 +66,16 @@ pub enum ConfigError {
         /// The longest allowed time.
         most: u32,
     },
+    /// The buffer of a bridge has no partitions, or more than the session message log.
+    #[error(
+        "buffer.partitions is {value}, but must be 1 to {most}, the partition count of the session message log"
+    )]
+    BufferPartitions {
+        /// The value in the file.
+        value: u16,
+        /// The maximum.
+        most: u16,
+    },
     /// Two names or addresses are the same and must differ.
     #[error("{key} is '{value}', the same as {other}; they must differ")]
     Same {

@@ -43,6 +43,7 @@ fn options_and_defaults_are_converted_and_differences_are_listed() {
     assert_eq!(fs::read_to_string(&password).unwrap(), "spring-tide #1");
     assert_eq!(fs::metadata(&password).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(!report.contains("spring-tide"));
+    assert!(report.starts_with("# Imported bridges: 2\n"), "{report}");
     assert_notes(
         &report,
         &[
@@ -135,6 +136,7 @@ fn unsupported_routes_and_connections_are_listed() {
         ("topic $SYS/#", 0, &["line 1: connection: omitted", "line 4"]),
         ("topic a\nbridge_psk 00", 0, &["line 5: bridge_psk: the whole connection is omitted"]),
         ("topic # in 0 L/ R/", 1, &[r#""R" itself becomes "L" instead of "L/R""#]),
+        ("topic a/# in 0 L/ R/\ntopic a/b in 0 M/ R/", 1, &["line 5: topic: in: omitted: filter"]),
         (&many_topics, 1, &["line 68: topic: in: omitted"]),
     ] {
         let (bridges, report) = convert(&format!("{BLOCK}{options}")).unwrap();

@@ -82,6 +82,16 @@ fn an_invalid_setting_is_rejected_with_its_key() {
         "in[0].",
         &["filter: a", "group: a/b", "expiry: 0s"],
     );
+    assert_each(
+        &format!("{OUT}, kafka: {{rack: r, @}}"),
+        "kafka.",
+        &["bootstrapServers: 'kafka://k:1'", "bootstrapServers: 'k:1,SSL://k:2'"],
+    );
+    load_bridge(&format!("{OUT}, kafka: {{bootstrapServers: 'PLAINTEXT://k:1'}}")).unwrap();
+    assert_rejected(
+        &format!("{OUT}, kafka: {{}}, buffer: {{partitions: 64}}"),
+        "buffer.partitions is 64, but must be 1 to 32",
+    );
     assert_rejected(OUT, "kafka");
     assert_rejected(MQTT, "out");
 }
@@ -101,6 +111,7 @@ fn an_invalid_inbound_route_is_rejected_with_its_key() {
         (MQTT, "topic: a", "in[0].filter"),
         (MQTT, "filter: $share/g/a, topic: a", "in[0].filter"),
         (MQTT, "filter: a, topic: a}, {filter: a, topic: b", "in[1].filter"),
+        (MQTT, "filter: +, topic: a}, {filter: a, topic: b", "in[1].filter"),
         (MQTT, "filter: 'a/#', topic: '${rest}'", "in[0].allowed"),
         (MQTT, "filter: $SYS/a, topic: '${topic}'", "in[0].topic"),
         (MQTT, "filter: a, topic: 'a/${clientid}'", "in[0].topic"),

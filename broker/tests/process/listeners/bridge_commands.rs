@@ -50,6 +50,28 @@ async fn check_config_recommends_a_buffer_only_for_direct_writes_to_another_kafk
     assert!(output.contains("bridges[direct] has no buffer"), "{output}");
 }
 
+#[tokio::test]
+async fn check_config_reports_doubtful_routes_and_missing_buffers() {
+    let streams = "revision: 1\nstreams: [{definition: \
+                   {name: bridge-b, filters: [$tidemill/buffer], key: clientId, partitions: 1}}]";
+    for (name, route, code, warnings, expected) in [
+        ("b", "filter: a, key: none", 0, 0, "is valid"),
+        ("b", "filter: a, key: '${topic}'", 0, 0, "is valid"),
+        ("b", "filter: a, key: north", 0, 1, "out[0].key has no placeholder"),
+        ("b", "filter: a/*", 0, 1, "out[0].filter: * is not a wildcard"),
+        ("c", "filter: a", 1, 0, "streamsFile does not define the buffer bridge-c"),
+    ] {
+        let config = format!(
+            "streamsFile: streams\nkafka: {{bootstrapServers: 'k:9092'}}\n\
+             bridges: [{{name: {name}, kafka: {{}}, buffer: {{}}, out: [{{topic: t, {route}}}]}}]"
+        );
+        let folder = Folder::with(&[("config", &config), ("streams", streams)]);
+        let (status, output) = folder.run("check-config config", "").await;
+        assert_eq!((status, output.matches("WARN").count()), (code, warnings), "{output}");
+        assert!(output.contains(expected), "{output}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_password_of_an_imported_bridge_is_checked() {
     let remote = Folder::with(&[("users", &users(&["edge"]))]).serve("auth: {passwordFiles: [users]}").await;
