@@ -1,12 +1,13 @@
 //! The client of an MQTT bridge. The owner of the buffer runs it.
 //!
 //! This module connects and reconnects. `connection` runs one connection, with `outgoing` and `incoming` for the two
-//! directions. `window`, `requests`, `state` and `error` make the protocol decisions and do no I/O.
+//! directions. `window`, `requests`, `keep_alive`, `state` and `error` make the protocol decisions and do no I/O.
 
 mod connection;
 mod error;
 mod feed;
 mod incoming;
+mod keep_alive;
 mod login;
 mod outgoing;
 mod requests;
@@ -94,6 +95,10 @@ impl<'a> Client<'a> {
         if !session_present {
             self.state.clear_session();
             self.outgoing.restart_feed(&self.state);
+        } else if login.version().is_v5() {
+            // The remote broker may have restored an older session. In MQTT 3.1.1, subscribing again would repeat the
+            // retained messages.
+            self.state = self.state.unconfirmed(&[]);
         }
         let (started, mut connection) = (Instant::now(), Connection::new(self, accepted));
         let Err(failure) = connection.run().await else { return Ok(()) };

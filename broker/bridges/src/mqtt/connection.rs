@@ -2,6 +2,7 @@
 
 use super::error::{Failure, Response};
 use super::incoming::Incoming;
+use super::keep_alive::KeepAlive;
 use super::login::{Accepted, Limits};
 use super::requests::Requests;
 use super::socket::Socket;
@@ -22,7 +23,7 @@ const UNWRITTEN_ACKS_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// No message is sent before the requests are answered. A denied request could otherwise count against a message.
+    /// Messages wait for the responses to the requests. A denied request could otherwise count against a message.
     Starting,
     Running,
     /// The messages in flight are being finished.
@@ -36,6 +37,7 @@ pub(super) struct Connection<'c, 'a> {
     socket: Socket,
     limits: Limits,
     requests: Requests,
+    keep_alive: KeepAlive,
     incoming: Incoming<'a>,
     phase: Phase,
     acks: Vec<Ack>,
@@ -51,7 +53,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         let in_flight = settings.in_flight.unwrap_or(BridgeMqtt::IN_FLIGHT).min(receive_maximum);
         client.outgoing.window.connected(in_flight, connack.session_present);
 
-        let mut requests = Requests::new(keep_alive, now);
+        let mut requests = Requests::default();
         requests.update_subscriptions(
             &session.plan.mapping.from_mqtt,
             &mut client.state,
@@ -65,6 +67,7 @@ impl<'c, 'a> Connection<'c, 'a> {
             socket,
             limits,
             requests,
+            keep_alive: KeepAlive::new(keep_alive, now),
             incoming,
             phase: Phase::Starting,
             acks: Vec::new(),
@@ -86,7 +89,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         loop {
             self.step(Instant::now())?;
             if self.phase == Phase::Closing && self.requests.is_idle() {
-                drop(tokio::time::timeout(self.requests.timeout(), self.socket.disconnect()).await);
+                drop(tokio::time::timeout(self.keep_alive.timeout(), self.socket.disconnect()).await);
                 return if is_stopping { Ok(()) } else { Err(Failure::Overflow) };
             }
             tokio::select! {
@@ -96,8 +99,7 @@ impl<'c, 'a> Connection<'c, 'a> {
                     self.incoming.close();
                 }
                 transferred = self.socket.transfer() => match transferred {
-                    Ok(true) => self.requests.record_input(),
-                    Ok(false) => {}
+                    Ok(()) => {}
                     Err(Failure::Closed) => return Err(self.requests.unanswered().map_or(Failure::Closed, Failure::Unanswered)),
                     Err(failure) => return Err(failure),
                 },
@@ -132,7 +134,7 @@ impl<'c, 'a> Connection<'c, 'a> {
     }
 
     fn advance_phase(&mut self, now: Instant) {
-        if self.phase == Phase::Starting && self.requests.is_idle() {
+        if self.phase == Phase::Starting && self.requests.allows_messages(now) {
             self.phase = Phase::Running;
             self.report();
         }
@@ -173,7 +175,7 @@ impl<'c, 'a> Connection<'c, 'a> {
                 let reason = ack.reasons.first().copied().unwrap_or(ReasonCode::SUCCESS);
                 self.answer_request(ack.packet_id, Response(reason, ack.reason_string));
             }
-            ServerPacket::PingResp => {}
+            ServerPacket::PingResp => self.keep_alive.record_response(now),
             ServerPacket::Disconnect(packet) => {
                 return Err(Failure::Disconnected(Response(packet.reason, packet.reason_string)));
             }
@@ -194,13 +196,22 @@ impl<'c, 'a> Connection<'c, 'a> {
     }
 
     fn tick(&mut self, now: Instant) -> Result<(), Failure> {
-        if self.client.outgoing.window.stalled_for(now) > self.requests.timeout() {
+        if self.socket.take_progress() {
+            self.keep_alive.record_progress();
+        }
+        if self.keep_alive.is_overdue(now - self.client.outgoing.window.stalled_for(now), now) {
             return Err(Failure::Timeout("PUBACK"));
+        }
+        if self.requests.waiting_since().is_some_and(|since| self.keep_alive.is_overdue(since, now)) {
+            return Err(Failure::Timeout("the acknowledgement of a subscription or of stateTopic"));
         }
         if self.phase == Phase::Running {
             self.report();
         }
-        self.requests.tick(now)
+        if self.keep_alive.tick(now)? {
+            self.requests.ping(now);
+        }
+        Ok(())
     }
 
     fn report(&mut self) {

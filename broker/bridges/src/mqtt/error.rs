@@ -1,6 +1,7 @@
 //! Why a connection failed or ended.
 
 use bytestring::ByteString;
+use rustls::{AlertDescription, CertificateError};
 use std::time::Duration;
 use std::{fmt, io};
 use tidemill_codec::{DecodeError, EncodeError};
@@ -20,7 +21,7 @@ pub(super) enum Failure {
     Settings(String),
     #[error("cannot connect: {0}")]
     Connect(io::Error),
-    #[error("TLS failed: {0}")]
+    #[error("TLS failed: {}{}", .0, tls_remedy(.0))]
     Tls(io::Error),
     #[error("the connection failed: {0}")]
     Io(io::Error),
@@ -30,7 +31,7 @@ pub(super) enum Failure {
     NoConnAck,
     #[error("the remote broker closed the connection before it acknowledged {0}")]
     Unanswered(String),
-    #[error("the remote broker refused the connection: {0}")]
+    #[error("the remote broker rejected the connection: {0}")]
     Refused(Response),
     #[error("the remote broker sent DISCONNECT: {0}")]
     Disconnected(Response),
@@ -71,6 +72,18 @@ impl fmt::Display for Response {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.0)?;
         self.1.iter().try_for_each(|text| write!(formatter, " ({text:?})"))
+    }
+}
+
+fn tls_remedy(error: &io::Error) -> &'static str {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            "; set mqtt.tls.caFile to the CA certificate of the remote broker"
+        }
+        Some(rustls::Error::AlertReceived(AlertDescription::CertificateRequired)) => {
+            "; set mqtt.tls.certificateFile and mqtt.tls.keyFile"
+        }
+        Some(_) | None => "",
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use tidemill_core::retained::Position;
 use tidemill_core::topic::TopicName;
 use tidemill_mapping::MqttRoute;
-use tidemill_runtime::clock::unix_ms;
 
 const BATCH_MESSAGES: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
@@ -25,7 +24,7 @@ pub(super) enum Batch {
 
 enum Phase {
     Start,
-    Backlog { until_ms: u64 },
+    Backlog { remaining: u64 },
     CatchUp,
     Retained(Option<Position>),
     Buffer,
@@ -67,13 +66,13 @@ impl Feed<'_> {
         let (messages, next) = match phase {
             Phase::Start => {
                 session.partition.catch_up().await;
-                (Vec::new(), Phase::Backlog { until_ms: unix_ms() })
+                (Vec::new(), Phase::Backlog { remaining: session.partition.unsent().messages })
             }
-            Phase::Backlog { until_ms } => tokio::select! {
+            Phase::Backlog { remaining } => tokio::select! {
                 () = drained => (Vec::new(), Phase::CatchUp),
                 messages = session.take(BATCH_MESSAGES, BATCH_BYTES) => {
-                    let is_past = messages.last().is_some_and(|last| last.timestamp.ms() > until_ms);
-                    (messages, if is_past { Phase::CatchUp } else { phase })
+                    let remaining = remaining.saturating_sub(messages.len() as u64);
+                    (messages, if remaining == 0 { Phase::CatchUp } else { Phase::Backlog { remaining } })
                 }
             },
             Phase::CatchUp => {

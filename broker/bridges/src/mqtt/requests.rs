@@ -1,4 +1,4 @@
-//! The subscriptions, the state topic and the keep-alive of one connection.
+//! The subscriptions and the state topic of one connection.
 
 use super::error::{Failure, Response};
 use super::login::Limits;
@@ -14,8 +14,8 @@ use tidemill_core::packet::{
 };
 use tidemill_mapping::MqttRoute;
 
-const TIMEOUT_MIN: Duration = Duration::from_secs(5);
-const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// Outbound messages wait this long for SUBACK and UNSUBACK, which can follow an inbound backlog.
+const START_DELAY_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Request {
@@ -24,29 +24,16 @@ enum Request {
     State,
 }
 
+#[derive(Default)]
 pub(super) struct Requests {
     /// The packets to send.
     pub(super) output: Vec<Packet>,
     pending: BTreeMap<PacketId, (Request, Instant)>,
     refused: BTreeMap<Request, Response>,
     count: u16,
-    keep_alive: Duration,
-    pinged: Instant,
-    /// The time of the first PINGREQ after the last input.
-    silent_since: Option<Instant>,
 }
 
 impl Requests {
-    pub(super) fn new(keep_alive: Duration, now: Instant) -> Self {
-        let (output, pending, refused) = Default::default();
-        Self { output, pending, refused, count: 0, keep_alive, pinged: now, silent_since: None }
-    }
-
-    /// The time limit for each response of the remote broker.
-    pub(super) fn timeout(&self) -> Duration {
-        self.keep_alive.clamp(TIMEOUT_MIN, TIMEOUT_MAX)
-    }
-
     /// Requests the differences between `routes` and `state`.
     pub(super) fn update_subscriptions(
         &mut self,
@@ -130,30 +117,26 @@ impl Requests {
         }
     }
 
-    pub(super) fn record_input(&mut self) {
-        self.silent_since = None;
-    }
-
-    /// Sends PINGREQ and retries refused subscriptions once in each keep-alive interval.
-    pub(super) fn tick(&mut self, now: Instant) -> Result<(), Failure> {
-        if self.silent_since.is_some_and(|since| now - since > self.timeout()) {
-            return Err(Failure::Timeout("PINGRESP"));
-        }
-        if self.pending.values().any(|(_, since)| now - *since > self.timeout()) {
-            return Err(Failure::Timeout("the acknowledgement of a subscription or of stateTopic"));
-        }
-        if now - self.pinged >= self.keep_alive.mul_f32(0.75) {
-            self.pinged = now;
-            self.silent_since.get_or_insert(now);
-            self.output.push(Packet::PingReq);
-            let retries: Vec<_> = self.refused.keys().filter(|_| self.is_idle()).cloned().collect();
-            for request in retries {
-                if let Request::Subscribe(filter, options) = request {
-                    self.subscribe(&filter, options, now);
-                }
+    /// Sends PINGREQ and retries rejected subscriptions.
+    pub(super) fn ping(&mut self, now: Instant) {
+        self.output.push(Packet::PingReq);
+        let retries: Vec<_> = self.refused.keys().filter(|_| self.is_idle()).cloned().collect();
+        for request in retries {
+            if let Request::Subscribe(filter, options) = request {
+                self.subscribe(&filter, options, now);
             }
         }
-        Ok(())
+    }
+
+    /// The time of the oldest request without a response.
+    pub(super) fn waiting_since(&self) -> Option<Instant> {
+        self.pending.values().map(|(_, since)| *since).min()
+    }
+
+    pub(super) fn allows_messages(&self, now: Instant) -> bool {
+        self.pending
+            .values()
+            .all(|(request, since)| *request != Request::State && now - *since > START_DELAY_MAX)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -167,7 +150,7 @@ impl Requests {
 
     pub(super) fn error(&self) -> Option<String> {
         let (request, response) = self.refused.first_key_value()?;
-        Some(format!("the remote broker refused {request}: {response}"))
+        Some(format!("the remote broker rejected {request}: {response}"))
     }
 }
 

@@ -22,15 +22,30 @@ pub(super) struct Socket {
     input: BytesMut,
     codec: ClientCodec,
     stream: Box<dyn Transport>,
+    /// The last write found the send buffer of the socket full.
+    is_blocked: bool,
+    has_progress: bool,
 }
 
 impl Socket {
     pub(super) fn new(stream: impl Transport + 'static, codec: ClientCodec) -> Self {
-        Self { output: BytesMut::new(), input: BytesMut::new(), codec, stream: Box::new(stream) }
+        Self {
+            output: BytesMut::new(),
+            input: BytesMut::new(),
+            codec,
+            stream: Box::new(stream),
+            is_blocked: false,
+            has_progress: false,
+        }
     }
 
     pub(super) fn has_room(&self) -> bool {
         self.output.len() < OUTPUT_BYTES_MAX
+    }
+
+    /// Whether the remote broker has sent bytes or made room in a full send buffer since the last call.
+    pub(super) fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progress)
     }
 
     /// The next packet that was already read.
@@ -38,19 +53,20 @@ impl Socket {
         Ok(self.codec.decode(&mut self.input)?)
     }
 
-    /// Completes with true when bytes were read, or with false when a full output buffer has room again. Cancel-safe.
-    pub(super) async fn transfer(&mut self) -> Result<bool, Failure> {
+    /// Completes when bytes were read, or when a full output buffer has room again. Cancel-safe.
+    pub(super) async fn transfer(&mut self) -> Result<(), Failure> {
         let was_full = !self.has_room();
         poll_fn(|context| {
             let written = self.poll_write(context);
             self.input.reserve(READ_BYTES);
             let read = pin!(self.stream.read_buf(&mut self.input)).poll(context)?;
+            self.has_progress |= read.is_ready();
             // The input can have the reason for a failed write.
             match (read, written) {
                 (Poll::Ready(0), _) => Poll::Ready(Err(Failure::Closed)),
-                (Poll::Ready(_), _) => Poll::Ready(Ok(true)),
+                (Poll::Ready(_), _) => Poll::Ready(Ok(())),
                 (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
-                (Poll::Pending, _) if was_full && self.has_room() => Poll::Ready(Ok(false)),
+                (Poll::Pending, _) if was_full && self.has_room() => Poll::Ready(Ok(())),
                 (Poll::Pending, _) => Poll::Pending,
             }
         })
@@ -69,7 +85,10 @@ impl Socket {
 
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))? {
+            let written = Pin::new(&mut self.stream).poll_write(context, &self.output);
+            self.has_progress |= self.is_blocked && written.is_ready();
+            self.is_blocked = written.is_pending();
+            match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.output.advance(written),
             }

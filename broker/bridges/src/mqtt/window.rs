@@ -178,7 +178,7 @@ impl Window {
             return None;
         }
         let is_denied = response.0 == ReasonCode::NOT_AUTHORIZED && self.on_denied == OnDenied::DeadLetter;
-        let cause = format!("the remote broker refused the message: {response}");
+        let cause = format!("the remote broker rejected the message: {response}");
         self.refuse(sequence, cause, is_denied || response.is_permanent(), now)
     }
 

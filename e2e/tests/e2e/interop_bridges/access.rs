@@ -2,7 +2,6 @@
 
 use super::*;
 use tidemill_e2e::broker::free_port;
-use tidemill_e2e::environment::binary;
 use tidemill_e2e::site::output_of;
 
 #[tokio::test]
@@ -25,11 +24,10 @@ async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
         },
     });
     let local = Fixture::start(&[bridge]).await;
-    let mut check = tokio::process::Command::new(binary("tidemill-broker").unwrap());
-    check.args(["check-bridge", NAME, "--topic", "up", "--connect", "--config"]).arg(local.config_file());
+    let mut check = local.check_bridge(NAME, "up");
     wait_for_error(&local, "TLS failed: invalid peer certificate").await;
     std::fs::copy(site.path("ca.crt"), other.path("ca.crt")).unwrap();
-    wait_for_error(&local, "refused the connection: 0x87").await;
+    wait_for_error(&local, "rejected the connection: 0x87").await;
     assert!(output_of(&mut check).await.unwrap_err().to_string().contains("0x87"));
     site.write("password", "secret\n").unwrap();
     assert_eq!(next(&mut there).await, "state 1 retained");
@@ -53,7 +51,7 @@ async fn a_denied_message_blocks_outbound_messages_until_on_denied_is_dead_lette
     let (mut here, mut there) =
         (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
     send(&mut here, "up/denied", "1").await;
-    wait_for_error(&local, "up/denied: the remote broker refused the message: 0x87").await;
+    wait_for_error(&local, "up/denied: the remote broker rejected the message: 0x87").await;
     send(&mut here, "up/allowed", "2").await;
     send(&mut there, "down", "3").await;
     assert_eq!(next(&mut here).await, "down 3");
@@ -80,9 +78,7 @@ async fn check_bridge_keeps_the_session_if_the_remote_broker_replaces_the_client
         local.broker.kill().await.unwrap();
         send(&mut subscriber(&remote.endpoint, "up").await, "down", "queued").await;
 
-        let mut check = tokio::process::Command::new(binary("tidemill-broker").unwrap());
-        check.args(["check-bridge", NAME, "--topic", "up", "--connect", "--config"]).arg(local.config_file());
-        output_of(&mut check).await.unwrap();
+        output_of(&mut local.check_bridge(NAME, "up")).await.unwrap();
         start(&bridge).await.wait_for_metric(NAME, "received_total", |count| count > 0.0).await;
     }
 }

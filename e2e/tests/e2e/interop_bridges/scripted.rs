@@ -95,6 +95,8 @@ async fn a_saturated_bridge_obeys_the_receive_maximum_and_recovers_from_a_missin
         if number == "25" {
             assert!(timeout(LIMIT, remote.read()).await.unwrap().is_none());
             remote = Remote::accept(&listener, RECEIVE_MAXIMUM_1).await;
+            // The session that is present can be from before the subscription.
+            remote.answer_subscribe(1).await;
             assert_eq!(remote.expect_publish(&number).await, Arrival { dup: true, ..message.clone() });
         }
         put_ack(&mut remote.output, 0x40, message.packet_id);
@@ -102,6 +104,22 @@ async fn a_saturated_bridge_obeys_the_receive_maximum_and_recovers_from_a_missin
     remote.stream.write_all_buf(&mut remote.output).await.unwrap();
     local.wait_until_running(NAME).await;
     local.wait_for_metric(NAME, "received_total", |count| count == 10_000.0).await;
+}
+
+#[tokio::test]
+async fn a_slow_inbound_message_before_the_suback_does_not_end_the_connection() {
+    let (listener, mut bridge) = listen("5").await;
+    bridge["mqtt"]["keepAlive"] = "1s".into();
+    let local = Fixture::start(&[bridge]).await;
+    let mut remote = Remote::accept(&listener, RECEIVE_MAXIMUM_1).await;
+    remote.publish("down", 1, b"1");
+    // The link transfers the 12 bytes in more than the timeout of 5 s.
+    for byte in remote.output.split() {
+        tokio::time::sleep(std::time::Duration::from_millis(600)).await;
+        remote.stream.write_u8(byte).await.unwrap();
+    }
+    remote.answer_subscribe(1).await;
+    remote.expect_puback(1).await;
 }
 
 #[tokio::test]
@@ -147,7 +165,7 @@ async fn a_refused_bridge_bit_is_omitted_unless_routes_overlap() {
     let mut remote = Remote::accept(&listener, NEW_SESSION).await;
     assert_eq!(remote.level, 4);
     remote.answer_subscribe(0x80).await;
-    wait_for_error(&local, "refused the subscription to down/#").await;
+    wait_for_error(&local, "rejected the subscription to down/#").await;
     remote.answer_subscribe(1).await;
     local.wait_until_running(NAME).await;
 
