@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_mapping::{KafkaRecord, Source, Unmappable};
 use tidemill_owner::release::ReleaseGuard;
-use tidemill_runtime::clock::unix_ms;
+use tidemill_runtime::clock::{from_calendar_ms, unix_ms};
 use tidemill_streams::owner::buffer::{BufferPartition, Buffered};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -111,7 +111,8 @@ async fn watch_backlog(bridge: &BridgeContext, partition: &BufferPartition, stat
         let stall = (since.elapsed() > STALL).then(|| "no buffered message was sent for 10 s".to_owned());
         status.set_backlog(Backlog {
             messages: unsent.messages,
-            oldest_ms,
+            // The log uses the later of the two clocks.
+            oldest_ms: oldest_ms.map(|time| time.min(from_calendar_ms(time))),
             stall: partition.trouble().or(stall),
         });
         sleep(CHECK_INTERVAL).await;

@@ -4,6 +4,11 @@ use rdkafka::IntoOpaque;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::BaseRecord;
+use std::time::{Duration, Instant};
+
+/// After Kafka has rejected a timestamp, records get the current time for this long. Each rejection requires a new
+/// producer, and later records usually have the same fault.
+const RESTAMP_PERIOD: Duration = Duration::from_secs(300);
 
 /// The errors with which Kafka permanently rejects the content of a batch.
 pub const INVALID_BATCH: [RDKafkaErrorCode; 3] = [
@@ -25,6 +30,24 @@ pub trait ExternalRecord: Send + Sync + 'static {
 
     /// An upper limit of the size of a batch with only this record.
     fn bytes(&self) -> usize;
+}
+
+/// Decides whether records keep their own timestamps.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Timestamps {
+    rejected_at: Option<Instant>,
+}
+
+impl Timestamps {
+    /// Kafka has rejected a timestamp.
+    pub fn rejected(&mut self) {
+        self.rejected_at = Some(Instant::now());
+    }
+
+    /// `None` if `record` must get the current time.
+    pub fn of(self, record: &dyn ExternalRecord) -> Option<i64> {
+        self.rejected_at.is_none_or(|time| time.elapsed() > RESTAMP_PERIOD).then(|| record.timestamp_ms())
+    }
 }
 
 /// Without `timestamp`, the record gets the current time.

@@ -28,7 +28,7 @@ pub use consumer::{
     watermark_probe, watermarks,
 };
 pub use context::Context;
-pub use external::{ExternalRecord, INVALID_BATCH};
+pub use external::{ExternalRecord, INVALID_BATCH, Timestamps};
 pub use gapless::{
     GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports, SHARED_REQUEST_BYTES_MAX,
     UNCONFIRMED_RECORDS_MAX,

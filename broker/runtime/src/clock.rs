@@ -15,12 +15,16 @@ const NO_ORIGIN: i64 = i64::MIN;
 const STEP_FILE: &str = "clock-step.json";
 /// Smaller steps are neither logged nor stored.
 const STEP_MS_MIN: u64 = 30_000;
+/// A smaller difference between the clocks can be an error of measurement.
+const CONVERSION_STEP_MS_MIN: u64 = 500;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The cluster's time at the boot of this machine. Like the system's clock, it is one for the whole process.
 static ORIGIN_MS: AtomicI64 = AtomicI64::new(NO_ORIGIN);
 /// The same for a single broker.
 static OWN_ORIGIN_MS: AtomicI64 = AtomicI64::new(NO_ORIGIN);
+/// How far [`calendar_ms`] is ahead of [`unix_ms`]. It is 0 in a cluster.
+static CALENDAR_AHEAD_MS: AtomicI64 = AtomicI64::new(0);
 
 /// Milliseconds since the Unix epoch, for deadlines that the broker computes itself. A step of the system clock does not
 /// change it.
@@ -32,6 +36,16 @@ pub fn unix_ms() -> u64 {
 /// or else the system clock.
 pub fn calendar_ms() -> u64 {
     since(&ORIGIN_MS).unwrap_or_else(system_ms)
+}
+
+/// Converts a time of [`unix_ms`] to a date for another system. A step of the system clock applies within a second.
+pub fn to_calendar_ms(unix_ms: u64) -> u64 {
+    unix_ms.saturating_add_signed(CALENDAR_AHEAD_MS.load(Ordering::Relaxed))
+}
+
+/// Reverses [`to_calendar_ms`].
+pub fn from_calendar_ms(calendar_ms: u64) -> u64 {
+    calendar_ms.saturating_sub_signed(CALENDAR_AHEAD_MS.load(Ordering::Relaxed))
 }
 
 /// Milliseconds since the Unix epoch by the clock of this machine, right or wrong.
@@ -102,6 +116,7 @@ impl ExpiryClock {
         let lag_ms = step.map_or(0, |step| step.lag_ms(now_ms));
         let origin_ms = i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(lag_ms) - since_boot_ms();
         OWN_ORIGIN_MS.store(origin_ms, Ordering::Relaxed);
+        CALENDAR_AHEAD_MS.store(lag_ms, Ordering::Relaxed);
         if lag_ms.unsigned_abs() >= STEP_MS_MIN {
             tracing::warn!(
                 lag_secs = lag_ms / 1_000,
@@ -117,6 +132,9 @@ impl ExpiryClock {
         loop {
             let system_ms = system_ms();
             let ahead_ms = system_ms.checked_signed_diff(unix_ms()).unwrap_or(0);
+            if ahead_ms.abs_diff(CALENDAR_AHEAD_MS.load(Ordering::Relaxed)) >= CONVERSION_STEP_MS_MIN {
+                CALENDAR_AHEAD_MS.store(ahead_ms, Ordering::Relaxed);
+            }
             if ahead_ms.abs_diff(self.stored_ahead_ms) >= STEP_MS_MIN {
                 self.stored_ahead_ms = ahead_ms;
                 let path = self.path.clone();

@@ -36,7 +36,7 @@ use std::time::Instant;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{
     GaplessProducer, INVALID_BATCH, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics,
-    missing_right,
+    Timestamps, missing_right,
 };
 use tidemill_runtime::health::Trouble;
 use tidemill_store::congestion::Congestion;
@@ -80,8 +80,7 @@ struct Lane {
     client: Option<Arc<Client>>,
     /// The number of the client that has records of the queue, or 0.
     client_number: u32,
-    /// Kafka rejected a timestamp, so external records below this sequence number get the current time.
-    restamp_below: u64,
+    timestamps: Timestamps,
 }
 
 /// One producer.
@@ -136,7 +135,7 @@ impl Appender {
                 producer_from: 0,
                 client: None,
                 client_number: 0,
-                restamp_below: 0,
+                timestamps: Timestamps::default(),
             })
         };
         Arc::new(Shared {
@@ -275,7 +274,7 @@ impl Shared {
 
     /// Gives the client what it may have.
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
-        let Lane { queue, client: Some(client), restamp_below, .. } = lane else { return };
+        let Lane { queue, client: Some(client), timestamps, .. } = lane else { return };
         let id = i32::from(partition.0);
         let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, append| {
             let (producer, topic, number) = (&client.producer, &self.topic, sequence as usize);
@@ -285,8 +284,7 @@ impl Shared {
                     producer.send_keyed(topic, id, number, key.topic.as_str(), record, key.deletes)
                 }
                 Content::External(record) => {
-                    let timestamp_ms = (sequence >= *restamp_below).then(|| record.timestamp_ms());
-                    producer.send_external(topic, id, number, &**record, timestamp_ms)
+                    producer.send_external(topic, id, number, &**record, timestamps.of(&**record))
                 }
             }
         });
@@ -364,10 +362,10 @@ impl RecordReports for Reports {
         {
             return self.handle_invalid_batch(partition, lane, id as u64, code);
         }
-        let mut lane = lane.lock();
         if code == Some(RDKafkaErrorCode::InvalidTimestamp) {
-            lane.restamp_below = lane.queue.next();
+            self.shared.lanes.iter().for_each(|lane| lane.lock().timestamps.rejected());
         }
+        let mut lane = lane.lock();
         let is_too_large = code == Some(RDKafkaErrorCode::MessageSizeTooLarge);
         // A smaller record may only have shared a request that was too large.
         let refused =

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use tidemill_core::message::Message;
 use tidemill_kafka::{FetchEvent, FetchedRecord, missing_right};
 use tidemill_mapping::{InboundRecord, Mapped, RecordRoute};
+use tidemill_runtime::clock::from_calendar_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -178,7 +179,7 @@ impl Reader {
 
     fn enqueue(&mut self, fetched: &FetchedRecord<'_>, route: &RecordRoute, turn: &Turn<'_>) {
         let (next, now_ms, timestamp_ms) =
-            (fetched.offset() + 1, turn.batch.now_ms(), fetched.timestamp_ms());
+            (fetched.offset() + 1, turn.batch.now_ms(), fetched.timestamp_ms().map(from_calendar_ms));
         let record = InboundRecord {
             key: fetched.key(),
             value: fetched.value(),

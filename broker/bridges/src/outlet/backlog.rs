@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_kafka::ExternalRecord;
 use tidemill_mapping::KafkaRecord;
+use tidemill_runtime::clock::to_calendar_ms;
 use tidemill_server::mailbox::monotonic_us;
 use tidemill_store::AppendError;
 use tidemill_store::congestion::Congestion;
@@ -91,7 +92,7 @@ impl ExternalRecord for SizedRecord {
     }
 
     fn timestamp_ms(&self) -> i64 {
-        self.record.message.publish_time_ms.cast_signed()
+        to_calendar_ms(self.record.message.publish_time_ms).cast_signed()
     }
 
     fn for_each_header(&self, visit: &mut dyn FnMut(&str, &[u8])) {

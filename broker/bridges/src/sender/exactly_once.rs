@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_kafka::{ClientSettings, CursorProducer, CursorSettings, TransactionError};
+use tidemill_kafka::{ClientSettings, CursorProducer, CursorSettings, Timestamps, TransactionError};
 use tidemill_runtime::backoff::Backoff;
 use tidemill_streams::owner::buffer::Buffered;
 
@@ -32,13 +32,12 @@ struct Sender<'a> {
     suspects: usize,
     /// The unconfirmed messages that are dead letters already.
     rejected: BTreeSet<Timestamp>,
-    /// The messages up to this one get the current time, because Kafka rejected a timestamp.
-    restamp_through: Timestamp,
+    timestamps: Timestamps,
 }
 
 pub(super) async fn run(session: &Session<'_>, settings: &ExactlyOnce) {
-    let (size, suspects, rejected, restamp_through) = Default::default();
-    let mut sender = Sender { session, settings, size, suspects, rejected, restamp_through };
+    let (size, suspects, rejected, timestamps) = Default::default();
+    let mut sender = Sender { session, settings, size, suspects, rejected, timestamps };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     while let Err(error) = sender.send(&mut backoff).await {
         session.partition.rewind();
@@ -95,7 +94,7 @@ impl Sender<'_> {
         let create = plan.definition.create_topics.map(|create| CreateTopics { partitions: 1, ..create });
         let described =
             async { Target::connect(&client).await?.describe_or_create(&cursor_topic, create).await };
-        described.await.map_err(|error| TransactionError::Failed(error.to_string()))?;
+        described.await.map_err(|error| TransactionError::Failed(error.for_reading().to_string()))?;
         let limits = plan.outlets.iter().filter_map(|outlet| Some(outlet.layout()?.batch_bytes_max()));
         let settings = CursorSettings {
             id: format!(
@@ -134,17 +133,16 @@ impl Sender<'_> {
         producer: &Blocking<CursorProducer>,
         batch: &[Buffered],
     ) -> Result<(), TransactionError> {
-        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
+        let Some(last) = batch.last() else { return Ok(()) };
         let records = self.map(batch).await?;
         let (plan, count) = (Arc::clone(self.session.plan), records.len());
-        let (cursor, restamp) =
-            (format!("{CURSOR_PREFIX}{}", last.timestamp), first.timestamp <= self.restamp_through);
+        let (cursor, timestamps) = (format!("{CURSOR_PREFIX}{}", last.timestamp), self.timestamps);
         let commit = move |producer: &CursorProducer| {
             let topics = plan.mapping.topics();
             let records = records
                 .iter()
                 .map(|(partition, sized)| (topics[sized.record.topic].as_str(), *partition, sized as _));
-            producer.commit(records, restamp, &cursor)
+            producer.commit(records, timestamps, &cursor)
         };
         let started = Instant::now();
         producer.call(commit).await.inspect_err(|_| self.size.failed())?;
@@ -201,8 +199,8 @@ impl Sender<'_> {
                     .await?;
             }
             (TransactionError::InvalidRecord(_), _) => self.suspects = batch.len(),
-            (TransactionError::InvalidTimestamp, [.., last]) => self.restamp_through = last.timestamp,
-            (TransactionError::InvalidTimestamp | TransactionError::Failed(_), _) => {}
+            (TransactionError::InvalidTimestamp, _) => self.timestamps.rejected(),
+            (TransactionError::Failed(_), _) => {}
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::TransactionalProducer;
 use crate::consumer::{Consumer, start};
-use crate::external::{ExternalRecord, INVALID_BATCH, to_base_record};
+use crate::external::{ExternalRecord, INVALID_BATCH, Timestamps, to_base_record};
 use crate::producer::durable;
 use crate::{ClientSettings, SHARED_REQUEST_BYTES_MAX};
 use rdkafka::consumer::{Consumer as _, ConsumerGroupMetadata};
@@ -86,8 +86,7 @@ impl CursorProducer {
         Ok((Self { producer, group, settings: settings.clone() }, cursor))
     }
 
-    /// Commits the records, each with its topic and partition, together with `cursor`. With `restamp`, the records get
-    /// the current time.
+    /// Commits the records, each with its topic and partition, together with `cursor`.
     ///
     /// # Errors
     ///
@@ -95,14 +94,14 @@ impl CursorProducer {
     pub fn commit<'a>(
         &self,
         records: impl Iterator<Item = (&'a str, u16, &'a dyn ExternalRecord)>,
-        restamp: bool,
+        timestamps: Timestamps,
         cursor: &str,
     ) -> Result<(), TransactionError> {
         let client = &self.producer.producer;
         let commit = || {
             self.producer.restore_sight();
             client.begin_transaction()?;
-            self.send(records, restamp)?;
+            self.send(records, timestamps)?;
             // An idle client must be polled to renew its token.
             client.poll(Duration::ZERO);
             let mut offsets = TopicPartitionList::new();
@@ -131,7 +130,7 @@ impl CursorProducer {
     fn send<'a>(
         &self,
         records: impl Iterator<Item = (&'a str, u16, &'a dyn ExternalRecord)>,
-        restamp: bool,
+        timestamps: Timestamps,
     ) -> KafkaResult<()> {
         // Waiting after each small batch would limit the throughput.
         let bytes_max = self.settings.batch_bytes_max.clamp(SHARED_REQUEST_BYTES_MAX, BATCH_BYTES_MAX);
@@ -143,7 +142,7 @@ impl CursorProducer {
                 self.producer.flush(TIMEOUT)?;
                 queued = [((partition, topic), record.bytes())].into();
             }
-            let timestamp = (!restamp).then(|| record.timestamp_ms());
+            let timestamp = timestamps.of(record);
             self.producer.send(to_base_record(topic, partition.into(), record, timestamp, ()), TIMEOUT)?;
         }
         Ok(())

@@ -18,6 +18,7 @@ use tidemill_core::stream::key::Address;
 use tidemill_core::stream::partition::StreamPartition;
 use tidemill_owner::release::Release;
 use tidemill_owner::stream_state::Store;
+use tidemill_runtime::clock::to_calendar_ms;
 use tidemill_store::{Bounds, Log, ReadError};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -186,7 +187,10 @@ impl Served {
                 Work::Append,
                 is_full.then_some("the stream is full: publishers are blocked until archiving catches up"),
             );
-            let ahead_ms = standing.last.unwrap_or_default().ms().saturating_sub(self.owner.now().unix_ms);
+            // The log uses the later of the two clocks. A bridge does not depend on the timestamps of its buffer.
+            let now_ms = self.owner.now().unix_ms;
+            let last = standing.last.filter(|_| defined.stream.buffer_of().is_none());
+            let ahead_ms = last.unwrap_or_default().ms().saturating_sub(now_ms.max(to_calendar_ms(now_ms)));
             self.tell(
                 Work::Clock,
                 (ahead_ms > AHEAD_MS_MAX).then(|| {
