@@ -138,7 +138,7 @@ step_processes() { needs_processes; e2e processes; }
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
 step_chains() { needs_chains; e2e chains; }
-# The failover time of bridges, and a target that is frozen for 10 minutes. Only in `make soak`.
+# The failover time of bridges, slow links, and a target that is frozen for 10 minutes. Only in `make soak`.
 step_bridges() { needs_bridges; e2e bridges; }
 # Repeats the tests without services while every core is busy, to find tests that depend on timing. Only in `make soak`.
 step_load() {

@@ -261,6 +261,25 @@ impl KafkaCluster {
         })
     }
 
+    /// Permanently blocks each connection that sends a small Produce request for `topic`. Kafka does not receive the
+    /// request. After `None`, no further connection is blocked. The listener must not use TLS.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener.
+    pub fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
+        self.gates.block_produce(listener, id, topic)
+    }
+
+    /// Limits the total traffic between broker `id` and the clients of `listener`. `None` removes the limit.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener.
+    pub async fn limit_rate(&self, listener: Listener, id: u16, bytes_per_second: Option<u32>) -> Result<()> {
+        self.gates.limit_rate(listener, id, bytes_per_second).await
+    }
+
     /// Lets packets pass again.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -17,10 +18,13 @@ use tokio::task::JoinSet;
 
 /// Bytes that one direction of a connection reads at a time.
 const CHUNK_BYTES: usize = 64 << 10;
+/// Bytes that a connection sends in one turn on a gate with a rate limit.
+const PACKET_BYTES: usize = 4 << 10;
 
 /// The type of a Kafka request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApiKey {
+    Produce = 0,
     InitProducerId = 22,
     EndTxn = 26,
 }
@@ -35,19 +39,21 @@ pub enum CutPoint {
 }
 
 impl CutPoint {
-    /// Whether one of the complete requests at the start of `bytes` has this type.
-    fn matches(self, mut bytes: &[u8]) -> bool {
+    fn matches(self, bytes: &[u8]) -> bool {
         let (Self::Before(key) | Self::After(key)) = self;
-        while let Some((size, rest)) = bytes.split_first_chunk()
-            && let Some((request, next)) = rest.split_at_checked(u32::from_be_bytes(*size) as usize)
-        {
-            if request.starts_with(&[0, key as u8]) {
-                return true;
-            }
-            bytes = next;
-        }
-        false
+        requests(key, bytes).next().is_some()
     }
+}
+
+/// The complete requests at the start of `bytes` that have this type.
+fn requests(key: ApiKey, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let all = std::iter::from_fn(move || {
+        let (size, rest) = bytes.split_first_chunk()?;
+        let (request, next) = rest.split_at_checked(u32::from_be_bytes(*size) as usize)?;
+        bytes = next;
+        Some(request)
+    });
+    all.filter(move |request| request.starts_with(&[0, key as u8]))
 }
 
 /// All ways from a client to a broker, and from one broker to another.
@@ -65,6 +71,9 @@ struct Gate {
     address: SocketAddr,
     is_open: watch::Sender<bool>,
     cut_point: Arc<Mutex<Option<CutPoint>>>,
+    blocked_topic: Arc<Mutex<Option<String>>>,
+    /// A connection holds the lock during its turn, so all connections share the rate.
+    bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
 }
 
 impl Gates {
@@ -131,6 +140,16 @@ impl Gates {
         Ok(gate.is_open.subscribe())
     }
 
+    pub(super) fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
+        *self.gate(listener, id)?.blocked_topic.lock() = topic;
+        Ok(())
+    }
+
+    pub(super) async fn limit_rate(&self, listener: Listener, id: u16, rate: Option<u32>) -> Result<()> {
+        *self.gate(listener, id)?.bytes_per_second.lock().await = rate;
+        Ok(())
+    }
+
     fn gate(&self, listener: Listener, id: u16) -> Result<&Gate> {
         let gate = usize::from(id).checked_sub(1).and_then(|index| self.of(listener).get(index));
         gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))
@@ -161,23 +180,39 @@ impl Drop for Gates {
 impl Gate {
     fn open(runtime: &Runtime, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
+        let (cut_point, blocked_topic, bytes_per_second) = Default::default();
+        let at = |address| Self { address, is_open, cut_point, blocked_topic, bytes_per_second };
         if reach == Reach::Direct {
-            return Ok(Self {
-                address: SocketAddr::new(reach.host().parse()?, port),
-                is_open,
-                cut_point: Arc::default(),
-            });
+            return Ok(at(SocketAddr::new(reach.host().parse()?, port)));
         }
         let listener = std::net::TcpListener::bind((reach.host(), 0))?;
         listener.set_nonblocking(true)?;
-        let gate = Self { address: listener.local_addr()?, is_open, cut_point: Arc::default() };
+        let gate = at(listener.local_addr()?);
         let _context = runtime.enter();
         runtime.spawn(serve(TcpListener::from_std(listener)?, port, gate.clone(), open));
         Ok(gate)
     }
 
+    fn is_blocked(&self, bytes: &[u8]) -> bool {
+        self.blocked_topic.lock().as_ref().is_some_and(|topic| {
+            requests(ApiKey::Produce, bytes).any(|request| String::from_utf8_lossy(request).contains(topic))
+        })
+    }
+
+    /// Waits for the rate limit. Returns how many of `bytes` may pass.
+    async fn admit(&self, bytes: usize) -> usize {
+        let turn = self.bytes_per_second.lock().await;
+        let Some(rate) = *turn else { return bytes };
+        let bytes = bytes.min(PACKET_BYTES);
+        tokio::time::sleep(Duration::from_secs(bytes as u64) / rate).await;
+        bytes
+    }
+
     /// Closes the gate if `request` is its cut point. Completes when the request may pass.
     async fn inspect(&self, request: &[u8]) -> Result<()> {
+        if self.is_blocked(request) {
+            return std::future::pending().await;
+        }
         let Some(point) = self.cut_point.lock().take_if(|point| point.matches(request)) else {
             return Ok(());
         };
@@ -206,8 +241,8 @@ async fn pass(client: TcpStream, port: u16, gate: Gate, mut open: watch::Receive
     let (from_client, to_client) = client.into_split();
     let (from_kafka, to_kafka) = kafka.into_split();
     tokio::try_join!(
-        pass_one_way(from_client, to_kafka, open.clone(), Some(&gate)),
-        pass_one_way(from_kafka, to_client, open.clone(), None),
+        pass_one_way(from_client, to_kafka, &gate, true),
+        pass_one_way(from_kafka, to_client, &gate, false),
     )?;
     Ok(())
 }
@@ -217,9 +252,10 @@ async fn pass(client: TcpStream, port: u16, gate: Gate, mut open: watch::Receive
 async fn pass_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut open: watch::Receiver<bool>,
-    inspector: Option<&Gate>,
+    gate: &Gate,
+    has_requests: bool,
 ) -> Result<()> {
+    let mut open = gate.is_open.subscribe();
     let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
     loop {
         buffer.reserve(CHUNK_BYTES);
@@ -228,9 +264,12 @@ async fn pass_one_way(
         if count? == 0 {
             return Ok(to.shutdown().await?);
         }
-        if let Some(gate) = inspector {
+        if has_requests {
             gate.inspect(&buffer).await?;
         }
-        to.write_all_buf(&mut buffer).await?;
+        while !buffer.is_empty() {
+            let count = gate.admit(buffer.len()).await;
+            to.write_all(&buffer.split_to(count)).await?;
+        }
     }
 }

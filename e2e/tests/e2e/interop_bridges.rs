@@ -5,8 +5,7 @@ mod outages;
 mod routes;
 mod scripted;
 
-use crate::kafka_bridges::fixture::Fixture;
-use crate::kafka_bridges::fixture::has_error;
+use crate::kafka_bridges::fixture::{Fixture, has_error};
 use serde_json::{Value, json};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::raw_client::RawClient;

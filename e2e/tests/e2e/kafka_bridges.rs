@@ -1,8 +1,10 @@
 //! Bridges from MQTT to Kafka on a single broker. `processes_bridges.rs` tests a cluster.
 
+mod acls;
 mod buffer_outages;
 mod buffers;
 mod changes;
+mod clocks;
 mod consumers;
 mod dead_letters;
 pub(crate) mod fixture;

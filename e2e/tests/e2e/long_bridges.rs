@@ -1,8 +1,11 @@
-//! The failover time of bridges, and a long outage of a direct target. Only `make soak` runs this file.
+//! The failover time of bridges, a long outage of a direct target, and slow links. Only `make soak` runs this file.
 
-use crate::client::{connect, will};
+mod slow_links;
+
+use crate::client::connect;
 use crate::kafka_bridges::fixture::{
-    LIMIT, assert_unacknowledged, bridge, bridge_metric, bridge_status, expect_pubacks, open, send,
+    LIMIT, assert_unacknowledged, bridge, bridge_metric, bridge_status, expect_pubacks, open, persistent,
+    send, with_will,
 };
 use crate::kafka_bridges::topic::Topic;
 use crate::message::Seen;
@@ -10,21 +13,21 @@ use crate::processes_buffers::load::{COUNTERS, Load, next_active_broker};
 use crate::processes_buffers::start_cluster;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_core::packet::{QoS, Version};
 use tidemill_e2e::broker::get;
 use tidemill_e2e::environment::{kafka, number};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::processes::{Processes, unique};
 use tidemill_e2e::wait::until;
-use tokio::sync::Mutex;
+use tokio::sync::RwLock;
 
-/// The other test would affect the measurement.
-static MACHINE: Mutex<()> = Mutex::const_new(());
+/// A test that measures time or memory takes the write lock.
+static MACHINE: RwLock<()> = RwLock::const_new(());
 
 /// The time starts when the first group of the killed broker opens, so it is an upper bound.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_bridge_runs_within_3_seconds_after_its_group_has_opened() {
-    let _turn = MACHINE.lock().await;
+    let _turn = MACHINE.write().await;
     let (load, mut delays) = (Load::new().await, Vec::new());
     let mut cluster = start_cluster(&unique("failover"), &load.bridges()).await;
     load.run(&mut cluster, async |cluster| {
@@ -54,7 +57,7 @@ async fn each_kind_of_bridge_runs_within_3_seconds_after_its_group_has_opened() 
 async fn a_frozen_direct_target_affects_only_its_publishers() {
     const CLIENT_INTERVAL: Duration = Duration::from_millis(60);
     const GROWTH_BYTES_MAX: f64 = 256e6;
-    let _turn = MACHINE.lock().await;
+    let _turn = MACHINE.write().await;
     // 10,000 clients take 10 minutes.
     let clients = usize::try_from(number("TIDEMILL_BRIDGE_WILLS", 10_000).unwrap()).unwrap();
     let target = KafkaCluster::start(Settings::default()).await.unwrap();
@@ -68,7 +71,8 @@ async fn a_frozen_direct_target_affects_only_its_publishers() {
     let mut subscriber = open(broker, connect(Version::V5, "subscriber")).await;
     subscriber.subscribe(&[("data/will", QoS::AtMostOnce)]).await;
     send(&mut blocked, "data", "before").await;
-    let (groups, memory) = (served_groups(&cluster).await, broker.resident_bytes().unwrap());
+    let groups = served_groups(&cluster).await;
+    let memory = Vec::from_iter(cluster.brokers.iter().map(|broker| broker.resident_bytes().unwrap()));
 
     target.freeze(1).unwrap();
     blocked.publish("data", b"blocked", Some(1)).await;
@@ -76,10 +80,7 @@ async fn a_frozen_direct_target_affects_only_its_publishers() {
     for number in 0..clients {
         interval.tick().await;
         sensor.publish("data", &vec![b' '; 200_000], None).await;
-        let mut device =
-            Connect { will: will("data/will", 0), ..connect(Version::V5, &format!("device-{number}")) };
-        device.session_expiry_secs = Some(600);
-        device.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
+        let device = with_will("data/will", persistent(&format!("device-{number}")));
         send(&mut open(&cluster.brokers[number % 3], device).await, "other", &number.to_string()).await;
         assert_eq!(Seen::of(&subscriber.receive().await, Version::V5).topic, "data/will");
     }
@@ -87,7 +88,7 @@ async fn a_frozen_direct_target_affects_only_its_publishers() {
     assert_eq!(served_groups(&cluster).await, groups);
     assert_eq!(other.values().await.len(), clients);
     assert!(bridge_metric(broker, "data", "dropped_total").await.unwrap() > 0.0);
-    for broker in &cluster.brokers {
+    for (broker, memory) in cluster.brokers.iter().zip(memory) {
         let growth = broker.resident_bytes().unwrap() - memory;
         let backlog = bridge_status(broker, "data").await.unwrap().backlog;
         println!("backlog: {backlog} messages; memory growth: {:.0} MB", growth / 1e6);

@@ -1,45 +1,31 @@
 //! A bridge from Kafka to a cluster of broker processes.
 
 use crate::client::Client;
-use crate::kafka_bridges::fixture::{LIMIT, numbers};
+use crate::kafka_bridges::fixture::{LIMIT, bridge_metric, is_idle, numbers, wait_for_bridge};
 use crate::kafka_bridges::inbound::source::{Source, clean_subscriber, expect, next};
 use crate::kafka_bridges::topic::Topic;
-use anyhow::ensure;
+use crate::processes_buffers::start_cluster;
 use rustix::process::Signal;
 use serde_json::json;
 use std::collections::BTreeSet;
-use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
-use tidemill_contract::config::Config;
-use tidemill_e2e::broker::{Broker, get};
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Processes, unique};
 use tidemill_e2e::wait::until;
-
-const RECEIVED: &str = "tidemill_bridge_received_total{bridge=\"data\"}";
 
 async fn start(partitions: i32, retain: bool) -> (Source, Processes) {
     let mut source = Source::of(Topic::missing(kafka().unwrap()));
     source.topic.create(partitions).await;
     source.write(0..partitions, &["before the route"]).await;
     source.bridge["kafka"] = json!({});
-    source.set("retain", retain);
-    let add_bridge =
-        |_, config: &mut Config| config.bridges.push(serde_json::from_value(source.bridge.clone()).unwrap());
-    let surroundings = Surroundings::on(vec![kafka().unwrap(); 3]).unwrap();
-    let cluster = Processes::start_with(&unique("inbound"), surroundings, add_bridge).await.unwrap();
+    let cluster = start_cluster(&unique("inbound"), source.set("retain", retain)).await;
     wait_until_running(&cluster).await;
     (source, cluster)
 }
 
 async fn wait_until_running(cluster: &Processes) {
     cluster.wait_for_balance().await.unwrap();
-    let check = async |broker: &Broker| {
-        let status: BridgeStatus = serde_json::from_str(&get(broker.admin(), "/v1/bridges/data").await?.1)?;
-        ensure!(status.state == BridgeState::Running && status.backlog == 0, "{status:?}");
-        Ok(Some(()))
-    };
     for broker in &cluster.brokers {
-        until("a running bridge", LIMIT, || check(broker)).await.unwrap();
+        wait_for_bridge(broker, "data", is_idle).await;
     }
 }
 
@@ -60,8 +46,6 @@ async fn brokers_share_the_partitions_and_miss_no_record_after_an_early_failover
     let mut client = clean_subscriber(&cluster.brokers[1], "commands/#").await;
     cluster.brokers[0].kill().await.unwrap();
     source.topic.set_partitions(12).await;
-    // Kafka applies metadata changes in order. When it lists a later topic, it has the new partitions.
-    Topic::missing(kafka().unwrap()).create(1).await;
     source.reconnect();
     source.write(0..12, &["first"]).await;
     assert_eq!(receive_from_each(&mut client, 12, "first").await, 12);
@@ -72,7 +56,7 @@ async fn brokers_share_the_partitions_and_miss_no_record_after_an_early_failover
     assert_eq!(receive_from_each(&mut client, 12, "second").await, 12);
     wait_until_running(&cluster).await;
     for broker in &cluster.brokers {
-        assert!(broker.metric(RECEIVED).await.unwrap() > 0.0);
+        assert!(bridge_metric(broker, "data", "received_total").await.unwrap() > 0.0);
     }
 }
 
@@ -80,7 +64,14 @@ async fn brokers_share_the_partitions_and_miss_no_record_after_an_early_failover
 async fn an_owner_that_was_frozen_beyond_its_lease_publishes_no_old_record() {
     let (source, mut cluster) = start(8, true).await;
     let mut client = clean_subscriber(&cluster.brokers[1], "commands/#").await;
-    // Kafka answers the pending fetch request of the frozen broker with old records.
+    // The broker is frozen while it fetches and publishes a steady load.
+    let is_publishing = || async {
+        Ok((bridge_metric(&cluster.brokers[0], "data", "received_total").await? > 0.0).then_some(()))
+    };
+    tokio::select! {
+        () = async { loop { source.write(0..8, &["old"]).await } } => {}
+        outcome = until("inbound messages on broker 0", LIMIT, is_publishing) => outcome.unwrap(),
+    }
     cluster.brokers[0].signal(Signal::STOP).unwrap();
     source.write(0..8, &numbers(10)).await;
     cluster.wait_until_replaced(0).await.unwrap();

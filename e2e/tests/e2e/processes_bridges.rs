@@ -4,14 +4,14 @@ use crate::client::{connect, publish};
 use crate::kafka_bridges::fixture::{LIMIT, bridge, numbers, open, send, send_packet};
 use crate::kafka_bridges::topic::Topic;
 use crate::message::Seen;
+use crate::processes_buffers::start_cluster;
 use futures::future::join_all;
 use serde_json::json;
 use std::cell::Cell;
-use tidemill_contract::config::Config;
 use tidemill_core::packet::{PublishPacket, QoS, Version};
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
+use tidemill_e2e::processes::{Processes, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 
@@ -23,11 +23,7 @@ async fn a_cluster_bridges_each_message_once_and_loses_none_when_a_broker_is_kil
     let mut bridge = bridge("data", &topic);
     bridge["kafka"] = json!({});
     bridge["createTopics"] = json!({"partitions": 4, "replicationFactor": 1});
-    let add_bridge =
-        |_, config: &mut Config| config.bridges.push(serde_json::from_value(bridge.clone()).unwrap());
-    let surroundings = Surroundings::on(vec![topic.servers.clone(); 3]).unwrap();
-    let mut cluster = Processes::start_with(&unique("bridges"), surroundings, add_bridge).await.unwrap();
-    cluster.wait_for_owners().await.unwrap();
+    let mut cluster = start_cluster(&unique("bridges"), &[bridge]).await;
 
     publish_to_remote_subscriber(&cluster).await;
     let client_ids = client_of_each_group("device");
@@ -76,12 +72,14 @@ async fn kill_under_load(cluster: &mut Processes, client_ids: &[String]) {
         let has_load = || async { Ok((acknowledged.get() >= 100).then_some(())) };
         until("100 acknowledgements", LIMIT, has_load).await.unwrap();
         cluster.brokers[0].kill().await.unwrap();
+        let total = client_ids.len() * usize::from(MESSAGES_EACH);
+        assert!(acknowledged.get() < total, "the load ended before the broker was killed");
     };
     tokio::join!(load, kill);
 }
 
 /// Publishes on broker 0. After an error, it continues on broker 1 with the unacknowledged message.
-async fn publish_with_failover(endpoints: &[Endpoint], client_id: &str, acknowledged: &Cell<u32>) {
+async fn publish_with_failover(endpoints: &[Endpoint], client_id: &str, acknowledged: &Cell<usize>) {
     let (next, broker) = (Cell::new(1), Cell::new(0));
     let attempt = || async {
         let (mut client, _) = RawClient::connect(&endpoints[broker.replace(1)], 4, client_id, true).await?;

@@ -1,5 +1,7 @@
 //! Upgrades from the last release and rollbacks to it, with a real build of that release. Only `make soak` runs this file.
 
+mod bridges;
+
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

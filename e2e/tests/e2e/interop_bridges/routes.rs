@@ -59,8 +59,9 @@ async fn reconnect_ten_times(version: &str) {
         assert_eq!(next(&mut here).await, format!("t/in {number}"));
         send(&mut here, "t/out", &number).await;
         assert_eq!(next(&mut there).await, format!("t/out {number}"));
-        // A reconnect before the PUBACK would repeat the message.
-        local.wait_for_metric(NAME, "sent_total", |count| count >= round as f64).await;
+        // A reconnect before the PUBACK would repeat the message. The restart in round 0 resets the counter.
+        let sent = if round == 0 { 2 } else { round };
+        local.wait_for_metric(NAME, "sent_total", |count| count == sent as f64).await;
         if round == 0 {
             drop(here);
             local.broker.terminate().await.unwrap();
@@ -95,6 +96,9 @@ async fn a_route_change_updates_the_subscriptions_and_sends_only_new_retained_me
     retain(&mut there, "new/in", "2").await;
     retain(&mut there, "down/a", "3").await;
     assert_eq!(next(&mut here).await, "down/a 3 retained");
+    retain(&mut here, "up/a", "old").await;
+    assert_eq!(next(&mut there).await, "up/a old retained");
+    local.wait_for_metric(NAME, "sent_total", |count| count == 1.0).await;
 
     bridge["out"] = json!([route("up/#"), route("new/out")]);
     bridge["in"][1]["paused"] = true.into();
@@ -106,6 +110,8 @@ async fn a_route_change_updates_the_subscriptions_and_sends_only_new_retained_me
         send(&mut there, topic, "4").await;
     }
     assert_eq!(next(&mut here).await, "down/a 4");
+    send(&mut here, "up/a", "5").await;
+    assert_eq!(next(&mut there).await, "up/a 5");
     local.wait_for_metric(NAME, "unrouted_total", |count| count == 0.0).await;
 }
 

@@ -2,7 +2,7 @@
 
 use super::fixture::{
     Fixture, LIMIT, bridge, buffered, exactly_once, expect_pubacks, fill_buffer, kafka, numbers, open,
-    puback, publish_numbers, send, send_numbers, send_packet,
+    password_file, puback, publish_numbers, send, send_numbers, send_packet, with_will,
 };
 use super::topic::Topic;
 use crate::client::{connect, publish};
@@ -11,8 +11,7 @@ use std::pin::pin;
 use std::time::Duration;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_core::packet::{Connect, QoS, Version, Will};
-use tidemill_core::topic::TopicName;
+use tidemill_core::packet::{Connect, QoS, Version};
 use tidemill_e2e::broker::get;
 use tidemill_e2e::streams::{Refused, StreamClient};
 use tidemill_e2e::wait::until;
@@ -26,9 +25,7 @@ async fn missing_topic() -> Topic {
 
 #[tokio::test]
 async fn the_buffer_stores_the_username_and_a_user_property_cannot_set_it() {
-    let (topic, passwords) = (missing_topic().await, tempfile::NamedTempFile::new().unwrap());
-    let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap();
-    std::fs::write(&passwords, format!("alice:{hash}\n")).unwrap();
+    let (topic, passwords) = (missing_topic().await, password_file());
     let auth = json!({"anonymous": true, "passwordFiles": [passwords.path()]});
     let mut fixture =
         Fixture::with_config(json!({"auth": auth, "bridges": [buffered("data", &topic)]})).await;
@@ -182,16 +179,7 @@ async fn a_will_does_not_delay_a_connect_while_the_catalog_lacks_the_buffer() {
     let config =
         json!({"streamsFile": catalog.path(), "bridges": [buffered("data", &missing_topic().await)]});
     let fixture = Fixture::with_config(config).await;
-    let will = Will {
-        topic: TopicName::parse("data").unwrap(),
-        payload: "offline".into(),
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        delay_secs: 0,
-        properties: None,
-        author: None,
-    };
-    drop(open(&fixture.broker, Connect { will: Some(Box::new(will)), ..connect(Version::V5, "pump") }).await);
+    drop(open(&fixture.broker, with_will("data", connect(Version::V5, "pump"))).await);
 
     fixture.client("pump").await;
     fixture.wait_for_metric("data", "dropped_total", |count| count > 0.0).await;

@@ -1,19 +1,21 @@
 //! The shared Kafka, a broker with bridges, and MQTT helpers.
 
 use super::topic::Topic;
-use crate::client::{Client, connect, publish};
+use crate::client::{Client, connect, publish, will};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::time::Duration;
-use tempfile::TempDir;
+use std::time::{Duration, UNIX_EPOCH};
+use tempfile::{NamedTempFile, TempDir};
 use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_core::packet::{Connect, Packet, PublishPacket, Version};
+use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Version};
 use tidemill_e2e::broker::{Broker, get};
+use tidemill_e2e::environment::binary;
 use tidemill_e2e::kafka::{KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::wait::until;
+use tokio::process::Command;
 use tokio::sync::OnceCell;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -29,6 +31,8 @@ pub(super) const RESTORE: Listener = Listener { name: "RESTORE", protocol: Proto
 pub(super) const REJECTION: Listener = Listener { name: "REJECTION", protocol: Protocol::Plaintext };
 pub(crate) const LATE_INIT: Listener = Listener { name: "LATE_INIT", protocol: Protocol::Plaintext };
 pub(crate) const LATE_COMMIT: Listener = Listener { name: "LATE_COMMIT", protocol: Protocol::Plaintext };
+pub(crate) const SLOW_OUT: Listener = Listener { name: "SLOW_OUT", protocol: Protocol::Plaintext };
+pub(crate) const SLOW_IN: Listener = Listener { name: "SLOW_IN", protocol: Protocol::Plaintext };
 pub(super) const SASL: Listener = Listener { name: "SASL", protocol: Protocol::SaslPlaintext };
 
 pub(crate) async fn kafka() -> &'static KafkaCluster {
@@ -45,6 +49,8 @@ pub(crate) async fn kafka() -> &'static KafkaCluster {
             REJECTION,
             LATE_INIT,
             LATE_COMMIT,
+            SLOW_OUT,
+            SLOW_IN,
             SASL,
         ],
         users: vec![("bridge".into(), "secret".into())],
@@ -113,6 +119,15 @@ impl Fixture {
         set_bridges(&self.broker, bridges);
     }
 
+    /// The command `check-bridge --connect` for this config.
+    pub(crate) fn check_bridge(&self, name: &str, topic: &str) -> Command {
+        let mut command = Command::new(binary("tidemill-broker").unwrap());
+        command
+            .args(["check-bridge", name, "--topic", topic, "--connect", "--config"])
+            .arg(self.config_file());
+        command
+    }
+
     pub(crate) async fn client(&self, client_id: &str) -> Client {
         open(&self.broker, connect(Version::V5, client_id)).await
     }
@@ -122,16 +137,25 @@ impl Fixture {
         name: &str,
         condition: impl Fn(&BridgeStatus) -> bool,
     ) -> BridgeStatus {
-        let check = || async {
-            let status = bridge_status(&self.broker, name).await?;
-            ensure!(condition(&status), "{status:?}");
-            Ok(Some(status))
-        };
-        until("the expected bridge status", LIMIT, check).await.unwrap()
+        wait_for_bridge(&self.broker, name, condition).await
     }
 
     pub(crate) async fn wait_until_running(&self, name: &str) -> BridgeStatus {
-        self.wait_for(name, |status| status.state == BridgeState::Running && status.backlog == 0).await
+        self.wait_for(name, is_idle).await
+    }
+
+    /// Waits until the current error of a task or a topic contains `text`.
+    pub(super) async fn wait_until_failing(&self, name: &str, text: &str) {
+        let has_text = |status: &BridgeStatus| {
+            let of_topics = status.topics.iter().flat_map(|topic| &topic.error);
+            status
+                .tasks
+                .iter()
+                .flat_map(|task| &task.error)
+                .chain(of_topics)
+                .any(|error| error.contains(text))
+        };
+        assert_eq!(self.wait_for(name, has_text).await.state, BridgeState::Failing);
     }
 
     pub(crate) async fn wait_for_metric(&self, name: &str, metric: &str, condition: impl Fn(f64) -> bool) {
@@ -177,6 +201,23 @@ pub(crate) async fn bridge_status(broker: &Broker, name: &str) -> Result<BridgeS
     Ok(serde_json::from_str(&body)?)
 }
 
+pub(crate) async fn wait_for_bridge(
+    broker: &Broker,
+    name: &str,
+    condition: impl Fn(&BridgeStatus) -> bool,
+) -> BridgeStatus {
+    let check = || async {
+        let status = bridge_status(broker, name).await?;
+        ensure!(condition(&status), "{status:?}");
+        Ok(Some(status))
+    };
+    until("the expected bridge status", LIMIT, check).await.unwrap()
+}
+
+pub(crate) fn is_idle(status: &BridgeStatus) -> bool {
+    status.state == BridgeState::Running && status.backlog == 0
+}
+
 pub(crate) async fn bridge_metric(broker: &Broker, name: &str, metric: &str) -> Result<f64> {
     broker.metric(&format!("tidemill_bridge_{metric}{{bridge=\"{name}\"}}")).await
 }
@@ -200,6 +241,28 @@ pub(crate) async fn fill_buffer(brokers: &[&Broker], name: &str) {
         };
         until("a full buffer", LIMIT, drops).await.unwrap();
     }
+}
+
+pub(super) fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
+}
+
+/// A password file with the user `alice` and the password `secret`.
+pub(super) fn password_file() -> NamedTempFile {
+    let (file, hash) = (NamedTempFile::new().unwrap(), bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap());
+    std::fs::write(&file, format!("alice:{hash}\n")).unwrap();
+    file
+}
+
+pub(crate) fn persistent(client_id: &str) -> Connect {
+    Connect { clean_start: false, session_expiry_secs: Some(3_600), ..connect(Version::V5, client_id) }
+}
+
+/// Adds a will with QoS 1.
+pub(crate) fn with_will(topic: &str, mut connect: Connect) -> Connect {
+    connect.will = will(topic, 0);
+    connect.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
+    connect
 }
 
 pub(crate) async fn open(broker: &Broker, connect: Connect) -> Client {

@@ -2,20 +2,16 @@
 
 use super::fixture::{
     CONGESTION, CRASH, Fixture, SASL, STARTUP, assert_unacknowledged, bridge, bridge_through, expect_pubacks,
-    kafka, numbers, open, publish_numbers, send, send_packet,
+    kafka, numbers, open, persistent, publish_numbers, send, send_packet, with_will,
 };
 use super::topic::Topic;
-use crate::client::{connect, publish, will};
+use crate::client::publish;
 use crate::message::Seen;
 use serde_json::json;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{AckKind, Packet, PublishPacket, QoS, Version};
 use tidemill_e2e::broker::get;
-
-fn persistent(client_id: &str) -> Connect {
-    Connect { clean_start: false, session_expiry_secs: Some(600), ..connect(Version::V5, client_id) }
-}
 
 #[tokio::test]
 async fn a_broker_that_is_killed_before_kafka_responds_has_not_acknowledged() {
@@ -96,8 +92,7 @@ async fn a_full_backlog_does_not_block_other_bridges_wills_or_connections() {
     let mut subscriber = fixture.client("subscriber").await;
     subscriber.subscribe(&[("data/will", QoS::AtMostOnce)]).await;
     for payload in numbers(50) {
-        let mut connect = Connect { will: will("data/will", 0), ..persistent("device") };
-        connect.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
+        let connect = with_will("data/will", persistent("device"));
         send(&mut open(&fixture.broker, connect).await, "other", &payload).await;
         assert_eq!(Seen::of(&subscriber.receive().await, Version::V5).topic, "data/will");
     }

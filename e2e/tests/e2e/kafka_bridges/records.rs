@@ -1,19 +1,13 @@
 //! The content and the partition of records.
 
-use super::fixture::{Fixture, LIMIT, bridge, kafka, open, send, send_packet};
+use super::fixture::{Fixture, LIMIT, bridge, kafka, now_ms, open, password_file, send, send_packet};
 use super::topic::Topic;
 use crate::client::{connect, publish, will};
 use futures::future::try_join_all;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, Version};
-use tidemill_e2e::environment::binary;
-
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
-}
 
 #[tokio::test]
 async fn a_record_has_the_key_payload_headers_and_time_of_the_message() {
@@ -69,9 +63,7 @@ async fn only_a_cleared_retained_message_on_a_route_with_tombstones_has_a_null_v
 #[tokio::test]
 async fn only_an_authenticated_connection_sets_the_username_header() {
     let topic = Topic::new(1).await;
-    let passwords = tempfile::NamedTempFile::new().unwrap();
-    let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap();
-    std::fs::write(&passwords, format!("alice:{hash}\n")).unwrap();
+    let passwords = password_file();
     // Without a password file, the broker accepts the username but does not verify it.
     for auth in [json!({"anonymous": false, "passwordFiles": [passwords.path()]}), json!({"anonymous": true})]
     {
@@ -125,9 +117,8 @@ async fn keys_have_the_same_partition_as_with_the_murmur2_partitioner() {
 async fn check_bridge_prints_the_partition_and_writes_nothing() {
     let topic = Topic::missing(kafka().await.bootstrap_servers());
     let fixture = Fixture::start(&[bridge("data", &topic)]).await;
-    let mut command = tokio::process::Command::new(binary("tidemill-broker").unwrap());
-    command.args(["check-bridge", "data", "--topic", "data/1", "--client-id", "pump-7", "--connect"]);
-    command.arg("--config").arg(fixture.config_file());
+    let mut command = fixture.check_bridge("data", "data/1");
+    command.args(["--client-id", "pump-7"]);
     let output = command.output().await.unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
 

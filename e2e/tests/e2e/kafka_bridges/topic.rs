@@ -92,13 +92,18 @@ impl Topic {
     pub(crate) async fn set_partitions(&self, count: usize) {
         let change = NewPartitions::new(&self.name, count);
         self.admin.create_partitions([&change], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+        self.wait_for_metadata().await;
     }
 
     /// Changes a setting and waits until Kafka enforces it.
     pub(crate) async fn set(&self, key: &str, value: &str) {
         let change = AlterConfig::new(ResourceSpecifier::Topic(&self.name)).set(key, value);
         self.admin.alter_configs([&change], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
-        // Kafka applies metadata changes in order. When it lists a later topic, it has applied the setting.
+        self.wait_for_metadata().await;
+    }
+
+    /// Kafka applies metadata changes in order. When it lists a new topic, it has applied all earlier changes.
+    async fn wait_for_metadata(&self) {
         Self::missing(self.servers.clone()).create(1).await;
     }
 
@@ -160,6 +165,17 @@ impl Topic {
             Ok(Some(values))
         };
         until(&format!("the value {last}"), LIMIT, read).await.unwrap()
+    }
+
+    /// Waits for each of the `expected` values. Returns all values.
+    pub(crate) async fn values_including(&self, expected: &BTreeSet<String>) -> Vec<String> {
+        let read = || async {
+            let values = self.values().await;
+            let missing = expected - &values.iter().cloned().collect();
+            ensure!(missing.is_empty(), "missing: {missing:?}");
+            Ok(Some(values))
+        };
+        until(&format!("all values in {}", self.name), LIMIT, read).await.unwrap()
     }
 
     /// The values, including those of open and aborted transactions.

@@ -36,8 +36,7 @@ async fn the_cursor_decides_whether_an_unconfirmed_transaction_is_sent_again() {
     // Kafka commits, and the request times out.
     interrupt(&fixture, CutPoint::After(ApiKey::EndTxn), "2").await;
     assert_eq!(topic.values_through("2").await, numbers(2));
-    let has_timed_out = |error: &String| error.contains("cannot write a transaction");
-    fixture.wait_for("data", |status| status.tasks[0].error.as_ref().is_some_and(has_timed_out)).await;
+    fixture.wait_until_failing("data", "cannot write a transaction").await;
     kafka.heal(COMMIT, 1).unwrap();
 
     // Kafka has the record and the cursor, but never gets the commit.
@@ -73,6 +72,30 @@ async fn no_new_message_is_skipped_after_the_restore_of_a_backup_that_is_older_t
 
 #[tokio::test]
 async fn no_new_message_is_skipped_after_the_log_of_the_buffer_has_lost_its_tail() {
+    let topic = Topic::new(1).await;
+    let config = json!({"embedded": {"durability": "interval"}, "bridges": [exactly_once("data", &topic)]});
+    let mut fixture = Fixture::with_config(config).await;
+    let mut client = fixture.client("pump").await;
+    send_numbers(&mut client, "data", 1..=5).await;
+    topic.values_through("5").await;
+    let path = fixture.config_file().with_file_name("data/streams/bridge-data/00000000000000000001.segment");
+    let segment = std::fs::File::options().write(true).open(path).unwrap();
+    let synced = segment.metadata().unwrap().len();
+    send_numbers(&mut client, "data", 6..=10).await;
+    topic.values_through("10").await;
+
+    // As after a power failure, the segment ends within message 6.
+    fixture.broker.kill().await.unwrap();
+    assert!(segment.metadata().unwrap().len() > synced + 10);
+    segment.set_len(synced + 10).unwrap();
+    fixture.broker.restart().await.unwrap();
+    send_numbers(&mut fixture.client("pump").await, "data", 11..=20).await;
+
+    assert_eq!(topic.values_through("20").await, numbers(20));
+}
+
+#[tokio::test]
+async fn no_new_message_is_skipped_after_an_older_log_of_the_buffer_is_accepted() {
     let topic = Topic::new(1).await;
     let config = json!({"embedded": {"durability": "interval"}, "bridges": [exactly_once("data", &topic)]});
     let mut fixture = Fixture::with_config(config).await;
@@ -168,7 +191,7 @@ async fn an_invalid_record_is_the_only_dead_letter_of_its_transaction() {
             expect_dead_letter(&mut subscriber, "rejected", name, payload.as_bytes()).await;
             assert_eq!(topic.values_through(&(first + 19).to_string()).await, numbers(first + 19));
             let [letter] = fixture.wait_until_running("data").await.dead_letters.try_into().unwrap();
-            println!("{key}: {}", letter.reason);
+            assert_eq!(letter.topic, name);
             fixture.broker.kill().await.unwrap();
             fixture.broker.restart().await.unwrap();
         }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::kafka_bridges::fixture::{LIMIT, bridge_metric, buffered, exactly_once};
 use crate::kafka_bridges::topic::Topic;
 use crate::message::Seen;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use futures::future::join_all;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::{Value, json};
@@ -142,13 +142,7 @@ impl Load {
     pub(super) async fn assert_each_message_arrives_once(&self, subscriber: &mut Client) {
         let (mut expected, mut targets) = (self.acknowledged.take(), Vec::new());
         for (name, topic) in [("buffered", &self.buffered), ("exact", &self.exact)] {
-            let complete = || async {
-                let values = topic.values().await;
-                let missing = &expected - &values.iter().cloned().collect();
-                ensure!(missing.is_empty(), "missing: {missing:?}");
-                Ok(Some(values))
-            };
-            targets.push((name, until(name, LIMIT, complete).await.unwrap()));
+            targets.push((name, topic.values_including(&expected).await));
         }
         // The MQTT bridge does not send its own inbound messages.
         expected.retain(|payload| !payload.starts_with("remote"));
@@ -170,8 +164,14 @@ impl Load {
 
 /// Waits until the counter of a bridge increases on a running broker. Returns the number of that broker.
 pub(crate) async fn next_active_broker(cluster: &Processes, (bridge, counter): (&str, &str)) -> usize {
+    // A broker that does not respond has the value NaN, for which each comparison is false.
     let read = || {
-        join_all(cluster.brokers.iter().map(async |broker| bridge_metric(broker, bridge, counter).await.ok()))
+        join_all(
+            cluster
+                .brokers
+                .iter()
+                .map(async |broker| bridge_metric(broker, bridge, counter).await.unwrap_or(f64::NAN)),
+        )
     };
     let before = read().await;
     let increased = || async { Ok(read().await.iter().zip(&before).position(|(now, before)| now > before)) };

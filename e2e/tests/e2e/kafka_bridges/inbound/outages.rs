@@ -1,30 +1,25 @@
 //! The target or a destination of the messages is unavailable.
 
-use super::source::{BACKLOG, CRASH, SASL, Source, TARGET, clean_subscriber, expect, kafka, subscriber};
+use super::source::{BACKLOG, CRASH, Source, TARGET, clean_subscriber, expect, kafka, subscriber};
 use crate::kafka_bridges::fixture::{Fixture, bridge, numbers};
 use crate::kafka_bridges::topic::Topic;
 use serde_json::json;
-use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
+use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::Listener;
 use tidemill_e2e::processes::unique;
 
-async fn wait_for_error(fixture: &Fixture, text: &str) {
-    let has_error = |status: &BridgeStatus| {
-        status.tasks.iter().flat_map(|task| &task.error).any(|error| error.contains(text))
-    };
-    assert_eq!(fixture.wait_for("data", has_error).await.state, BridgeState::Failing);
-}
-
 /// Starts a broker that reaches its log through `listener`. The persistent subscriber is offline.
+/// The topic prefix is `store-` and the name of the source topic.
 async fn start_with_kafka_log(source: &Source, listener: Listener) -> Fixture {
-    let mut store = kafka().await.config(&unique("inbound")).unwrap();
+    let mut store = kafka().await.config(&format!("store-{}", source.topic.name)).unwrap();
+    let groups = usize::from(store.partition_groups.unwrap());
     store.bootstrap_servers = kafka().await.bootstrap_servers_of(listener);
     let fixture = Fixture::with_config(json!({"kafka": store, "bridges": source.bridges()})).await;
     drop(subscriber(&fixture.broker).await);
-    let open = fixture
-        .broker
-        .wait_for_status("all groups", |status| status.partition_groups.iter().all(|group| group.serving));
+    let open = fixture.broker.wait_for_status("all groups", |status| {
+        status.partition_groups.iter().filter(|group| group.serving).count() == groups
+    });
     open.await.unwrap();
     fixture.wait_until_running("data").await;
     fixture
@@ -41,7 +36,7 @@ async fn a_route_recovers_when_the_target_responds_again_or_its_address_changes(
 
     kafka.cut(TARGET, 1).unwrap();
     source.write(0..1, &["2"]).await;
-    wait_for_error(&fixture, "cannot connect to Kafka").await;
+    fixture.wait_until_failing("data", "cannot connect to Kafka").await;
     kafka.heal(TARGET, 1).unwrap();
     expect(&mut client, &["2"]).await;
     fixture.wait_until_running("data").await;
@@ -54,39 +49,19 @@ async fn a_route_recovers_when_the_target_responds_again_or_its_address_changes(
 }
 
 #[tokio::test]
-async fn a_corrected_password_is_used_and_each_missing_acl_is_named() {
-    let (kafka, mut source) = (kafka().await, Source::new(1).await);
-    let password = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&password, "wrong").unwrap();
-    source.bridge["kafka"] = json!({
-        "bootstrapServers": kafka.bootstrap_servers_of(SASL),
-        "sasl": {"mechanism": "SCRAM-SHA-256", "username": "bridge", "passwordFile": password.path()},
-    });
-    source.write(0..1, &["1"]).await;
-    let fixture = Fixture::start(source.set("start", "earliest")).await;
-    let mut client = subscriber(&fixture.broker).await;
-    wait_for_error(&fixture, "check kafka.sasl").await;
-    std::fs::write(&password, "secret").unwrap();
-
-    let name = &source.topic.name;
-    for (resource, operation) in [("topic", "Describe"), ("group", "Read"), ("topic", "Read")] {
-        wait_for_error(&fixture, &format!("it needs Read on {resource} {name}")).await;
-        let acl = format!("--add --allow-principal User:bridge --operation {operation} --{resource} {name}");
-        kafka.tool("org.apache.kafka.tools.AclCommand", &acl.split(' ').collect::<Vec<_>>()).await.unwrap();
-    }
-    expect(&mut client, &["1"]).await;
-    fixture.wait_until_healthy().await;
-}
-
-#[tokio::test]
 async fn a_record_is_published_again_if_the_broker_is_killed_during_its_append() {
     let (kafka, source) = (kafka().await, Source::new(1).await);
     let mut fixture = start_with_kafka_log(&source, CRASH).await;
-    kafka.cut(CRASH, 1).unwrap();
-    source.write(0..1, &["1"]).await;
-    fixture.wait_for("data", |status| status.backlog == 1 && status.backlog_age_ms > 1_500).await;
+    kafka.block_produce(CRASH, 1, Some(format!("store-{}.log", source.topic.name))).unwrap();
+    // The bridge skips tombstones. It must store a position after the first one, but not after the second one.
+    let tombstone = || source.record("pump");
+    for record in [tombstone(), source.record("pump").payload("1"), tombstone()] {
+        source.send(record).await;
+    }
+    fixture.wait_for("data", |status| status.backlog == 2 && status.backlog_age_ms > 1_500).await;
+    source.wait_for_group_offset(1).await;
     fixture.broker.kill().await.unwrap();
-    kafka.heal(CRASH, 1).unwrap();
+    kafka.block_produce(CRASH, 1, None).unwrap();
     fixture.broker.restart().await.unwrap();
     fixture.wait_for_metric("data", "received_total", |count| count == 1.0).await;
     expect(&mut subscriber(&fixture.broker).await, &["1"]).await;

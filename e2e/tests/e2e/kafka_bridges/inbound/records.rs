@@ -1,13 +1,12 @@
 //! The mapping of records to messages.
 
 use super::source::{Source, clean_subscriber, expect, kafka, next};
-use crate::kafka_bridges::fixture::{LIMIT, numbers, send};
+use crate::kafka_bridges::fixture::{LIMIT, now_ms, numbers, send};
 use crate::kafka_bridges::topic::Topic;
 use crate::message::publish_of;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, Producer};
 use serde_json::json;
-use std::time::UNIX_EPOCH;
 use tidemill_core::packet::Version;
 use tokio::io::AsyncWriteExt;
 
@@ -20,8 +19,7 @@ async fn headers_become_properties_and_expiry_counts_from_the_timestamp() {
     let mut source = Source::new(1).await;
     source.set("expiry", "1h");
     let (fixture, mut client) = source.start().await;
-    let now_ms = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-    source.send(source.record("pump").payload("expired").timestamp(now_ms - 7_200_000)).await;
+    source.send(source.record("pump").payload("expired").timestamp(now_ms() - 7_200_000)).await;
     let headers = headers([
         ("content-type", Some(&b"text/plain"[..])),
         ("mqtt-response-topic", Some(b"replies")),
@@ -31,7 +29,7 @@ async fn headers_become_properties_and_expiry_counts_from_the_timestamp() {
         ("null", None),
         ("traceparent", Some(b"00-1")),
     ]);
-    source.send(source.record("pump").payload("on").headers(headers).timestamp(now_ms - 1_800_000)).await;
+    source.send(source.record("pump").payload("on").headers(headers).timestamp(now_ms() - 1_800_000)).await;
 
     let message = publish_of(&client.receive().await, Version::V5);
     assert_eq!((&*message.topic, &*message.payload), ("commands/pump", &b"on"[..]));

@@ -1,7 +1,7 @@
 //! A Kafka topic that a bridge reads, and a subscriber for its messages.
 
 use crate::client::{Client, connect};
-use crate::kafka_bridges::fixture::{Fixture, LIMIT, open};
+use crate::kafka_bridges::fixture::{Fixture, LIMIT, open, persistent};
 use crate::kafka_bridges::topic::Topic;
 use crate::message::Seen;
 use anyhow::ensure;
@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
-use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_core::packet::{QoS, Version};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{Access, KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::wait::until;
@@ -20,10 +20,10 @@ use tokio::sync::OnceCell;
 pub(super) const TARGET: Listener = Listener { name: "TARGET", protocol: Protocol::Plaintext };
 pub(super) const CRASH: Listener = Listener { name: "CRASH", protocol: Protocol::Plaintext };
 pub(super) const BACKLOG: Listener = Listener { name: "BACKLOG", protocol: Protocol::Plaintext };
-pub(super) const SASL: Listener = Listener { name: "SASL", protocol: Protocol::SaslPlaintext };
+pub(crate) const SASL: Listener = Listener { name: "SASL", protocol: Protocol::SaslPlaintext };
 
 /// A Kafka in which SASL users need ACLs.
-pub(super) async fn kafka() -> &'static KafkaCluster {
+pub(crate) async fn kafka() -> &'static KafkaCluster {
     static KAFKA: OnceCell<KafkaCluster> = OnceCell::const_new();
     let settings = Settings {
         listeners: vec![TARGET, CRASH, BACKLOG, SASL],
@@ -51,7 +51,7 @@ impl Source {
         Self { producer: producer(&topic), topic, bridge }
     }
 
-    pub(super) async fn new(partitions: i32) -> Self {
+    pub(crate) async fn new(partitions: i32) -> Self {
         let topic = Topic::missing(kafka().await.bootstrap_servers());
         topic.create(partitions).await;
         Self::of(topic)
@@ -124,7 +124,7 @@ impl Source {
         until("the offset commit", LIMIT, commit).await.unwrap();
     }
 
-    pub(super) async fn wait_for_group_offset(&self, offset: i64) {
+    pub(crate) async fn wait_for_group_offset(&self, offset: i64) {
         let group = self.group();
         let check = || async {
             let committed = group.committed_offsets(self.offset(0), LIMIT)?;
@@ -141,10 +141,8 @@ fn producer(topic: &Topic) -> FutureProducer {
 
 /// Starts or resumes a persistent session that is subscribed to `commands/#`.
 pub(crate) async fn subscriber(broker: &Broker) -> Client {
-    let connect =
-        Connect { clean_start: false, session_expiry_secs: Some(3_600), ..connect(Version::V5, "device") };
     let (mut client, connack) =
-        Client::connect_with(([127, 0, 0, 1], broker.mqtt().port).into(), connect).await;
+        Client::connect_with(([127, 0, 0, 1], broker.mqtt().port).into(), persistent("device")).await;
     assert_eq!(connack.body[1], 0, "{connack:?}");
     if connack.body[0] == 0 {
         client.subscribe(&[("commands/#", QoS::AtLeastOnce)]).await;
