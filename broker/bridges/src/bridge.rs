@@ -83,7 +83,7 @@ impl Bridge {
                 Some("publishers wait because the buffer is full or unavailable".to_owned())
             }
             Some(Intake::Deleted) | None => Some(format!(
-                "the stream catalog does not have the buffer {}",
+                "the stream catalog does not have the buffer {}; without the operator, add it to streamsFile",
                 buffer_name(&plan.definition.name)
             )),
         }

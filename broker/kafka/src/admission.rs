@@ -67,6 +67,13 @@ impl ClientSettings {
         Ok(changed)
     }
 
+    /// The same settings with another default for `socket.timeout.ms`.
+    #[must_use]
+    pub fn with_socket_timeout(mut self, timeout: Duration) -> Self {
+        self.further.entry("socket.timeout.ms".to_owned()).or_insert(timeout.as_millis().to_string());
+        self
+    }
+
     /// The same settings with other credentials.
     #[must_use]
     pub fn with_credentials(&self, credentials: Credentials) -> Self {

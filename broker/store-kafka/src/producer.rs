@@ -32,7 +32,7 @@ use signals::{Cause, Phase, Signals};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{
     GaplessProducer, INVALID_BATCH, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics,
@@ -43,6 +43,10 @@ use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
 use watch::Patience;
+
+/// The default timeout would repeat a large request indefinitely on a slow link. The pump still replaces a stalled
+/// producer, at growing intervals.
+const SLOW_LINK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Appends to one topic.
 pub(super) struct Appender {
@@ -67,6 +71,8 @@ struct Shared {
     record_bytes_max: AtomicUsize,
     /// A dormant appender may start its producer.
     is_released: AtomicBool,
+    /// A producer has made no progress while Kafka was responding.
+    has_stalled: AtomicBool,
 }
 
 struct Lane {
@@ -147,6 +153,7 @@ impl Appender {
             findings: Mutex::default(),
             metrics,
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max),
+            has_stalled: AtomicBool::new(false),
             is_released: AtomicBool::new(false),
             settings,
         })
@@ -234,8 +241,12 @@ impl Client {
     fn start(shared: &Arc<Shared>, number: u32) -> KafkaResult<Arc<Self>> {
         let reports = Reports { number, shared: Arc::clone(shared) };
         let settings = &shared.settings;
+        let mut client = settings.client.clone();
+        if settings.is_external && shared.has_stalled.load(Ordering::Relaxed) {
+            client = client.with_socket_timeout(SLOW_LINK_TIMEOUT);
+        }
         let (producer, end) =
-            GaplessProducer::start(&settings.client, &settings.role, settings.message_bytes_max, reports)?;
+            GaplessProducer::start(&client, &settings.role, settings.message_bytes_max, reports)?;
         Ok(Arc::new(Self { number, producer, end }))
     }
 }

@@ -1,6 +1,6 @@
 //! The subscriptions and the state topic of one connection.
 
-use super::error::{Failure, Response};
+use super::error::Response;
 use super::login::Limits;
 use super::state::{Options, RemoteState};
 use super::window::MESSAGE_IDS;

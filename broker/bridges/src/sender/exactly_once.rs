@@ -104,6 +104,7 @@ impl Sender<'_> {
                 partition.number().0
             ),
             batch_bytes_max: limits.min().unwrap_or(usize::MAX),
+            timeout: self.size.timeout(),
             client,
             cursor_topic,
         };
@@ -145,7 +146,7 @@ impl Sender<'_> {
             producer.commit(records, timestamps, &cursor)
         };
         let started = Instant::now();
-        producer.call(commit).await.inspect_err(|_| self.size.failed())?;
+        producer.call(commit).await.inspect_err(|_| self.size.failed(started.elapsed()))?;
         self.size.committed(queue_bytes(batch), started.elapsed());
         self.session.context.monitor.sent.inc_by(count as u64);
         self.rejected.retain(|timestamp| *timestamp > last.timestamp);

@@ -12,7 +12,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// The caller checks the size of each record.
 const MESSAGE_BYTES_MAX: usize = 100 << 20;
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -25,6 +24,8 @@ pub struct CursorSettings {
     pub cursor_topic: String,
     /// The lowest `max.message.bytes` of the topics.
     pub batch_bytes_max: usize,
+    /// The time limit of each request.
+    pub timeout: Duration,
 }
 
 /// After any of these errors, a new producer must read the cursor.
@@ -58,7 +59,7 @@ impl CursorProducer {
     }
 
     fn try_start(settings: &CursorSettings) -> KafkaResult<(Self, Option<String>)> {
-        let CursorSettings { client, id, cursor_topic, batch_bytes_max } = settings;
+        let CursorSettings { client, id, cursor_topic, batch_bytes_max, timeout } = settings;
         let mut config = client.config("bridge-cursor");
         config
             .set("group.id", id)
@@ -67,17 +68,18 @@ impl CursorProducer {
         let consumer: Consumer = start(config, client.context())?;
         let mut config = durable(client, "bridge-transactions", MESSAGE_BYTES_MAX);
         config
+            .set("socket.timeout.ms", timeout.as_millis().to_string())
             .set("linger.ms", "5")
             .set("batch.size", (*batch_bytes_max).clamp(1, BATCH_BYTES_MAX).to_string())
             // A transaction waits this long if Kafka has not completed the previous one.
             .set("retry.backoff.ms", "5");
         let producer = TransactionalProducer::create(client, config, id)?;
         producer.meet_leader(cursor_topic, 0);
-        producer.fence(TIMEOUT)?;
+        producer.fence(*timeout)?;
         // Only now can no earlier producer change the cursor.
         let mut query = TopicPartitionList::new();
         query.add_partition(cursor_topic, 0);
-        let committed = consumer.committed_offsets(query, TIMEOUT)?;
+        let committed = consumer.committed_offsets(query, *timeout)?;
         let missing = || KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition);
         let entry = committed.find_partition(cursor_topic, 0).ok_or_else(missing)?;
         entry.error()?;
@@ -108,9 +110,9 @@ impl CursorProducer {
             let mut entry = offsets.add_partition(&self.settings.cursor_topic, 0);
             entry.set_offset(Offset::Offset(0))?;
             entry.set_metadata(cursor);
-            client.send_offsets_to_transaction(&offsets, &self.group, TIMEOUT)?;
-            self.producer.flush(TIMEOUT)?;
-            self.producer.commit(TIMEOUT)
+            client.send_offsets_to_transaction(&offsets, &self.group, self.settings.timeout)?;
+            self.producer.flush(self.settings.timeout)?;
+            self.producer.commit(self.settings.timeout)
         };
         commit().map_err(|error| {
             // The delivery reports have the cause.
@@ -139,11 +141,14 @@ impl CursorProducer {
             let bytes = queued.entry((partition, topic)).or_insert(0);
             *bytes += record.bytes();
             if *bytes > bytes_max {
-                self.producer.flush(TIMEOUT)?;
+                self.producer.flush(self.settings.timeout)?;
                 queued = [((partition, topic), record.bytes())].into();
             }
             let timestamp = timestamps.of(record);
-            self.producer.send(to_base_record(topic, partition.into(), record, timestamp, ()), TIMEOUT)?;
+            self.producer.send(
+                to_base_record(topic, partition.into(), record, timestamp, ()),
+                self.settings.timeout,
+            )?;
         }
         Ok(())
     }

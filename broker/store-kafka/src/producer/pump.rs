@@ -149,6 +149,7 @@ impl Pump {
                 producer = self.client.number,
                 "Kafka producer stalled although Kafka is accepting writes; recreating it"
             );
+            self.shared.has_stalled.store(true, Ordering::Relaxed);
             self.standstills.replaced(now);
             self.replace(now, FAREWELL_MAX);
         } else if self.inquiry.is_none() {

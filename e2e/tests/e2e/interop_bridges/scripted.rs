@@ -110,7 +110,7 @@ async fn a_saturated_bridge_obeys_the_receive_maximum_and_recovers_from_a_missin
 async fn a_slow_inbound_message_before_the_suback_does_not_end_the_connection() {
     let (listener, mut bridge) = listen("5").await;
     bridge["mqtt"]["keepAlive"] = "1s".into();
-    let local = Fixture::start(&[bridge]).await;
+    let _local = Fixture::start(&[bridge]).await;
     let mut remote = Remote::accept(&listener, RECEIVE_MAXIMUM_1).await;
     remote.publish("down", 1, b"1");
     // The link transfers the 12 bytes in more than the timeout of 5 s.
