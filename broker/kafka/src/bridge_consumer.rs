@@ -196,10 +196,16 @@ impl OffsetClient {
 
     fn serve(&self) {
         restore_sight(&self.consumer);
-        for error in (0..EVENTS_MAX).filter_map(|_| self.consumer.poll(Duration::ZERO)?.err()) {
-            self.is_forbidden.fetch_or(is_forbidden(&error), Ordering::Relaxed);
-        }
+        self.is_forbidden.fetch_or(take_group_denial(&self.consumer).is_some(), Ordering::Relaxed);
     }
+}
+
+/// Polls the events of `consumer`. A missing group ACL is reported only there, and the request itself times out.
+pub(crate) fn take_group_denial(consumer: &Consumer) -> Option<KafkaError> {
+    (0..EVENTS_MAX)
+        .filter_map(|_| consumer.poll(Duration::ZERO)?.err())
+        .filter(is_forbidden)
+        .reduce(|first, _| first)
 }
 
 fn is_forbidden(error: &KafkaError) -> bool {

@@ -1,6 +1,7 @@
 //! Transactions that store a cursor together with their records. The cursor is the metadata of a consumer offset.
 
 use super::TransactionalProducer;
+use crate::bridge_consumer::take_group_denial;
 use crate::consumer::{Consumer, start};
 use crate::external::{ExternalRecord, INVALID_BATCH, Timestamps, to_base_record};
 use crate::producer::durable;
@@ -79,7 +80,9 @@ impl CursorProducer {
         // Only now can no earlier producer change the cursor.
         let mut query = TopicPartitionList::new();
         query.add_partition(cursor_topic, 0);
-        let committed = consumer.committed_offsets(query, *timeout)?;
+        let committed = consumer
+            .committed_offsets(query, *timeout)
+            .map_err(|error| take_group_denial(&consumer).unwrap_or(error))?;
         let missing = || KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition);
         let entry = committed.find_partition(cursor_topic, 0).ok_or_else(missing)?;
         entry.error()?;
