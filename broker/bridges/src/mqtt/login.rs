@@ -24,6 +24,8 @@ use tokio_rustls::TlsConnector;
 
 /// The limit for each of the TCP connection, the TLS handshake and CONNACK.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kernel queues at most this much unsent data, so that writes show the progress of a slow link.
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings with the content of their files.
@@ -104,6 +106,8 @@ impl<'a> Login<'a> {
         let connect = TcpStream::connect((address.host, address.port));
         let stream = step("the TCP connection", connect).await?.map_err(Failure::Connect)?;
         stream.set_nodelay(true)?;
+        // Some sandboxes do not support this option.
+        drop(socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
         let codec = ClientCodec::new(self.version(), self.packet_bytes_max);
         let Some(tls) = &self.tls else { return Ok(Socket::new(stream, codec)) };
         let name = ServerName::try_from(address.host.to_owned()).map_err(|_| invalid())?;

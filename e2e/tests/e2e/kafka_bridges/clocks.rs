@@ -1,10 +1,9 @@
 //! Bridges on a standalone broker whose system clock is wrong or is corrected.
 
-use super::fixture::{Fixture, LIMIT, bridge, buffered, exactly_once, numbers, send, send_numbers};
+use super::fixture::{Fixture, LIMIT, bridge, buffered, exactly_once, now_ms, numbers, send, send_numbers};
 use super::topic::Topic;
 use crate::processes_clock::{restart_with_clock, set_clock};
 use serde_json::json;
-use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
 use tidemill_e2e::wait::until;
 
@@ -31,7 +30,7 @@ async fn start(clock_offset: &str) -> (Fixture, [Topic; 3], TempDir) {
 }
 
 async fn assert_recent(topic: &Topic) {
-    let now_ms = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let now_ms = now_ms();
     for record in topic.records().await {
         assert!(record.timestamp_ms.abs_diff(now_ms) < 600_000, "{record:?} at {now_ms}");
     }

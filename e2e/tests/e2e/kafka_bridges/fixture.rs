@@ -32,6 +32,7 @@ pub(super) const REJECTION: Listener = Listener { name: "REJECTION", protocol: P
 pub(crate) const LATE_INIT: Listener = Listener { name: "LATE_INIT", protocol: Protocol::Plaintext };
 pub(crate) const LATE_COMMIT: Listener = Listener { name: "LATE_COMMIT", protocol: Protocol::Plaintext };
 pub(crate) const SLOW_OUT: Listener = Listener { name: "SLOW_OUT", protocol: Protocol::Plaintext };
+pub(crate) const SLOW_LARGE: Listener = Listener { name: "SLOW_LARGE", protocol: Protocol::Plaintext };
 pub(crate) const SLOW_IN: Listener = Listener { name: "SLOW_IN", protocol: Protocol::Plaintext };
 pub(super) const SASL: Listener = Listener { name: "SASL", protocol: Protocol::SaslPlaintext };
 
@@ -50,6 +51,7 @@ pub(crate) async fn kafka() -> &'static KafkaCluster {
             LATE_INIT,
             LATE_COMMIT,
             SLOW_OUT,
+            SLOW_LARGE,
             SLOW_IN,
             SASL,
         ],

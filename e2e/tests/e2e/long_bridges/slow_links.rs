@@ -1,8 +1,9 @@
-//! A backlog of 10 MB and a link to Kafka with a low bandwidth.
+//! A backlog and a link to Kafka with a low bandwidth.
 
 use super::MACHINE;
 use crate::kafka_bridges::fixture::{
-    Fixture, SLOW_IN, SLOW_OUT, bridge_metric, bridge_status, exactly_once, kafka, numbers, send, through,
+    Fixture, SLOW_IN, SLOW_LARGE, SLOW_OUT, bridge_metric, bridge_status, buffered, exactly_once, kafka,
+    numbers, send, through,
 };
 use crate::kafka_bridges::inbound::source::{Source, next, subscriber};
 use crate::kafka_bridges::topic::Topic;
@@ -51,6 +52,22 @@ async fn an_exactly_once_bridge_drains_its_backlog_at_1_mbit_per_second() {
     wait_for_count(&fixture, "sent_total", 1_000.0).await;
     assert_eq!(topic.values_through("1000").await, numbers(1_000));
     fixture.wait_until_running("data").await;
+}
+
+/// The transfer takes 17 s, and the initial request timeout is 10 s.
+#[tokio::test]
+async fn a_record_of_500_kb_is_sent_at_240_kbit_per_second() {
+    let _turn = MACHINE.read().await;
+    kafka().await.limit_rate(SLOW_LARGE, 1, Some(30_000)).await.unwrap();
+    for kind in [buffered, exactly_once] {
+        let topic = Topic::new(1).await;
+        let fixture = Fixture::start(&[through(SLOW_LARGE, kind("data", &topic)).await]).await;
+        let payload = "x".repeat(500_000);
+        send(&mut fixture.client("pump").await, "data", &payload).await;
+
+        wait_for_count(&fixture, "sent_total", 1.0).await;
+        assert!(topic.values_through(&payload).await.iter().all(|value| *value == payload));
+    }
 }
 
 /// A fetch response has about 100 records and takes 35 s. The bridge first replaces a stalled consumer after 30 s.
