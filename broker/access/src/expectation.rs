@@ -1,10 +1,10 @@
 //! The tests of rules: `USER [as CLIENT] [from ADDRESS] [on LISTENER] may [not] ACTION TOPIC`.
 
 use crate::client::{Client, Grant};
-use crate::filter::overlap;
 use crate::policy::{Act, Policy, Request, Rights, Verdict};
 use std::collections::BTreeSet;
 use tidemill_contract::streams::Stream;
+use tidemill_core::filter::overlap;
 use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
 

@@ -4,7 +4,6 @@ pub mod call;
 pub mod client;
 mod emqx;
 pub mod expectation;
-mod filter;
 pub mod hash;
 pub mod known;
 pub mod mosquitto;

@@ -1,11 +1,11 @@
 //! Decides what a client may do: the first rule that applies, of its login and then of the files.
 
 use crate::client::{Client, Grant};
-use crate::filter::{covers, overlap};
 use crate::rules::{Cases, Pattern, Rule, RuleSet};
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::config::Permission;
+use tidemill_core::filter::{covers, overlap};
 use tidemill_core::packet::QoS;
 
 /// All rules of a broker.

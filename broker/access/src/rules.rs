@@ -2,7 +2,6 @@
 
 use crate::client::{Client, NAMES};
 use crate::expectation::Expectation;
-use crate::filter::overlap;
 use crate::template::Template;
 use regex::{Regex, RegexBuilder};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use tidemill_contract::config::Permission;
 use tidemill_contract::network::Network;
 use tidemill_contract::rules::{self, Action, RulesFile};
+use tidemill_core::filter::overlap;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
 
 /// Memory of one compiled regular expression.

@@ -2,12 +2,12 @@
 
 use crate::client::Client;
 use crate::expectation::{ANONYMOUS, Expectation};
-use crate::filter::covers;
 use crate::policy::Policy;
 use crate::rules::{Cases, Rule, RuleSet};
 use std::collections::BTreeSet;
 use tidemill_contract::config::Permission;
 use tidemill_contract::streams::Stream;
+use tidemill_core::filter::covers;
 use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 
 /// Warnings that each function returns at most.

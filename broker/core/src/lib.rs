@@ -8,6 +8,7 @@ pub mod claims;
 pub mod cursor;
 pub mod drain;
 pub mod fence;
+pub mod filter;
 pub mod format;
 pub mod member;
 pub mod membership;

@@ -90,28 +90,8 @@ pub(crate) fn is_mqtt_string(text: &str) -> bool {
         && !text.contains(|one: char| one.is_control() || is_noncharacter(one.into()))
 }
 
-/// Whether `wide` matches every topic that `narrow` matches.
-pub(crate) fn filter_covers(wide: &str, narrow: &str) -> bool {
-    let mut levels = narrow.split('/');
-    let covers_next =
-        |level| levels.next().is_some_and(|other| other != "#" && (level == "+" || level == other));
-    wide.starts_with('$') == narrow.starts_with('$')
-        && wide.split('/').take_while(|level| *level != "#").all(covers_next)
-        && (wide.ends_with('#') || levels.next().is_none())
-}
-
 /// Whether a topic can match both filters.
 #[must_use]
 pub fn filters_overlap(one: &str, other: &str) -> bool {
-    if one.starts_with('$') != other.starts_with('$') {
-        return false;
-    }
-    let (mut one, mut other) = (one.split('/'), other.split('/'));
-    loop {
-        match (one.next(), other.next()) {
-            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
-            (Some(left), Some(right)) if left == right || left == "+" || right == "+" => {}
-            _ => return false,
-        }
-    }
+    tidemill_core::filter::overlap(one, other).is_some()
 }

@@ -1,6 +1,5 @@
 //! The compiled routes of a bridge.
 
-use crate::mqtt_topic::filter_covers;
 use crate::record::{KafkaRecord, Source};
 use crate::template::{Input, Template, Unmappable, quote};
 use crate::{MqttRoute, RecordRoute, hops};
@@ -8,6 +7,7 @@ use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_contract::bridges::{Bridge, CLIENT_ID_PREFIX, OutRoute};
+use tidemill_core::filter::covers;
 use tidemill_core::message::Message;
 use tidemill_core::topic::{TopicFilter, TopicName};
 
@@ -46,9 +46,7 @@ impl<'a> RouteKey<'a> {
         }
         let filter =
             TopicFilter::parse(filter_at(self.index)).map_err(|cause| self.error("filter", cause))?;
-        if let Some(wider) =
-            (0..self.index).map(filter_at).find(|wider| filter_covers(wider, filter.as_str()))
-        {
+        if let Some(wider) = (0..self.index).map(filter_at).find(|wider| covers(wider, filter.as_str())) {
             let reason = format!("the earlier filter {wider:?} matches all its topics; put this route first");
             return Err(self.error("filter", reason));
         }

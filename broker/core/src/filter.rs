@@ -1,7 +1,8 @@
 //! How valid filters relate to each other. A topic is a filter without wildcards.
 
 /// Whether `wide` matches every topic that `narrow` matches.
-pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
+#[must_use]
+pub fn covers(wide: &str, narrow: &str) -> bool {
     if is_hidden_from(narrow, wide) {
         return false;
     }
@@ -19,7 +20,8 @@ pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
 }
 
 /// The filter of the topics that both match; `None` if there are none.
-pub(crate) fn overlap(one: &str, other: &str) -> Option<String> {
+#[must_use]
+pub fn overlap(one: &str, other: &str) -> Option<String> {
     if is_hidden_from(one, other) || is_hidden_from(other, one) {
         return None;
     }
