@@ -194,7 +194,8 @@ async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_ac
     assert!(session["lastAcknowledgementTime"].as_str().unwrap().ends_with('Z'));
     drop(client);
     let session = session_when(&broker, "c", |session| session["connected"] == false).await;
-    assert!(session["disconnectedTime"].as_str().unwrap() >= session["createdTime"].as_str().unwrap());
+    let time = |name: &str| session[name].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    assert!(time("disconnectedTime") >= time("createdTime"), "{session}");
 
     attach(&broker, "c").await;
     session_when(&broker, "c", |session| session["redeliveries"] == 2).await;
