@@ -88,14 +88,15 @@ struct Full<'a> {
 
 impl Full<'_> {
     fn begin(&mut self) {
+        // Set before the stall, so that the metric shows the cause as soon as the log is congested.
+        // Repeated, because another log that no longer waits has set it to 0.
+        self.log.metrics.waits_for_space.set(1);
         if !self.is_full {
             let directory = &self.log.directory;
             tracing::error!(directory = %directory.display(), "disk is full; durable publishes are blocked");
             self.log.intake.congestion.stall();
         }
         self.is_full = true;
-        // Repeated, because another log that no longer waits has set it to 0.
-        self.log.metrics.waits_for_space.set(1);
     }
 }
 
