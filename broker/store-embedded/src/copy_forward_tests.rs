@@ -329,6 +329,13 @@ proptest! {
     }
 }
 
+/// The first crash occurs between a write and its sync. Readers see that record after the restart.
+#[test]
+fn a_recovered_record_survives_a_second_crash() {
+    let steps = vec![Step::Crash { operations: 1, kept: 100 }, Step::Crash { operations: 0, kept: 0 }];
+    run_blocking(Durability::Fsync, false, steps);
+}
+
 /// The property tests would prove nothing about copies if none were made.
 #[test]
 fn the_steps_of_the_property_tests_make_copies() {

@@ -339,7 +339,7 @@ fn resume(active: &Arc<Segment>, log: &LogId, disk: &dyn Disk) -> Result<(Resume
     }
     // A killed broker may have written batches that were never synced. The next batch says that everything before it is on
     // the disk, so that is made true first.
-    file.sync_all().map_err(io)?;
+    disk.sync(&file).map_err(io)?;
     let next = (0..).map(Partition).zip(&active.header.bases);
     let next = next.map(|(partition, base)| runs.next(partition).unwrap_or(base.offset)).collect();
     active.restore(end, runs);
