@@ -126,38 +126,42 @@ macro_rules! log_conformance {
 /// Bound of one step. Reaching it means that the promise is broken by waiting for ever.
 const STEP: Duration = Duration::from_secs(60);
 
-async fn within<F: Future>(what: &str, step: F) -> F::Output {
+pub async fn within<F: Future>(what: &str, step: F) -> F::Output {
     match tokio::time::timeout(STEP, step).await {
         Ok(output) => output,
         Err(_) => panic!("{what}: nothing within {STEP:?}"),
     }
 }
 
-type Appended = oneshot::Receiver<Result<Offset, AppendError>>;
+pub type Appended = oneshot::Receiver<Result<Offset, AppendError>>;
 
 /// Starts an append; the receiver gets what the log answers.
-fn start_append(log: &dyn Log, partition: Partition, bytes: impl Into<Bytes>) -> Appended {
+pub fn start_append(log: &dyn Log, partition: Partition, bytes: impl Into<Bytes>) -> Appended {
     let bytes = bytes.into();
     start_built(log, partition, &mut |_| bytes.clone())
 }
 
-fn start_built(log: &dyn Log, partition: Partition, build: &mut dyn FnMut(Sequence) -> Bytes) -> Appended {
+pub fn start_built(
+    log: &dyn Log,
+    partition: Partition,
+    build: &mut dyn FnMut(Sequence) -> Bytes,
+) -> Appended {
     let (answer, appended) = oneshot::channel();
     // The receiver may be gone: whoever died after the commit does not listen.
     log.append(partition, build, Box::new(move |result| drop(answer.send(result))));
     appended
 }
 
-async fn append(log: &dyn Log, partition: Partition, bytes: impl Into<Bytes>) -> Offset {
+pub async fn append(log: &dyn Log, partition: Partition, bytes: impl Into<Bytes>) -> Offset {
     committed(start_append(log, partition, bytes)).await
 }
 
-async fn committed(appended: Appended) -> Offset {
+pub async fn committed(appended: Appended) -> Offset {
     within("append", appended).await.expect("every append is answered").expect("the append is committed")
 }
 
 /// Appends the numbers of `range` as text, all started before the first is awaited. Answers their offsets.
-async fn append_numbers(log: &dyn Log, partition: Partition, range: std::ops::Range<u32>) -> Vec<Offset> {
+pub async fn append_numbers(log: &dyn Log, partition: Partition, range: std::ops::Range<u32>) -> Vec<Offset> {
     let started: Vec<_> =
         range.map(|number| start_append(log, partition, number.to_string().into_bytes())).collect();
     let mut offsets = Vec::new();
@@ -168,7 +172,7 @@ async fn append_numbers(log: &dyn Log, partition: Partition, range: std::ops::Ra
 }
 
 /// Reads until `count` records came; ends on the way are passed over.
-async fn read_records(reader: &mut dyn LogReader, count: usize) -> Vec<StoredRecord> {
+pub async fn read_records(reader: &mut dyn LogReader, count: usize) -> Vec<StoredRecord> {
     let mut records = Vec::new();
     while records.len() < count {
         if let ReadEvent::Records(more) = next(reader).await {
@@ -183,7 +187,7 @@ async fn read_records(reader: &mut dyn LogReader, count: usize) -> Vec<StoredRec
 }
 
 /// Reads everything up to the end, and the end.
-async fn read_to_end(reader: &mut dyn LogReader) -> (Vec<StoredRecord>, Offset) {
+pub async fn read_to_end(reader: &mut dyn LogReader) -> (Vec<StoredRecord>, Offset) {
     let mut records = Vec::new();
     loop {
         match next(reader).await {
@@ -193,11 +197,11 @@ async fn read_to_end(reader: &mut dyn LogReader) -> (Vec<StoredRecord>, Offset) 
     }
 }
 
-async fn next(reader: &mut dyn LogReader) -> ReadEvent {
+pub async fn next(reader: &mut dyn LogReader) -> ReadEvent {
     within("read", reader.next()).await.expect("the log can be read")
 }
 
-fn numbers(records: &[StoredRecord]) -> Vec<u32> {
+pub fn numbers(records: &[StoredRecord]) -> Vec<u32> {
     let number = |record: &StoredRecord| {
         std::str::from_utf8(&record.bytes)
             .ok()
@@ -207,12 +211,12 @@ fn numbers(records: &[StoredRecord]) -> Vec<u32> {
     records.iter().map(number).collect()
 }
 
-async fn open_group(store: &dyn Store, state: &dyn State, group: PartitionGroup) -> OpenedGroup {
+pub async fn open_group(store: &dyn Store, state: &dyn State, group: PartitionGroup) -> OpenedGroup {
     let partitions = store.partitioning().partitions_of(group).collect();
     within("open", state.open(group, partitions)).await.expect("the group can be opened")
 }
 
-fn write(partition: Partition, key: &str, value: &str) -> StateWrite {
+pub fn write(partition: Partition, key: &str, value: &str) -> StateWrite {
     StateWrite {
         partition,
         key: Bytes::copy_from_slice(key.as_bytes()),
@@ -225,7 +229,7 @@ fn delete(partition: Partition, key: &str) -> StateWrite {
 }
 
 /// Commits as an owner does: an unknown outcome is repeated.
-async fn commit(writer: &mut dyn StateWriter, commit: impl Into<Commit>) -> CommitOutcome {
+pub async fn commit(writer: &mut dyn StateWriter, commit: impl Into<Commit>) -> CommitOutcome {
     let commit = commit.into();
     for _ in 0..20 {
         match within("commit", writer.commit(commit.clone())).await {
@@ -237,7 +241,7 @@ async fn commit(writer: &mut dyn StateWriter, commit: impl Into<Commit>) -> Comm
 }
 
 /// What a group holds, sorted, as `(partition, key, value)`.
-fn contents(opened: &OpenedGroup) -> Vec<(u16, String, String)> {
+pub fn contents(opened: &OpenedGroup) -> Vec<(u16, String, String)> {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let mut contents: Vec<_> = opened
         .entries

@@ -1,0 +1,164 @@
+//! TCP and TLS connections to a database. Files are read for each connection, so that a rotation needs no restart.
+
+use crate::adapter::CallError;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use tidemill_contract::config::StoreTls;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
+    LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+
+/// A socket with or without TLS.
+pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
+
+pub type Stream = Box<dyn Socket>;
+
+/// Opens connections with the TLS settings of one config section.
+#[derive(Debug, Clone)]
+pub struct Dialer {
+    section: &'static str,
+    tls: Option<StoreTls>,
+}
+
+impl Dialer {
+    #[must_use]
+    pub fn new(section: &'static str, tls: Option<StoreTls>) -> Self {
+        Self { section, tls }
+    }
+
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Reads the TLS files as a connection would.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::Unusable`] names the file.
+    pub fn check_files(&self) -> Result<(), CallError> {
+        self.tls.iter().try_for_each(|tls| self.client_config(tls).map(drop))
+    }
+
+    /// Connects to `host:port`, with TLS if it is configured.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::tcp`] and [`Self::secure`].
+    pub async fn connect(&self, address: &str) -> Result<Stream, CallError> {
+        self.secure(self.tcp(address).await?, address).await
+    }
+
+    /// Resolves `host:port` and connects without TLS.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::Unknown`] names the address.
+    pub async fn tcp(&self, address: &str) -> Result<TcpStream, CallError> {
+        let socket = TcpStream::connect(address).await;
+        let socket = socket.and_then(|socket| socket.set_nodelay(true).map(|()| socket));
+        socket.map_err(|error| CallError::Unknown(format!("cannot connect to {address}: {error}")))
+    }
+
+    /// Performs the TLS handshake, if TLS is configured.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::Unusable`] for an invalid file or certificate, and [`CallError::Unknown`] for a network failure.
+    pub async fn secure(&self, socket: TcpStream, address: &str) -> Result<Stream, CallError> {
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| CallError::Unusable(format!("{host:?} is not a valid TLS server name")))?;
+        let handshake = TlsConnector::from(Arc::new(self.client_config(tls)?)).connect(name, socket);
+        Ok(Box::new(handshake.await.map_err(|error| self.failure(address, &error))?))
+    }
+
+    /// Classifies an I/O error. In TLS 1.3, the server rejects a client certificate only after the handshake.
+    #[must_use]
+    pub fn failure(&self, address: &str, error: &io::Error) -> CallError {
+        if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
+            let section = self.section;
+            CallError::Unusable(format!(
+                "TLS with {address} failed: {error}; check {section}.tls and the server"
+            ))
+        } else {
+            CallError::Unknown(format!("the connection to {address} failed: {error}"))
+        }
+    }
+
+    fn client_config(&self, tls: &StoreTls) -> Result<ClientConfig, CallError> {
+        let key = |name: &str| format!("{}.tls.{name}", self.section);
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &tls.ca_file {
+            Some(file) => read_pem(&key("caFile"), file, "certificate")?,
+            None => SYSTEM_AUTHORITIES.clone(),
+        });
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_root_certificates(roots);
+        let Some((chain_file, key_file)) = tls.certificate_file.as_ref().zip(tls.key_file.as_ref()) else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let chain = read_pem(&key("certificateFile"), chain_file, "certificate")?;
+        let mut keys: Vec<PrivateKeyDer> = read_pem(&key("keyFile"), key_file, "unencrypted private key")?;
+        builder.with_client_auth_cert(chain, keys.swap_remove(0)).map_err(|error| {
+            unusable(&key("keyFile"), key_file, format!("cannot be used with the certificate: {error}"))
+        })
+    }
+}
+
+/// Splits a list of addresses that are separated by commas.
+pub fn addresses(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|address| !address.is_empty())
+}
+
+/// Reads a user name or a password, without the line breaks around it.
+///
+/// # Errors
+///
+/// [`CallError::Unusable`] names `key` and the file, but not the content.
+pub fn read_secret(key: &str, file: &Path) -> Result<String, CallError> {
+    match read_text(key, file)?.trim_matches(['\r', '\n']) {
+        "" => Err(unusable(key, file, "is empty")),
+        text if text.contains(['\r', '\n']) => Err(unusable(key, file, "has more than one line")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+/// Returns at least one object. The parser's error is omitted, because it can quote a private key.
+fn read_pem<T: PemObject>(key: &str, file: &Path, what: &str) -> Result<Vec<T>, CallError> {
+    let text = read_text(key, file)?.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let objects = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let objects = objects.ok().filter(|objects| !objects.is_empty());
+    objects.ok_or_else(|| unusable(key, file, format!("contains no valid {what} in PEM format")))
+}
+
+fn read_text(key: &str, file: &Path) -> Result<String, CallError> {
+    let unreadable = |error| unusable(key, file, format!("cannot be read: {error}"));
+    let metadata = std::fs::metadata(file).map_err(unreadable)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(unusable(key, file, "is not a regular file of at most 4 MiB"));
+    }
+    let text = String::from_utf8(std::fs::read(file).map_err(unreadable)?).ok();
+    let text =
+        text.filter(|text| !text.contains('\0')).ok_or_else(|| unusable(key, file, "is not UTF-8 text"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn unusable(key: &str, file: &Path, reason: impl Display) -> CallError {
+    CallError::Unusable(format!("{key}: {} {reason}", file.display()))
+}

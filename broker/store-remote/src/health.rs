@@ -1,0 +1,111 @@
+//! Converts the results of the probe to a status, a health issue and metrics.
+
+use crate::adapter::{CallError, Inspection};
+use crate::identity::Identity;
+use crate::metrics::Metrics;
+use parking_lot::Mutex;
+use std::time::{Duration, Instant};
+use tidemill_contract::admin::store::{StoreState, StoreStatus};
+use tidemill_runtime::health::{Affected, Trouble};
+use tokio::sync::watch;
+
+/// A probe that has had no response for this long is a health issue before it times out.
+const SLOW_PROBE: Duration = Duration::from_secs(2);
+
+pub(crate) struct Health {
+    pub(crate) status: watch::Sender<StoreStatus>,
+    pub(crate) metrics: Metrics,
+    /// The start of the first probe after the last successful one.
+    probing_since: Mutex<Option<Instant>>,
+}
+
+impl Health {
+    pub(crate) fn new(kind: &str) -> Self {
+        let status = watch::Sender::new(StoreStatus {
+            kind: kind.to_owned(),
+            state: StoreState::Connecting,
+            reason: None,
+            id: None,
+            generation: None,
+            version: None,
+            replicas: None,
+            warnings: Vec::new(),
+            last_loss: None,
+        });
+        Self {
+            status,
+            metrics: Metrics::new().expect("the names are valid"),
+            probing_since: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn start_probe(&self) {
+        self.probing_since.lock().get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn finish_probe(&self, error: Option<&CallError>) {
+        let state = match error {
+            None => StoreState::Reached,
+            Some(CallError::Unusable(_) | CallError::Full(_)) => StoreState::Refused,
+            Some(CallError::TooFewReplicas(_)) => StoreState::TooFewReplicas,
+            Some(CallError::Unknown(_) | CallError::Changed | CallError::Fenced) => StoreState::Unreachable,
+        };
+        self.probing_since.lock().take_if(|_| error.is_none());
+        self.update(|status| {
+            match error {
+                _ if status.state == state => {}
+                None => tracing::info!(store = status.kind, id = status.id, "the store is available"),
+                Some(error) => tracing::warn!(store = status.kind, %error, "cannot use the store; retrying"),
+            }
+            (status.state, status.reason) = (state, error.map(CallError::to_string));
+        });
+    }
+
+    pub(crate) fn set_server(&self, server: &Inspection) {
+        let (used, limit) = (server.used_bytes.unwrap_or(0), server.limit_bytes.unwrap_or(0));
+        self.metrics.replicas.set(server.replicas.unwrap_or(0).into());
+        self.metrics.used_bytes.set(used as f64);
+        self.metrics.limit_bytes.set(limit as f64);
+        let mut warnings = server.warnings.clone();
+        if limit > 0 && used > limit / 5 * 4 {
+            warnings.push(
+                "the store is over 80 % full; raise its limit, or lower sessions.queue.ageSecs".to_owned(),
+            );
+        }
+        self.update(|status| {
+            for warning in warnings.iter().filter(|warning| !status.warnings.contains(warning)) {
+                tracing::warn!(store = status.kind, "{warning}");
+            }
+            status.version = Some(server.version.clone());
+            (status.replicas, status.warnings) = (server.replicas, warnings);
+        });
+    }
+
+    pub(crate) fn set_identity(&self, identity: &Identity) {
+        if let Some(loss) = &identity.last_loss {
+            tracing::warn!(time = loss.time, reason = loss.reason, "the store has lost acknowledged data");
+            self.metrics.losses.set(identity.generation.saturating_sub(1).max(1).into());
+            self.metrics.last_loss.set(loss.time.parse().map_or(0, jiff::Timestamp::as_second) as f64);
+        }
+        self.update(|status| {
+            (status.id, status.generation) = (Some(identity.id.clone()), Some(identity.generation));
+            status.last_loss.clone_from(&identity.last_loss);
+        });
+    }
+
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let since = (*self.probing_since.lock())?;
+        let status = self.status.borrow();
+        let slow = (since.elapsed() >= SLOW_PROBE).then_some("the database does not confirm writes");
+        let reason = format!("{}: {}", status.kind, status.reason.as_deref().or(slow)?);
+        Some(Trouble { affected: Affected::Storage, since, reason })
+    }
+
+    fn update(&self, change: impl FnOnce(&mut StoreStatus)) {
+        self.status.send_if_modified(|status| {
+            let before = status.clone();
+            change(status);
+            *status != before
+        });
+    }
+}

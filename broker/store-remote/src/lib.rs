@@ -1,0 +1,34 @@
+//! The store contract on a database that brokers share.
+//!
+//! This crate implements batching, retries, tailing, fencing, the detection of lost data, cleaning and health. A database
+//! needs only an [`adapter::Adapter`]. See `docs/internals/database-stores.md`.
+
+pub mod adapter;
+mod appender;
+mod changes;
+mod cleaner;
+pub mod dial;
+mod entry;
+mod fetcher;
+mod health;
+mod hints;
+mod identity;
+mod lane;
+mod log;
+mod log_state;
+mod metrics;
+mod probe;
+mod reader;
+mod session;
+mod settings;
+mod state;
+mod store;
+
+#[cfg(any(test, feature = "test-util"))]
+pub mod conformance;
+#[cfg(test)]
+mod tests;
+
+pub use hints::Hint;
+pub use settings::{Retention, Settings};
+pub use store::RemoteStore;
