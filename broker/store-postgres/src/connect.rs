@@ -1,0 +1,161 @@
+//! Finds the primary and opens a session.
+
+use crate::errors::Origin;
+use crate::server::{self, Role};
+use crate::session::Session;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tidemill_contract::config::Postgres;
+use tidemill_store_remote::adapter::{Adapter, CallError, Connection, Reply};
+use tidemill_store_remote::dial::{Dialer, Stream, addresses, read_secret};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Config, NoTls};
+
+/// The other servers are tried this much later than the last known primary.
+const FALLBACK_DELAY: Duration = Duration::from_millis(250);
+/// Below the caller's limit, so that an unresponsive server does not hide the errors of the others.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The message `SSLRequest`: its length and its code.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// Startup options, which override the defaults of the server, the database and the role.
+const SESSION_SETTINGS: &[(&str, &str)] = &[
+    ("synchronous_commit", "on"),
+    // A cancelled wait for a standby is reported only as a warning.
+    ("client_min_messages", "warning"),
+    ("default_transaction_isolation", "read committed"),
+    // A backend that waits for a standby keeps its lane locked, even after its connection has closed.
+    // These limits end that backend and the backends of the retries.
+    ("statement_timeout", "60s"),
+    ("lock_timeout", "4s"),
+    ("client_connection_check_interval", "500ms"),
+    ("idle_session_timeout", "0"),
+    // These limits release the connection slots of an unreachable broker.
+    ("tcp_keepalives_idle", "10"),
+    ("tcp_keepalives_interval", "5"),
+    ("tcp_keepalives_count", "4"),
+    ("tcp_user_timeout", "30000"),
+    // Statements use the primary key, regardless of the statistics at the time of planning.
+    ("plan_cache_mode", "force_generic_plan"),
+    ("enable_indexscan", "on"),
+    ("enable_seqscan", "off"),
+    ("enable_bitmapscan", "off"),
+    ("jit", "off"),
+];
+
+/// One schema in a PostgreSQL database.
+pub struct PostgresAdapter {
+    config: Postgres,
+    schema: String,
+    dialer: Dialer,
+    /// An index into the addresses.
+    last_primary: AtomicUsize,
+}
+
+impl PostgresAdapter {
+    /// Performs no I/O.
+    #[must_use]
+    pub fn new(config: &Postgres, schema: &str) -> Self {
+        Self {
+            config: config.clone(),
+            schema: schema.to_owned(),
+            dialer: Dialer::new("postgres", config.tls.clone()),
+            last_primary: AtomicUsize::new(0),
+        }
+    }
+
+    fn startup(&self) -> Result<Config, CallError> {
+        let search_path = crate::schema::quoted(&self.schema)?;
+        let options: Vec<_> = (SESSION_SETTINGS.iter().copied())
+            .chain([("search_path", search_path.as_str())])
+            .map(|(name, value)| format!("-c {name}={}", value.replace('\\', r"\\").replace(' ', r"\ ")))
+            .collect();
+        let mut startup = Config::new();
+        // `Self::stream` negotiates TLS.
+        startup.ssl_mode(SslMode::Disable);
+        startup.dbname(&self.config.database).application_name("tidemill").options(options.join(" "));
+        startup.user(match (&self.config.username_file, &self.config.username) {
+            (Some(file), _) => read_secret("postgres.usernameFile", file)?,
+            (None, Some(name)) => name.clone(),
+            (None, None) => {
+                return Err(CallError::Unusable(
+                    "PostgreSQL requires a user; set postgres.username or postgres.usernameFile".into(),
+                ));
+            }
+        });
+        if let Some(file) = &self.config.password_file {
+            startup.password(read_secret("postgres.passwordFile", file)?);
+        }
+        Ok(startup)
+    }
+
+    async fn stream(&self, address: &str) -> Result<Stream, CallError> {
+        let mut tcp = self.dialer.tcp(address).await?;
+        if self.dialer.uses_tls() {
+            let failed = |error| self.dialer.failure(address, &error);
+            tcp.write_all(&SSL_REQUEST).await.map_err(failed)?;
+            if tcp.read_u8().await.map_err(failed)? != b'S' {
+                return Err(CallError::Unusable(format!(
+                    "PostgreSQL at {address} does not offer TLS; set ssl = on there, or remove postgres.tls"
+                )));
+            }
+        }
+        self.dialer.secure(tcp, address).await
+    }
+
+    /// Returns `None` for a standby. A previous primary fails, because it has too few standbys.
+    async fn open(&self, address: &str, startup: &Config) -> Result<Option<Session>, CallError> {
+        let origin = Origin { address: address.to_owned(), dialer: self.dialer.clone() };
+        let stream = self.stream(address).await?;
+        let connected =
+            startup.connect_raw(stream, NoTls).await.map_err(|error| origin.at_startup(&error))?;
+        let mut session = Session::new(connected, origin, &self.schema, self.config.min_replicas());
+        Ok(match server::check(&mut session).await? {
+            Role::Primary(_) => Some(session),
+            Role::Standby => None,
+        })
+    }
+
+    async fn open_primary(&self) -> Result<Box<dyn Connection>, CallError> {
+        let startup = &self.startup()?;
+        let last_primary = self.last_primary.load(Ordering::Relaxed);
+        let mut attempts = FuturesUnordered::new();
+        for (index, address) in addresses(&self.config.address).enumerate() {
+            attempts.push(async move {
+                if index != last_primary {
+                    tokio::time::sleep(FALLBACK_DELAY).await;
+                }
+                let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, startup)).await;
+                let timed_out = || CallError::Unknown(format!("PostgreSQL at {address} does not respond"));
+                (index, opened.unwrap_or_else(|_| Err(timed_out())))
+            });
+        }
+        let mut errors = Vec::new();
+        while let Some((index, opened)) = attempts.next().await {
+            match opened {
+                Ok(Some(session)) => {
+                    self.last_primary.store(index, Ordering::Relaxed);
+                    return Ok(Box::new(session));
+                }
+                Ok(None) => {}
+                Err(error) => errors.push((index, error)),
+            }
+        }
+        // The error of a server that responded is the most useful one.
+        let error =
+            errors.into_iter().min_by_key(|(index, error)| (matches!(error, CallError::Unknown(_)), *index));
+        Err(error.map_or_else(|| server::standby(&self.config.address), |(_, error)| error))
+    }
+}
+
+impl Adapter for PostgresAdapter {
+    fn kind(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn connect(&self) -> Reply<'_, Box<dyn Connection>> {
+        Box::pin(self.open_primary())
+    }
+}

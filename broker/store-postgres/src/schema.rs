@@ -1,0 +1,105 @@
+//! Creates and inspects the schema.
+
+use crate::server::{self, Role};
+use crate::session::{Session, bigint};
+use tidemill_store_remote::adapter::{CallError, Inspection, StoreRecord};
+
+/// Creates the tables unless they exist, and all routines.
+pub(crate) const INSTALL: &str = concat!(
+    include_str!("sql/tables.sql"),
+    include_str!("sql/store.sql"),
+    include_str!("sql/logs.sql"),
+    include_str!("sql/state.sql"),
+);
+const TABLES: &[&str] = &["store", "lanes", "logs", "heads", "batches", "groups", "state", "blocks"];
+/// PostgreSQL truncates longer names, so two clusters could get the same schema.
+const NAME_BYTES_MAX: usize = 63;
+
+const OBJECTS: &str = "WITH own AS (SELECT oid FROM pg_namespace WHERE nspname = $1)
+    SELECT (SELECT has_schema_privilege(oid, 'USAGE') FROM own),
+        array_agg(relname::text),
+        sum(pg_total_relation_size(oid))::bigint,
+        (SELECT count(DISTINCT proname) FROM pg_proc WHERE proname = ANY ($3) AND pronamespace = (TABLE own))
+    FROM pg_class WHERE relname = ANY ($2) AND relnamespace = (TABLE own)";
+const CONTENTS: &str = "SELECT (SELECT epoch FROM store), (SELECT document FROM store),
+        EXISTS (SELECT FROM heads), EXISTS (SELECT FROM groups), array_agg(lane), array_agg(number)
+    FROM lanes WHERE process = $1";
+
+/// The name as an element of `search_path`.
+pub(crate) fn quoted(name: &str) -> Result<String, CallError> {
+    let is_reserved = name.starts_with("pg_") || name == "$user";
+    if is_reserved || !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(CallError::Unusable(format!(
+            "the schema name {name:?} is reserved or invalid; \
+             set postgres.schema to 1 to {NAME_BYTES_MAX} bytes that do not begin with pg_"
+        )));
+    }
+    Ok(format!("\"{}\"", name.replace('"', "\"\"")))
+}
+
+fn routines() -> Vec<&'static str> {
+    INSTALL
+        .lines()
+        .filter_map(|line| line.strip_prefix("CREATE OR REPLACE ")?.split([' ', '(']).nth(1))
+        .collect()
+}
+
+/// Recreates missing routines, which contain no data. It writes no row.
+pub(crate) async fn inspect(session: &mut Session, process: u64) -> Result<Inspection, CallError> {
+    let Role::Primary(mut inspection) = server::check(session).await? else {
+        return Err(server::standby(session.address()));
+    };
+    let (schema, routines) = (session.schema.clone(), routines());
+    let incomplete = |missing: &str| {
+        CallError::Unusable(format!(
+            "the PostgreSQL schema {schema} lacks {missing}; restore the schema from a backup, \
+             or use an empty schema to start without the stored data"
+        ))
+    };
+    let objects = session.query(OBJECTS, &[&schema, &TABLES, &routines]).await?;
+    if objects.get::<Option<bool>>(0)? == Some(false) {
+        return Err(CallError::Unusable(format!(
+            "the user has no access to the PostgreSQL schema {schema}; the user must own postgres.schema and its tables"
+        )));
+    }
+    let tables = objects.list::<&str>(1)?;
+    if tables.is_empty() {
+        return Ok(*inspection);
+    }
+    if let Some(table) = TABLES.iter().find(|table| !tables.contains(table)) {
+        return Err(incomplete(&format!("the table {table}")));
+    }
+    inspection.used_bytes = objects.get::<Option<i64>>(2)?.map(i64::cast_unsigned);
+
+    let contents = session.query(CONTENTS, &[&bigint(process)]).await?;
+    inspection.record = match (contents.get::<Option<i64>>(0)?, contents.get(2)?, contents.get(3)?) {
+        (Some(epoch), true, true) => {
+            Some(StoreRecord { epoch: epoch.cast_unsigned(), document: contents.get(1)? })
+        }
+        (None, false, false) => return Ok(*inspection),
+        _ => return Err(incomplete("the rows of the table store, heads or groups")),
+    };
+    for (lane, number) in contents.list::<i64>(4)?.into_iter().zip(contents.list::<i64>(5)?) {
+        if let Some(stored) = usize::try_from(lane).ok().and_then(|lane| inspection.lanes.get_mut(lane)) {
+            *stored = number.cast_unsigned();
+        }
+    }
+    if objects.get::<i64>(3)? < bigint(routines.len()) {
+        tracing::info!(schema, "creating missing PostgreSQL routines");
+        session.script(INSTALL).await?;
+    }
+    Ok(*inspection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_postgresql_would_change_are_rejected() {
+        for name in ["", "pg_temp", "$user", "a\tb", &"ä".repeat(32)] {
+            assert!(matches!(quoted(name), Err(CallError::Unusable(_))), "{name}");
+        }
+        assert_eq!(quoted("A\"b").unwrap(), "\"A\"\"b\"");
+    }
+}
