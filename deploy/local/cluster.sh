@@ -134,6 +134,10 @@ cmd_env() {
   echo "export TIDEMILL_E2E_KAFKA_JARS='$(tool kafka)/jars'"
   local valkey=$TOOLS/valkey-$VALKEY_VERSION/bin/valkey-server
   [ ! -x "$valkey" ] || echo "export TIDEMILL_E2E_VALKEY='$valkey'"
+  local redis=$TOOLS/redis-$REDIS_VERSION/bin/redis-server
+  [ ! -x "$redis" ] || echo "export TIDEMILL_E2E_REDIS='$redis'"
+  local hbase=$TOOLS/hbase-$HBASE_VERSION/jars
+  [ ! -d "$hbase" ] || echo "export TIDEMILL_E2E_HBASE='$hbase'"
   local mosquitto=$TOOLS/mosquitto-$MOSQUITTO_VERSION/bin/mosquitto
   [ ! -x "$mosquitto" ] || echo "export TIDEMILL_E2E_BRIDGE_MOSQUITTO='$mosquitto'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"

@@ -10,6 +10,7 @@
 #   doors       a browser, a proxy and a TLS client to test listeners with
 #   kafka       what the local Kafka is fetched and run with
 #   hdfs        what the HDFS of tests is fetched and run with
+#   postgres    the PostgreSQL server for the store tests
 #   clocks      what gives a process a wrong clock
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
@@ -35,13 +36,14 @@ for set in "$@"; do
       required+=(java)
       command -v javac >/dev/null || required+=(default-jdk-headless)
       ;;
+    postgres) required+=(postgresql) ;;
     clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, hdfs, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, hdfs, postgres, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 

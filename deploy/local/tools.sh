@@ -2,7 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey mosquitto
+#                        seaweedfs hadoop azurite duckdb valkey redis hbase mosquitto
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -10,8 +10,8 @@
 # tool is made in a sibling folder and renamed when it is whole, so an interruption leaves nothing that looks finished.
 #
 # Where micromamba is installed, what CONDA_FORGE lists comes ready-made within seconds. Everything else, and all of it
-# without micromamba, is built from its source packages: Go modules, crates.io. Only seaweedfs, valkey and mosquitto need
-# micromamba.
+# without micromamba, is built from its source packages: Go modules, crates.io. Only seaweedfs, valkey, redis and mosquitto
+# need micromamba.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=versions.env
@@ -57,8 +57,10 @@ version() {
     azurite) echo "$AZURITE_VERSION" ;;
     duckdb) echo "$DUCKDB_VERSION" ;;
     valkey) echo "$VALKEY_VERSION" ;;
+    redis) echo "$REDIS_VERSION" ;;
+    hbase) echo "$HBASE_VERSION" ;;
     mosquitto) echo "$MOSQUITTO_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, mosquitto; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, mosquitto; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -238,6 +240,11 @@ build_valkey() {
   mv "$1/src/env/bin" "$1/src/env/lib" "$1/"
 }
 
+build_redis() {
+  conda_forge "$1" "redis-server=$REDIS_VERSION" || needs_micromamba redis
+  mv "$1/src/env/bin" "$1/src/env/lib" "$1/"
+}
+
 build_mosquitto() {
   conda_forge "$1" "mosquitto=$MOSQUITTO_VERSION" || needs_micromamba mosquitto
   mv "$1/src/env/sbin" "$1/bin"
@@ -250,6 +257,19 @@ build_hadoop() {
 <project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
 <groupId>tidemill.local</groupId><artifactId>hadoop</artifactId><version>1</version><packaging>pom</packaging><dependencies>
 <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-minicluster</artifactId><version>$HADOOP_VERSION</version></dependency>
+<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>$SLF4J_VERSION</version></dependency>
+</dependencies></project>
+XML
+  mvn -q -B -Dstyle.color=never dependency:copy-dependencies -DoutputDirectory="$1/jars"
+}
+
+# The dependencies include HDFS and ZooKeeper.
+build_hbase() {
+  cd "$1/src"
+  cat > pom.xml <<XML
+<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
+<groupId>tidemill.local</groupId><artifactId>hbase</artifactId><version>1</version><packaging>pom</packaging><dependencies>
+<dependency><groupId>org.apache.hbase</groupId><artifactId>hbase-server</artifactId><version>$HBASE_VERSION</version></dependency>
 <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>$SLF4J_VERSION</version></dependency>
 </dependencies></project>
 XML
@@ -275,7 +295,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey mosquitto) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase mosquitto) ;;
     *) wanted+=("$name") ;;
   esac
 done
