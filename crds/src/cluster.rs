@@ -4,6 +4,7 @@ pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod bridge;
+pub(crate) mod databases;
 pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
@@ -20,6 +21,7 @@ use acl::Acl;
 use admin::Admin;
 use auth::Auth;
 use bridge::Bridge;
+use databases::{Hbase, Postgres, Valkey};
 use drain::Drain;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
@@ -64,6 +66,11 @@ use stream::Stream;
         json_path = ".status.conditions[?(@.type==\"KafkaReady\")].status"
     ),
     printcolumn(
+        name = "Store",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"StoreReady\")].status"
+    ),
+    printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
@@ -81,18 +88,20 @@ use stream::Stream;
 #[x_kube(
     validation = Rule::new("!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)")
         .message("a listener uses the port of the admin API; choose another admin.tls.port"),
-    validation = Rule::new("has(self.kafka) != has(self.embedded)")
-        .message("exactly one of kafka and embedded must be set to select the message store"),
-    validation = Rule::new("has(self.kafka) == has(oldSelf.kafka)")
-        .message("a cluster cannot switch between kafka and embedded because stored messages are not migrated; create a new MqttCluster"),
-    validation = Rule::new("!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))")
+    validation = Rule::new("[has(self.kafka), has(self.postgres), has(self.valkey), has(self.hbase), has(self.embedded)].exists_one(is_set, is_set)")
+        .message("exactly one of kafka, postgres, valkey, hbase and embedded must be set to select the message store"),
+    validation = Rule::new("has(self.kafka) == has(oldSelf.kafka) && has(self.postgres) == has(oldSelf.postgres) && has(self.valkey) == has(oldSelf.valkey) && has(self.hbase) == has(oldSelf.hbase)")
+        .message("a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster"),
+    validation = Rule::new("!has(self.valkey) || (has(self.sessions) && has(self.sessions.queue) && has(self.sessions.queue.ageSecs))")
+        .message("valkey requires sessions.queue.ageSecs, because Valkey keeps the message log in memory from the oldest queued message on"),
+    validation = Rule::new("!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.postgres) ? self.postgres.partitions : has(self.valkey) ? self.valkey.partitions : has(self.hbase) ? self.hbase.partitions : has(self.embedded) ? self.embedded.partitions : 64))")
         .message("a stream must not have more partitions than the cluster"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))")
         .message("a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent"),
     validation = Rule::new("!has(self.embedded) || self.replicas <= 1")
-        .message("replicas must be 1 with embedded, or 0 to stop the broker; use kafka to run more brokers"),
+        .message("replicas must be 1 with embedded, or 0 to stop the broker; use another store to run more brokers"),
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
-        .message("storageClassName requires embedded; with kafka the volume is an emptyDir")
+        .message("storageClassName requires embedded; with other stores the volume is an emptyDir")
         .field_path(".storage.storageClassName"),
     validation = Rule::new("(has(self.storage) && has(self.storage.storageClassName) ? self.storage.storageClassName : '') == (has(oldSelf.storage) && has(oldSelf.storage.storageClassName) ? oldSelf.storage.storageClassName : '')")
         .message("storageClassName cannot change because the volume exists; create a new MqttCluster")
@@ -119,11 +128,19 @@ pub struct MqttClusterSpec {
             .message("two listeners have the same port")
     )]
     pub listeners: Vec<Listener>,
-    /// Stores messages and state in Kafka. Set exactly one of `kafka` and `embedded`.
+    /// Stores messages and state in Kafka. Set exactly one store: `kafka`, `postgres`, `valkey`, `hbase` or `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
-    /// Stores messages and state on the persistent volume of a single broker. Set exactly one of `kafka` and
-    /// `embedded`.
+    /// Stores messages and state in PostgreSQL. Set exactly one store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<Box<Postgres>>,
+    /// Stores messages and state in Valkey or Redis. Requires `sessions.queue.ageSecs`. Set exactly one store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub valkey: Option<Box<Valkey>>,
+    /// Stores messages and state in HBase. Set exactly one store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hbase: Option<Box<Hbase>>,
+    /// Stores messages and state on the persistent volume of a single broker. Set exactly one store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
     /// Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also
@@ -182,7 +199,7 @@ pub struct MqttClusterSpec {
     /// and 256Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. With `kafka` it
+    /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. Otherwise it
     /// is an emptyDir.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,

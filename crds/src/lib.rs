@@ -18,6 +18,9 @@ pub use cluster::auth::{
     Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, TokenPlace,
 };
 pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
+pub use cluster::databases::{
+    Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability,
+};
 pub use cluster::drain::Drain;
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls, SaslMechanism};
@@ -33,7 +36,7 @@ pub use cluster::settings::{CoordinationLoss, Limits, Membership, Mqtt, Storage,
 pub use cluster::shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use cluster::status::{
     Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, ReportedEvents, StorageFormatStatus,
-    StreamStatus, TopicStatus, condition,
+    StoreLoss, StoreStatus, StreamStatus, TopicStatus, condition,
 };
 pub use cluster::stream::{Stream, StreamArchive, StreamRetention};
 pub use cluster::{MqttCluster, MqttClusterSpec};

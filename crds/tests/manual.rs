@@ -18,6 +18,7 @@ fn every_cluster_of_the_manual_and_the_samples_is_read() {
         "docs/install-kubernetes.md",
         "docs/reference/mqttcluster.md",
         "docs/reference/mqttcluster-bridges.md",
+        "docs/reference/mqttcluster-stores.md",
         "docs/security/kubernetes.md",
     ];
     let mut shown: Vec<String> = Vec::new();
@@ -29,11 +30,22 @@ fn every_cluster_of_the_manual_and_the_samples_is_read() {
     for sample in fs::read_dir(root().join("deploy/samples")).unwrap() {
         let text = fs::read_to_string(sample.unwrap().path()).unwrap();
         // Some of them are other resources.
-        shown.extend(Some(text).filter(|text| text.contains("\nkind: MqttCluster")));
+        shown.extend(
+            text.split("\n---\n").filter(|text| text.contains("\nkind: MqttCluster")).map(str::to_owned),
+        );
     }
 
     let clusters: Vec<MqttCluster> = shown.iter().map(|text| serde_saphyr::from_str(text).unwrap()).collect();
 
     assert!(clusters.len() > pages.len());
-    assert!(clusters.iter().all(|cluster| cluster.spec.kafka.is_some() != cluster.spec.embedded.is_some()));
+    for MqttCluster { spec, .. } in clusters {
+        let stores = [
+            spec.kafka.is_some(),
+            spec.postgres.is_some(),
+            spec.valkey.is_some(),
+            spec.hbase.is_some(),
+            spec.embedded.is_some(),
+        ];
+        assert_eq!(stores.into_iter().filter(|is_set| *is_set).count(), 1, "{spec:?}");
+    }
 }

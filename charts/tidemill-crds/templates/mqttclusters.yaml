@@ -28,6 +28,9 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="KafkaReady")].status
       name: Kafka
       type: string
+    - jsonPath: .status.conditions[?(@.type=="StoreReady")].status
+      name: Store
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       priority: 1
@@ -845,7 +848,7 @@ spec:
                       description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
                       properties:
                         bootstrapServers:
-                          description: "Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from `spec.kafka`. Required with `embedded`. Default: the cluster's own Kafka."
+                          description: "Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from `spec.kafka`. Required without `spec.kafka`. Default: the cluster's own Kafka."
                           maxLength: 2048
                           minLength: 3
                           pattern: ^[^,\s]+:[0-9]+(,[^,\s]+:[0-9]+)*$
@@ -1103,7 +1106,7 @@ spec:
                     type: integer
                 type: object
               embedded:
-                description: Stores messages and state on the persistent volume of a single broker. Set exactly one of `kafka` and `embedded`.
+                description: Stores messages and state on the persistent volume of a single broker. Set exactly one store.
                 properties:
                   durability:
                     description: "When the broker syncs messages to disk. With `fsync`, a power failure loses no acknowledged message. With `interval`, it can lose the messages since the last sync. With `none`, it can lose the messages that the operating system has not written to disk. Default: `fsync`."
@@ -1142,13 +1145,85 @@ spec:
                 - fieldPath: .syncIntervalMs
                   message: "syncIntervalMs requires durability: interval"
                   rule: "!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')"
+              hbase:
+                description: Stores messages and state in HBase. Set exactly one store.
+                properties:
+                  bootstrapServers:
+                    description: RPC addresses of masters or region servers, as `host:port,host:port`. Required.
+                    maxLength: 2048
+                    minLength: 3
+                    pattern: ^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$
+                    type: string
+                  createTable:
+                    description: "Whether the brokers create a missing table. Default: `true`."
+                    type: boolean
+                  durability:
+                    description: "When a write is acknowledged. With `replicas`, the HDFS data nodes have it in memory. With `fsync`, they have synced it to disk. Default: `replicas`."
+                    enum:
+                    - replicas
+                    - fsync
+                    type: string
+                  partitionGroups:
+                    description: "Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                  partitions:
+                    default: 8
+                    description: "Number of partitions of the message log, 1 to 64. Cannot change. Default: 8."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                    x-kubernetes-validations:
+                    - message: partitions cannot change because existing session queues would map to different partitions
+                      rule: self == oldSelf
+                  table:
+                    description: "Name of the table, with an optional HBase namespace and a colon before it. Cannot change. Default: `<namespace>.<name>`."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^([A-Za-z0-9_]+:)?[A-Za-z0-9][-A-Za-z0-9_.]*$
+                    type: string
+                  tls:
+                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    properties:
+                      caSecretName:
+                        description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      secretName:
+                        description: "Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no client certificate."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    type: object
+                  user:
+                    description: "User for simple authentication. Default: `tidemill`."
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - bootstrapServers
+                type: object
+                x-kubernetes-validations:
+                - fieldPath: .table
+                  message: table cannot change because stored messages are not migrated
+                  rule: "has(self.table) ? has(oldSelf.table) && self.table == oldSelf.table : !has(oldSelf.table)"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups must not exceed partitions
+                  rule: "!has(self.partitionGroups) || self.partitionGroups <= self.partitions"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups cannot change
+                  rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
               image:
                 description: "Container image of the brokers. An operator upgrade does not change it, so it restarts no broker. If you remove the field, the cluster returns to the last image that all its brokers ran. Default: the operator's default image when the cluster was created."
                 maxLength: 512
                 minLength: 1
                 type: string
               kafka:
-                description: Stores messages and state in Kafka. Set exactly one of `kafka` and `embedded`.
+                description: "Stores messages and state in Kafka. Set exactly one store: `kafka`, `postgres`, `valkey`, `hbase` or `embedded`."
                 properties:
                   bootstrapServers:
                     description: Kafka bootstrap servers, as `host:port,host:port`. Required.
@@ -1334,7 +1409,7 @@ spec:
                     minimum: 1
                     type: integer
                   maximumPacketBytes:
-                    description: "Maximum size of an MQTT packet from a client, in bytes. A larger packet closes the connection. Default: 16 MiB, or 1 MiB with `kafka`."
+                    description: "Maximum size of an MQTT packet from a client, in bytes. A larger packet closes the connection. Default: 1 MiB, or 16 MiB with `embedded`."
                     maximum: 268435455
                     minimum: 128
                     type: integer
@@ -1693,7 +1768,7 @@ spec:
                     maxItems: 64
                     type: array
                   egress:
-                    description: "Egress rules, as in a NetworkPolicy. They must allow Kafka, the Kubernetes API, the targets of bridges and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
+                    description: "Egress rules, as in a NetworkPolicy. They must allow the store, the Kubernetes API, the targets of bridges and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1793,6 +1868,88 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
+              postgres:
+                description: Stores messages and state in PostgreSQL. Set exactly one store.
+                properties:
+                  address:
+                    description: Address of the primary, as `host:port`, or of several servers, separated by commas. Do not use a connection pooler. Required.
+                    maxLength: 2048
+                    minLength: 3
+                    pattern: ^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$
+                    type: string
+                  database:
+                    description: Name of an existing database. Required.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  minReplicas:
+                    description: "Minimum number of synchronous standbys that must have a write, 0 to 16. Use 0 for a single server. Default: 1."
+                    maximum: 16
+                    minimum: 0
+                    type: integer
+                  partitionGroups:
+                    description: "Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                  partitions:
+                    default: 32
+                    description: "Number of partitions of the message log, 1 to 64. Cannot change. Default: 32."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                    x-kubernetes-validations:
+                    - message: partitions cannot change because existing session queues would map to different partitions
+                      rule: self == oldSelf
+                  schema:
+                    description: "Schema of all tables. Cannot change. Default: `tidemill_<namespace>_<name>`, followed by a hash if the names contain `-` or are too long."
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[a-z_][a-z0-9_]*$
+                    type: string
+                  secretName:
+                    description: "Name of the Secret with the keys `username` and `password`. CloudNativePG names it `<cluster>-app`. Default: no password."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  tls:
+                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    properties:
+                      caSecretName:
+                        description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      secretName:
+                        description: "Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no client certificate."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    type: object
+                  username:
+                    description: "Username, if the Secret has only the key `password`. Required without `secretName`. Default: the key `username` of the Secret."
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - address
+                - database
+                type: object
+                x-kubernetes-validations:
+                - message: set secretName, or set username if the server requires no password
+                  rule: has(self.secretName) || has(self.username)
+                - fieldPath: .schema
+                  message: schema cannot change because stored messages are not migrated
+                  rule: "has(self.schema) ? has(oldSelf.schema) && self.schema == oldSelf.schema : !has(oldSelf.schema)"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups must not exceed partitions
+                  rule: "!has(self.partitionGroups) || self.partitionGroups <= self.partitions"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups cannot change
+                  rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
               replicas:
                 default: 3
                 description: "Number of brokers, 0 to 64. 0 stops the cluster and keeps its data. At most 1 with `embedded`. Default: 3."
@@ -1949,10 +2106,10 @@ spec:
                     type: string
                 type: object
               storage:
-                description: Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. With `kafka` it is an emptyDir.
+                description: Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. Otherwise it is an emptyDir.
                 properties:
                   size:
-                    description: "Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, `1Gi` with `kafka`."
+                    description: "Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, otherwise `1Gi`."
                     maxLength: 32
                     minLength: 1
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -2118,22 +2275,147 @@ spec:
                 maximum: 1024
                 minimum: 1
                 type: integer
+              valkey:
+                description: Stores messages and state in Valkey or Redis. Requires `sessions.queue.ageSecs`. Set exactly one store.
+                properties:
+                  address:
+                    description: Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one of `address` and `sentinel`.
+                    maxLength: 2048
+                    minLength: 3
+                    pattern: ^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$
+                    type: string
+                  durability:
+                    description: "When a write is acknowledged. With `fsync`, the primary and all online replicas have synced it to disk. With `replicas`, all online replicas have it in memory. With `server`, the primary has responded. Default: `fsync`."
+                    enum:
+                    - fsync
+                    - replicas
+                    - server
+                    type: string
+                  minReplicas:
+                    description: "Minimum number of replicas that must have a write, 0 to 16. Default: 1, or 0 with `durability: server`."
+                    maximum: 16
+                    minimum: 0
+                    type: integer
+                  partitionGroups:
+                    description: "Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                  partitions:
+                    default: 32
+                    description: "Number of partitions of the message log, 1 to 64. Cannot change. Default: 32."
+                    maximum: 64
+                    minimum: 1
+                    type: integer
+                    x-kubernetes-validations:
+                    - message: partitions cannot change because existing session queues would map to different partitions
+                      rule: self == oldSelf
+                  prefix:
+                    description: "Hash tag of all keys. Cannot change. Default: `<namespace>.<name>`."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[A-Za-z0-9][-A-Za-z0-9_.]*$
+                    type: string
+                  secretName:
+                    description: "Name of the Secret with the keys `username` and `password`. Default: no authentication."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  sentinel:
+                    description: Finds the primary through Sentinel. Set exactly one of `address` and `sentinel`.
+                    properties:
+                      addresses:
+                        description: Address of each Sentinel, as `host:port`. A majority of them must report the same primary. Required.
+                        items:
+                          maxLength: 260
+                          minLength: 3
+                          pattern: ^[^,\s/@]+:[0-9]+$
+                          type: string
+                        maxItems: 16
+                        minItems: 1
+                        type: array
+                      primaryName:
+                        description: Name in the Sentinel setting `sentinel monitor`. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[A-Za-z0-9][-A-Za-z0-9_.]*$
+                        type: string
+                      secretName:
+                        description: "Name of the Secret with the keys `username` and `password`. Default: no authentication to the Sentinels."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      username:
+                        description: "Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key `username` of the Secret."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - addresses
+                    - primaryName
+                    type: object
+                    x-kubernetes-validations:
+                    - message: username requires secretName
+                      rule: "!has(self.username) || has(self.secretName)"
+                  tls:
+                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    properties:
+                      caSecretName:
+                        description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      secretName:
+                        description: "Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no client certificate."
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    type: object
+                  username:
+                    description: "Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key `username` of the Secret."
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: exactly one of address and sentinel must be set
+                  rule: has(self.address) != has(self.sentinel)
+                - message: username requires secretName
+                  rule: "!has(self.username) || has(self.secretName)"
+                - fieldPath: .minReplicas
+                  message: "minReplicas has no effect with durability: server; remove it, or use fsync or replicas"
+                  rule: "!has(self.durability) || self.durability != 'server' || !has(self.minReplicas) || self.minReplicas == 0"
+                - fieldPath: .prefix
+                  message: prefix cannot change because stored messages are not migrated
+                  rule: "has(self.prefix) ? has(oldSelf.prefix) && self.prefix == oldSelf.prefix : !has(oldSelf.prefix)"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups must not exceed partitions
+                  rule: "!has(self.partitionGroups) || self.partitionGroups <= self.partitions"
+                - fieldPath: .partitionGroups
+                  message: partitionGroups cannot change
+                  rule: "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))"
             type: object
             x-kubernetes-validations:
             - message: a listener uses the port of the admin API; choose another admin.tls.port
               rule: "!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)"
-            - message: exactly one of kafka and embedded must be set to select the message store
-              rule: has(self.kafka) != has(self.embedded)
-            - message: a cluster cannot switch between kafka and embedded because stored messages are not migrated; create a new MqttCluster
-              rule: has(self.kafka) == has(oldSelf.kafka)
+            - message: exactly one of kafka, postgres, valkey, hbase and embedded must be set to select the message store
+              rule: "[has(self.kafka), has(self.postgres), has(self.valkey), has(self.hbase), has(self.embedded)].exists_one(is_set, is_set)"
+            - message: a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster
+              rule: has(self.kafka) == has(oldSelf.kafka) && has(self.postgres) == has(oldSelf.postgres) && has(self.valkey) == has(oldSelf.valkey) && has(self.hbase) == has(oldSelf.hbase)
+            - message: valkey requires sessions.queue.ageSecs, because Valkey keeps the message log in memory from the oldest queued message on
+              rule: "!has(self.valkey) || (has(self.sessions) && has(self.sessions.queue) && has(self.sessions.queue.ageSecs))"
             - message: a stream must not have more partitions than the cluster
-              rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
+              rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.postgres) ? self.postgres.partitions : has(self.valkey) ? self.valkey.partitions : has(self.hbase) ? self.hbase.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
             - message: a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent
               rule: "!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))"
-            - message: replicas must be 1 with embedded, or 0 to stop the broker; use kafka to run more brokers
+            - message: replicas must be 1 with embedded, or 0 to stop the broker; use another store to run more brokers
               rule: "!has(self.embedded) || self.replicas <= 1"
             - fieldPath: .storage.storageClassName
-              message: storageClassName requires embedded; with kafka the volume is an emptyDir
+              message: storageClassName requires embedded; with other stores the volume is an emptyDir
               rule: has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)
             - fieldPath: .storage
               message: storageClassName cannot change because the volume exists; create a new MqttCluster
@@ -2312,6 +2594,46 @@ spec:
                     type: array
                 required:
                 - active
+                type: object
+              store:
+                description: The store for messages and state.
+                properties:
+                  generation:
+                    description: Starts at 1, and increases each time the store loses acknowledged data.
+                    minimum: 0
+                    type: integer
+                  guarantee:
+                    description: Which failures can lose acknowledged data with the settings of the spec.
+                    type: string
+                  id:
+                    description: Random ID of the store. A store that was emptied has a different ID.
+                    type: string
+                  kind:
+                    description: Key of the store in the spec, such as `postgres`.
+                    type: string
+                  lastLoss:
+                    description: The last loss of acknowledged data.
+                    properties:
+                      member:
+                        description: Broker that detected the loss. Absent if the operator detected it.
+                        type: string
+                      reason:
+                        description: What happened to the store.
+                        type: string
+                      time:
+                        description: Time of the detection.
+                        format: date-time
+                        type: string
+                    required:
+                    - reason
+                    - time
+                    type: object
+                  version:
+                    description: Product and version of the database server.
+                    type: string
+                required:
+                - guarantee
+                - kind
                 type: object
               streams:
                 description: State of each stream in the spec.

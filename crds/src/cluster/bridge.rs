@@ -55,7 +55,7 @@ pub struct Bridge {
 #[serde(rename_all = "camelCase")]
 pub struct BridgeKafka {
     /// Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from
-    /// `spec.kafka`. Required with `embedded`. Default: the cluster's own Kafka.
+    /// `spec.kafka`. Required without `spec.kafka`. Default: the cluster's own Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 3, max = 2048), regex(pattern = "^[^,\\s]+:[0-9]+(,[^,\\s]+:[0-9]+)*$"))]
     pub bootstrap_servers: Option<String>,

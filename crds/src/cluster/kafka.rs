@@ -8,9 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
+pub(super) const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
 /// Writing the default value explicitly, or removing it again, is no change.
-const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
+pub(super) const GROUPS_STAY_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
      == (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
 const GROUPS_GROW_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroups : (self.partitions < 16 ? self.partitions : 16)) \
      >= (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
@@ -151,6 +151,6 @@ fn default_min_in_sync_replicas() -> i16 {
     2
 }
 
-fn default_partitions() -> u16 {
+pub(super) fn default_partitions() -> u16 {
     32
 }

@@ -38,7 +38,7 @@ pub struct Mqtt {
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
     /// Maximum size of an MQTT packet from a client, in bytes. A larger packet closes the connection.
-    /// Default: 16 MiB, or 1 MiB with `kafka`.
+    /// Default: 1 MiB, or 16 MiB with `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 128, max = 268_435_455))]
     pub maximum_packet_bytes: Option<u32>,
@@ -157,8 +157,7 @@ pub enum CoordinationLoss {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, `1Gi` with
-    /// `kafka`.
+    /// Size of the volume as a Kubernetes quantity, such as `8Gi`. Default: `8Gi` with `embedded`, otherwise `1Gi`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 32),

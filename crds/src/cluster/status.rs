@@ -15,6 +15,8 @@ pub mod condition {
     pub const PROGRESSING: &str = "Progressing";
     /// Something needs attention; the message says what.
     pub const DEGRADED: &str = "Degraded";
+    /// The brokers can use their shared store.
+    pub const STORE_READY: &str = "StoreReady";
     /// The operator and all brokers reach Kafka.
     pub const KAFKA_READY: &str = "KafkaReady";
     /// All topics exist and match the spec.
@@ -60,6 +62,9 @@ pub struct MqttClusterStatus {
     /// `auth`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_user_secret_name: Option<String>,
+    /// The store for messages and state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreStatus>,
     /// The cluster's Kafka topics, recorded once all of them exist. If a recorded topic is deleted or recreated,
     /// `TopicsReady` becomes false. The operator does not recreate a recorded topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -120,6 +125,41 @@ pub struct Endpoint {
     /// IP addresses or host names of the load balancer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub load_balancer: Vec<String>,
+}
+
+/// The store for messages and state. With `kafka` and `embedded`, only `kind` and `guarantee` are present.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Default)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreStatus {
+    /// Key of the store in the spec, such as `postgres`.
+    pub kind: String,
+    /// Which failures can lose acknowledged data with the settings of the spec.
+    pub guarantee: String,
+    /// Random ID of the store. A store that was emptied has a different ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// Starts at 1, and increases each time the store loses acknowledged data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u32>,
+    /// Product and version of the database server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The last loss of acknowledged data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<StoreLoss>,
+}
+
+/// A loss of acknowledged data.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreLoss {
+    /// Time of the detection.
+    pub time: Time,
+    /// Broker that detected the loss. Absent if the operator detected it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
+    /// What happened to the store.
+    pub reason: String,
 }
 
 /// A Kafka topic of the cluster.

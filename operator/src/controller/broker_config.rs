@@ -7,6 +7,7 @@
 
 pub(crate) mod access;
 pub(crate) mod bridges;
+pub(crate) mod databases;
 pub(crate) mod hash;
 pub(crate) mod kafka;
 mod settings;

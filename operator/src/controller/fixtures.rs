@@ -40,6 +40,17 @@ pub(crate) fn embedded_cluster() -> MqttCluster {
     )
 }
 
+pub(crate) fn postgres_cluster() -> MqttCluster {
+    let postgres = json!({"address": "db-rw:5432", "database": "app", "secretName": "login"});
+    with(kafka_cluster(), json!({"kafka": null, "postgres": postgres}))
+}
+
+/// Clusters that together set every key of the databases.
+pub(crate) fn chosen_database_clusters() -> Vec<MqttCluster> {
+    let specs: Vec<Value> = serde_saphyr::from_str(include_str!("../../tests/specs/databases.yaml")).unwrap();
+    specs.into_iter().map(|spec| with(with(kafka_cluster(), json!({"kafka": null})), spec)).collect()
+}
+
 /// The spec of `base` with the keys of `more`.
 pub(crate) fn with(base: MqttCluster, more: Value) -> MqttCluster {
     let mut document = serde_json::to_value(base).unwrap();
@@ -273,7 +284,10 @@ pub(crate) fn identity(pods: &[&str]) -> ClusterIdentity {
 
 /// Everything as it is when `replicas` brokers run the spec of [`kafka_cluster`] and share the groups evenly.
 pub(crate) fn healthy(replicas: i32) -> Observed {
-    let mut spec = kafka_cluster();
+    healthy_cluster(kafka_cluster(), replicas)
+}
+
+pub(crate) fn healthy_cluster(mut spec: MqttCluster, replicas: i32) -> Observed {
     spec.spec.replicas = replicas;
     let cluster = crate::controller::validate::validate(&spec).unwrap();
     let plan = crate::controller::plan::plan(&cluster, &Observed::default(), "tidemill/broker:0.2.0", now());
@@ -332,8 +346,11 @@ pub(crate) fn samples() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/samples");
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let files = paths.map(|path| (path.display().to_string(), std::fs::read_to_string(&path).unwrap()));
-    let clusters = files.filter(|(_, text)| text.contains("\nkind: MqttCluster"));
-    clusters.map(|(path, text)| (path, serde_saphyr::from_str(&text).unwrap())).collect()
+    let cluster = |(path, text): (String, String)| {
+        let documents: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
+        Some((path, documents.into_iter().find(|document| document["kind"] == "MqttCluster")?))
+    };
+    files.filter_map(cluster).collect()
 }
 
 /// Compares with a file of `tests/golden`, or writes it when `TIDEMILL_UPDATE_GOLDEN` is set.

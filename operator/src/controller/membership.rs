@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use tidemill_contract::admin::store::StoreStatus;
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::names;
 
@@ -39,6 +40,8 @@ pub struct MemberObservation {
     /// Of the live settings that the holder applies; `None` if it reads its config file only at startup.
     pub settings_hash: Option<u64>,
     pub formats: Formats,
+    /// `None` unless the store is a database.
+    pub store: Option<StoreStatus>,
 }
 
 /// The storage formats that a member announces.
@@ -179,6 +182,7 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
         troubles: signed(lease, spec, names::ANNOTATION_TROUBLES).unwrap_or_default(),
         streams_revision: signed(lease, spec, names::ANNOTATION_STREAMS_REVISION).unwrap_or_default(),
         settings_hash: signed(lease, spec, names::ANNOTATION_SETTINGS_HASH),
+        store: signed(lease, spec, names::ANNOTATION_STORE),
         formats: signed_text(lease, spec, names::ANNOTATION_STORAGE_FORMAT)
             .and_then(Formats::parse)
             .unwrap_or(Formats::FIRST),
@@ -250,6 +254,7 @@ mod tests {
             streams_revision: 0,
             settings_hash: None,
             formats: Formats::FIRST,
+            store: None,
         };
         assert_eq!(membership.members["demo-0"], serving);
         assert_eq!(

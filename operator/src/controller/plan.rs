@@ -14,7 +14,7 @@ use crate::controller::membership::Membership;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::streams::{Catalogs, StreamPlan};
 use crate::controller::topics::{KafkaObservation, manages_topics, report_topics};
-use crate::controller::users::files::read_files;
+use crate::controller::users::files::{check_store_secrets, read_files};
 use crate::controller::validate::{REPLICAS_MAX, ValidatedCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -92,6 +92,8 @@ pub struct Plan {
     pub rejected_settings: Vec<Alteration>,
     /// What is wrong with the Secrets and ConfigMaps of listeners, `auth` and `acl`.
     pub unusable_files: Vec<String>,
+    /// The problems with the Secrets of a database.
+    pub unusable_store_secrets: Vec<String>,
     /// Running brokers keep their config and image, because they could not start with their topics or Secrets.
     pub holds_brokers: bool,
     pub surplus: Vec<Surplus>,
@@ -140,6 +142,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         topics: topic_report(cluster, observed),
         rejected_settings: Vec::new(),
         unusable_files: read_files(cluster, &observed.access).faults,
+        unusable_store_secrets: check_store_secrets(cluster, &observed.access),
         holds_brokers: false,
         streams: None,
         surplus: surplus(cluster, observed),
@@ -199,7 +202,8 @@ impl Plan {
     pub fn decide_restarts(&mut self, cluster: &ValidatedCluster, observed: &Observed) {
         let is_refused = !self.topics.refusals().is_empty();
         let is_missing = !self.topics.missing.is_empty() && !manages_topics(cluster);
-        let has_no_credentials = matches!(observed.kafka, Some(KafkaObservation::NoCredentials { .. }));
+        let has_no_credentials = matches!(observed.kafka, Some(KafkaObservation::NoCredentials { .. }))
+            || !self.unusable_store_secrets.is_empty();
         self.holds_brokers = self.operation != Operation::Create
             && (is_refused || is_missing || has_no_credentials || !self.unusable_files.is_empty());
         self.decide_stop(cluster);

@@ -10,6 +10,7 @@ mod loading;
 mod members;
 mod pods;
 mod storage_format;
+mod store;
 
 use crate::controller::broker_config::access::alike;
 use crate::controller::dereference::Observed;
@@ -62,6 +63,7 @@ pub fn build_report(
     let mut status = MqttClusterStatus {
         kafka_recovered_at: recovered_at.flatten().map(Time),
         reported: None,
+        store: Some(store::build_store(&facts)),
         streams,
         observed_generation: Some(cluster.generation),
         replicas: replicas.present,

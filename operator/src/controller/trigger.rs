@@ -62,6 +62,7 @@ fn digest(lease: &Lease) -> u64 {
         names::ANNOTATION_VERDICT,
         names::ANNOTATION_DECLARED_DEAD,
         names::ANNOTATION_RENEWAL_GAP,
+        names::ANNOTATION_STORE,
     ] {
         lease.annotations().get(annotation).hash(&mut hasher);
     }

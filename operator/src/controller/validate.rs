@@ -3,14 +3,16 @@
 
 mod network_policy;
 
-use crate::controller::broker_config::access::{Mounts, sections};
+use crate::controller::broker_config::access::{Mounts, Source, sections};
 use crate::controller::broker_config::bridges::{BridgeSetup, BridgesError, add_bridges};
+use crate::controller::broker_config::databases::add_database;
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
 use crate::controller::rules::{RulesError, cluster_rules};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 pub use network_policy::ValidatedNetworkPolicy;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_access::call::{CallTemplate, LOGIN, RIGHTS};
 use tidemill_access::token::Terms;
 use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
@@ -43,10 +45,12 @@ pub enum Refusal {
     Pod(#[from] PodError),
     #[error("acl: {0}")]
     Rules(#[from] RulesError),
-    #[error("exactly one of kafka and embedded must be set to select the message store")]
+    #[error(
+        "exactly one of kafka, postgres, valkey, hbase and embedded must be set to select the message store"
+    )]
     StoreChoice,
     #[error(
-        "replicas must be 1 with embedded, or 0 to stop the broker, but is {0}; use kafka to run more brokers"
+        "replicas must be 1 with embedded, or 0 to stop the broker, but is {0}; use another store to run more brokers"
     )]
     EmbeddedReplicas(i32),
     /// Names the field: `name` or `port`.
@@ -64,6 +68,8 @@ pub enum Store {
         kafka: Box<Kafka>,
         topics: names::Topics,
     },
+    /// Valkey, PostgreSQL or HBase. The operator does not connect to it.
+    Database,
     /// On the volume of the only broker.
     Embedded(Embedded),
 }
@@ -73,7 +79,7 @@ impl Store {
     #[must_use]
     pub fn is_shared(&self) -> bool {
         match self {
-            Self::Kafka { .. } => true,
+            Self::Kafka { .. } | Self::Database => true,
             Self::Embedded(_) => false,
         }
     }
@@ -99,6 +105,8 @@ pub struct ValidatedCluster {
     /// The config file of every broker.
     pub config: Config,
     pub mounts: Mounts,
+    /// The Secrets of a database.
+    pub store_mounts: Mounts,
     pub streams: WantedStreams,
     pub bridges: BridgeSetup,
     /// `acl.rules` and `acl.expect`.
@@ -134,19 +142,22 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         return Err(Refusal::Replicas(spec.replicas));
     }
     check_listeners(&spec.listeners)?;
-    let store = match (&spec.kafka, &spec.embedded) {
-        (Some(kafka), None) => {
+    let databases = [spec.postgres.is_some(), spec.valkey.is_some(), spec.hbase.is_some()];
+    let store = match (&spec.kafka, &spec.embedded, databases.into_iter().filter(|is_set| *is_set).count()) {
+        (Some(kafka), None, 0) => {
             let prefix =
                 kafka.topic_prefix.clone().unwrap_or_else(|| names::default_topic_prefix(&namespace, &name));
             Store::Kafka { kafka: Box::new(kafka.clone()), topics: names::Topics::new(prefix) }
         }
-        (None, Some(embedded)) => Store::Embedded(embedded.clone()),
-        (Some(_), Some(_)) | (None, None) => return Err(Refusal::StoreChoice),
+        (None, None, 1) => Store::Database,
+        (None, Some(embedded), 0) => Store::Embedded(embedded.clone()),
+        _ => return Err(Refusal::StoreChoice),
     };
     let coordination = choose_coordination(&store, spec.replicas)?;
     let mut mounts = Mounts::default();
     let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
     let mut config = broker_config(&namespace, &name, spec, coordination, access);
+    let store_mounts = add_database(&mut config, &namespace, spec);
     config.check()?;
     check_placeholders(&config.auth)?;
     Ok(ValidatedCluster {
@@ -165,6 +176,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         bridges: add_bridges(&mut config, &spec.bridges),
         config,
         mounts,
+        store_mounts,
         takes_users: spec.takes_users(),
         has_default_user: spec.auth.is_none(),
         resources: spec.resources.clone(),
@@ -239,6 +251,15 @@ impl ValidatedCluster {
         }
     }
 
+    /// The keys of `mounts` and `store_mounts`. Both can use the same Secret.
+    pub(crate) fn mounted_keys(&self) -> BTreeMap<Source, BTreeSet<String>> {
+        let mut all = self.mounts.keys.clone();
+        for (source, keys) in self.store_mounts.keys.clone() {
+            all.entry(source).or_default().extend(keys);
+        }
+        all
+    }
+
     /// Whether the cluster needs a certificate authority.
     #[must_use]
     pub fn has_authority(&self) -> bool {
@@ -254,7 +275,7 @@ impl ValidatedCluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::fixtures::{embedded_cluster, kafka_cluster, with};
+    use crate::controller::fixtures::{embedded_cluster, kafka_cluster, postgres_cluster, with};
     use serde_json::json;
 
     #[test]
@@ -271,6 +292,10 @@ mod tests {
         let mut neither = kafka_cluster();
         neither.spec.kafka = None;
 
+        let hbase = json!({"hbase": {"bootstrapServers": "master:16000"}});
+        for cluster in [kafka_cluster(), embedded_cluster(), postgres_cluster()] {
+            assert_eq!(validate(&with(cluster, hbase.clone())), Err(Refusal::StoreChoice));
+        }
         assert_eq!(validate(&both), Err(Refusal::StoreChoice));
         assert_eq!(validate(&neither), Err(Refusal::StoreChoice));
         assert!(validate(&kafka_cluster()).is_ok());
@@ -351,7 +376,7 @@ mod tests {
         let mut cluster = kafka_cluster();
         let prefix = |cluster: &MqttCluster| match validate(cluster).unwrap().store {
             Store::Kafka { topics, .. } => topics.log(),
-            Store::Embedded(_) => panic!("not embedded"),
+            Store::Database | Store::Embedded(_) => panic!("not Kafka"),
         };
 
         assert_eq!(prefix(&cluster), "messaging.demo.log");

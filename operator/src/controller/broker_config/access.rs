@@ -73,7 +73,7 @@ impl Mounts {
         file.map(|file| self.add(file))
     }
 
-    fn add_key(&mut self, source: Source, key: &str) -> PathBuf {
+    pub(super) fn add_key(&mut self, source: Source, key: &str) -> PathBuf {
         let path = source.path(key);
         self.keys.entry(source).or_default().insert(key.to_owned());
         path

@@ -3,8 +3,9 @@ mod keys;
 use super::hash::config_hash;
 use super::*;
 use crate::controller::fixtures::{
-    chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster, chosen_streams_cluster,
-    chosen_token_cluster, chosen_trusting_cluster, embedded_cluster, kafka_cluster, samples,
+    chosen_access_cluster, chosen_database_clusters, chosen_embedded_cluster, chosen_kafka_cluster,
+    chosen_streams_cluster, chosen_token_cluster, chosen_trusting_cluster, embedded_cluster, kafka_cluster,
+    samples,
 };
 use crate::controller::validate::validate;
 use std::collections::BTreeSet;
@@ -14,7 +15,9 @@ use tidemill_crds::MqttCluster;
 fn the_file_reads_back_as_the_config_it_was_made_from() {
     let chosen =
         [chosen_access_cluster(), chosen_kafka_cluster(), chosen_token_cluster(), chosen_embedded_cluster()];
-    for cluster in chosen.into_iter().chain([kafka_cluster(), embedded_cluster()]) {
+    for cluster in
+        chosen.into_iter().chain([kafka_cluster(), embedded_cluster()]).chain(chosen_database_clusters())
+    {
         let cluster = validate(&cluster).unwrap();
         let file = config_yaml(&cluster.config);
 
@@ -116,7 +119,10 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_token_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
-    ] {
+    ]
+    .into_iter()
+    .chain(chosen_database_clusters())
+    {
         let validated = validate(&cluster).unwrap();
         assert_eq!(validated.bridges.rejection, None);
         // Streams have a file of their own.
@@ -151,7 +157,10 @@ fn a_number_below_what_the_definition_allows_is_refused_with_its_key() {
         chosen_kafka_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
-    ] {
+    ]
+    .into_iter()
+    .chain(chosen_database_clusters())
+    {
         for key in keys::values(&spec_document(&cluster)).into_keys().filter(|key| shared.contains(key)) {
             let Some(minimum) = minimum_of(&key).filter(|minimum| *minimum > 0) else { continue };
             let mut document = serde_json::to_value(&cluster).unwrap();

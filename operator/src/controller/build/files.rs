@@ -19,7 +19,7 @@ pub(super) fn build_file_volumes(cluster: &ValidatedCluster) -> Vec<MountedVolum
         volume: volume("access".to_owned(), Source::Secret(name), own_keys.into_iter()),
         directory: ACCESS_DIRECTORY.to_owned(),
     });
-    let named = cluster.mounts.keys.iter().enumerate().map(|(index, (source, keys))| MountedVolume {
+    let named = cluster.mounted_keys().into_iter().enumerate().map(|(index, (source, keys))| MountedVolume {
         volume: volume(format!("files-{index}"), source.clone(), keys.iter().map(String::as_str)),
         directory: source.directory(),
     });

@@ -32,7 +32,7 @@ use tidemill_contract::{names, ports};
 const USER: i64 = 65532;
 /// The grace period of a broker that does not drain. `add_defaults` replaces it for the others.
 const TERMINATION_GRACE_SECS: i64 = 60;
-const VOLUME_SIZE_KAFKA: &str = "1Gi";
+const VOLUME_SIZE_SHARED: &str = "1Gi";
 const VOLUME_SIZE_EMBEDDED: &str = "8Gi";
 
 pub(crate) fn build_stateful_set(
@@ -323,7 +323,7 @@ fn volume_claims(cluster: &ValidatedCluster) -> Option<Vec<PersistentVolumeClaim
 
 pub(crate) fn volume_size(cluster: &ValidatedCluster) -> Quantity {
     let default = match cluster.store {
-        Store::Kafka { .. } => VOLUME_SIZE_KAFKA,
+        Store::Kafka { .. } | Store::Database => VOLUME_SIZE_SHARED,
         Store::Embedded(_) => VOLUME_SIZE_EMBEDDED,
     };
     Quantity(cluster.storage.size.clone().unwrap_or_else(|| default.to_owned()))

@@ -8,8 +8,8 @@ use crate::clients::authority::issue;
 use crate::controller::certificates::{AdminCredentials, PEER_VALIDITY};
 use crate::controller::dereference::Observed;
 use crate::controller::fixtures::{
-    assert_golden, chosen_access_cluster, chosen_embedded_cluster, chosen_kafka_cluster,
-    chosen_token_cluster, embedded_cluster, identity, kafka_cluster, now, with,
+    assert_golden, chosen_access_cluster, chosen_database_clusters, chosen_embedded_cluster,
+    chosen_kafka_cluster, chosen_token_cluster, embedded_cluster, identity, kafka_cluster, now, with,
 };
 use crate::controller::plan::{Surplus, plan};
 use crate::controller::validate::validate;
@@ -76,6 +76,24 @@ fn the_keys_of_the_users_secrets_become_the_files_that_the_config_names() {
             &(document(&objects.config_map) + &document(&objects.stateful_set)),
         );
     }
+}
+
+#[test]
+fn the_secrets_of_a_database_are_mounted_at_the_paths_in_the_config() {
+    let describe = |cluster: &MqttCluster| {
+        let Objects { config_map, stateful_set, .. } = built(cluster);
+        let config: serde_json::Value =
+            serde_saphyr::from_str(&config_map.data.unwrap()["broker.yaml"]).unwrap();
+        let kind = validate(cluster).unwrap().config.store().kind();
+        let mut pod = stateful_set.spec.unwrap().template.spec.unwrap();
+        let (mut volumes, mut mounts) =
+            (pod.volumes.unwrap(), pod.containers.remove(0).volume_mounts.unwrap());
+        volumes.retain(|volume| volume.name.starts_with("files-"));
+        mounts.retain(|mount| mount.name.starts_with("files-"));
+        document(&json!({kind: config[kind], "volumeMounts": mounts, "volumes": volumes}))
+    };
+
+    assert_golden("databases.yaml", &chosen_database_clusters().iter().map(describe).collect::<String>());
 }
 
 #[test]

@@ -66,7 +66,7 @@ pub(super) async fn observe_access(
         Source::ConfigMap(cluster.streams_record()),
         Source::ConfigMap(cluster.config_map()),
     ]);
-    let sources: BTreeSet<_> = cluster.mounts.keys.keys().cloned().chain(others).collect();
+    let sources: BTreeSet<_> = cluster.mounted_keys().into_keys().chain(others).collect();
     for source in &sources {
         match source {
             Source::Secret(name) => {

@@ -7,6 +7,7 @@ use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::admin::trouble::Affected;
 
 /// How long all other brokers must have been ready before a ready broker restarts.
@@ -72,8 +73,9 @@ pub fn next_step(cluster: &ValidatedCluster, plan: &Plan, observed: &Observed, n
     if let Some(other) = others().find(|pod| !serves(pod)) {
         return wait(format!("{} to serve clients", other.name));
     }
-    if let Some(name) = updated_without_kafka(&pods, &membership) {
-        return wait(format!("{name} to reach Kafka, which brokers with the previous pod template reach"));
+    if let Some(name) = updated_without_store(&pods, &membership) {
+        let store = if cluster.config.store().is_database() { "the database" } else { "Kafka" };
+        return wait(format!("{name} to reach {store}, which brokers with the previous pod template reach"));
     }
     let unlinked = |pod: &BrokerPod<'_>| {
         let peer =
@@ -99,16 +101,19 @@ fn updated<'a, 'b>(pods: &'a [BrokerPod<'b>]) -> impl Iterator<Item = &'a Broker
     pods.iter().filter(|pod| !pod.is_outdated && !pod.is_terminating())
 }
 
-/// An updated broker that does not reach Kafka although an outdated one does. A broker becomes ready without Kafka, so
-/// readiness does not reveal a wrong Kafka setting.
-fn updated_without_kafka<'a>(pods: &[BrokerPod<'a>], membership: &Membership) -> Option<&'a str> {
-    let lacks_kafka = |pod: &BrokerPod<'_>| {
+/// An updated broker that does not reach the store although an outdated one does. A broker becomes ready without its
+/// store, so readiness does not reveal a wrong address.
+fn updated_without_store<'a>(pods: &[BrokerPod<'a>], membership: &Membership) -> Option<&'a str> {
+    let lacks_store = |pod: &BrokerPod<'_>| {
         let member = membership.members.get(pod.name);
-        member.is_some_and(|it| it.troubles.iter().any(|trouble| trouble.affected == Affected::Storage))
+        member.is_some_and(|it| {
+            it.troubles.iter().any(|trouble| trouble.affected == Affected::Storage)
+                || it.store.as_ref().is_some_and(|store| store.state != StoreState::Reached)
+        })
     };
     let is_reached =
-        pods.iter().any(|pod| pod.is_outdated && membership.is_serving(pod.name) && !lacks_kafka(pod));
-    updated(pods).find(|pod| is_reached && lacks_kafka(pod)).map(|pod| pod.name)
+        pods.iter().any(|pod| pod.is_outdated && membership.is_serving(pod.name) && !lacks_store(pod));
+    updated(pods).find(|pod| is_reached && lacks_store(pod)).map(|pod| pod.name)
 }
 
 fn absent_broker(cluster: &ValidatedCluster, pods: &[BrokerPod<'_>]) -> Option<String> {

@@ -106,6 +106,12 @@ pub fn unproven_holders<'a>(cluster: &ValidatedCluster, membership: &'a Membersh
 pub fn check_groups(cluster: &ValidatedCluster, observed: &Observed) -> Result<(), Refusal> {
     let wanted = cluster.group_count();
     match observed.stateful_set.as_ref().and_then(recorded_groups) {
+        Some(before) if wanted != before && cluster.config.store().is_database() => Err(Refusal::Value {
+            key: "partitionGroups",
+            reason: format!(
+                "cannot change from {before} to {wanted}, because the database records the number"
+            ),
+        }),
         Some(before) if wanted < before => Err(Refusal::Value {
             key: "kafka.partitionGroups",
             reason: format!(

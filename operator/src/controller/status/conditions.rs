@@ -1,6 +1,6 @@
 //! The conditions of a cluster, with messages for the user. Pure.
 
-use super::{Replicas, kafka, loading, members, pods};
+use super::{Replicas, kafka, loading, members, pods, store};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
@@ -19,7 +19,7 @@ pub(crate) const NOT_POWER_LOSS_DURABLE: &str = "with replicationFactor 1, a pow
 /// Brokers that are not ready this long after the beginning of a change count as a problem.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 const PAUSED: &str = "reconciliation is paused by spec.paused";
-const STOPPED: &str = "the cluster is stopped because spec.replicas is 0";
+pub(super) const STOPPED: &str = "the cluster is stopped because spec.replicas is 0";
 /// Enough for a command that names 64 brokers. Kubernetes allows 32,768 bytes.
 const MESSAGE_LENGTH_MAX: usize = 16_384;
 
@@ -129,15 +129,19 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
     if let (Store::Kafka { kafka, .. }, Some(seen)) = (&cluster.store, &facts.observed.kafka) {
         findings.push(topics_ready(facts.plan, seen, kafka));
     }
+    findings.extend(store::store_ready(facts, &findings));
     let membership = membership_healthy(facts);
     let progressing = progressing(facts, &membership);
-    let of_kafka = findings.iter().find(|finding| !finding.holds() && finding.reason != CREATING);
-    let of_kafka = of_kafka.map(|finding| (finding.reason, finding.message.clone()));
+    let of_store = findings
+        .iter()
+        .find(|finding| finding.status == ConditionStatus::False && finding.reason != CREATING);
+    let of_store = of_store.map(|finding| (finding.reason, finding.message.clone()));
+    let is_database_failing = of_store.is_some() && cluster.store == Store::Database;
     // The advice of the brokers is for clusters without the operator.
     let has_topic_advice = !facts.plan.topics.problems.is_empty();
     let of_brokers = |reason, affected| problem(reason, &facts.reported(|it| it.affected == affected));
     let problems: Vec<_> = [
-        of_kafka,
+        of_store,
         waiting_for_files(facts),
         members::lost_majority(facts),
         pods::incompatible_image(facts),
@@ -147,6 +151,7 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
             &facts.reported(|it| {
                 blocks_users(it)
                     && !(has_topic_advice && it.affected == Affected::Topics)
+                    && (!is_database_failing || it.affected == Affected::Membership)
                     && !(is_slow && kafka::is_stalled_write(it))
                     && loading::remaining_load_time(it, facts.now).is_none()
             }),
@@ -159,7 +164,11 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
     .flatten()
     .collect();
     let mut degraded = degraded(cluster, &progressing, &membership, &problems, facts.replicas);
-    findings.push(ready(cluster, &progressing, &degraded, &membership, facts.replicas));
+    let ready = ready(cluster, &progressing, &degraded, &membership, facts.replicas);
+    let connecting = findings.iter().find(|finding| ready.holds() && finding.reason == store::CONNECTING);
+    let ready = connecting
+        .map_or(ready, |it| Finding::new(condition::READY, ConditionStatus::False, it.reason, &it.message));
+    findings.push(ready);
     if !degraded.holds() && !facts.plan.unusable_files.is_empty() {
         // The cluster stays ready, because running brokers keep the files that they have.
         let message =
@@ -289,7 +298,7 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
             condition::PROGRESSING,
             ConditionStatus::False,
             "Held",
-            "the rolling restart is on hold because restarted brokers would fail to start; see AccessReady, KafkaReady and TopicsReady",
+            "the rolling restart is on hold because restarted brokers would fail to start; see AccessReady and StoreReady",
         ),
         Operation::Roll => finding("Rolling", &rolling(facts)),
         Operation::Steady if !replicas.current => {
@@ -375,10 +384,12 @@ fn membership_healthy(Facts { cluster, membership, now, .. }: &Facts<'_>) -> Fin
     let groups = i32::from(cluster.group_count());
     if cluster.replicas > groups {
         message += &format!(
-            "; {} brokers share {groups} partition groups, so some brokers own none; increase kafka.partitionGroups \
-             to spread persistent sessions over all brokers",
+            "; {} brokers share {groups} partition groups, so some brokers own none",
             cluster.replicas
         );
+        if cluster.store != Store::Database {
+            message += "; increase kafka.partitionGroups to spread persistent sessions over all brokers";
+        }
     }
     finding(ConditionStatus::True, "AllServing", &message)
 }

@@ -6,7 +6,7 @@ use super::bridges::SPEC_INVALID;
 use super::conditions::{Facts, shorten};
 use super::members::MAJORITY_LOST;
 use super::pods::POD_FAILING;
-use super::{STATE_ABSENT, kafka};
+use super::{STATE_ABSENT, kafka, store};
 use crate::controller::bridges::IMAGE_TOO_OLD;
 use crate::controller::membership::Membership;
 use crate::controller::plan::Operation;
@@ -53,6 +53,7 @@ pub(super) fn record_events(facts: &Facts<'_>, status: &mut MqttClusterStatus) -
         );
         notices.push(Notice::warning("NetworkSplit", note));
     }
+    notices.extend(store::loss_event(facts, status));
     notices.extend(failovers(facts, status, &mut reported));
     status.reported = (reported != ReportedEvents::default()).then_some(reported);
     notices
@@ -81,6 +82,14 @@ fn of_condition(facts: &Facts<'_>, new: &Condition) -> Option<Notice> {
         }
         (condition::KAFKA_READY, _) if kafka::is_outage(reason) && !kafka::is_outage(before) => {
             Some(Notice::warning("KafkaUnavailable", message))
+        }
+        (condition::STORE_READY, _) if facts.cluster.config.store().is_database() => {
+            let was_failing = facts.before(&new.type_).is_some_and(|before| before.status == "False");
+            match (was_failing, new.status.as_str()) {
+                (false, "False") => Some(Notice::warning("StoreUnavailable", message)),
+                (true, "True") => Some(Notice::normal("StoreAvailable", message)),
+                _ => None,
+            }
         }
         (condition::TOPICS_READY, "Mismatch") if has_lost_topic(facts) => {
             Some(Notice::warning("TopicLost", message))

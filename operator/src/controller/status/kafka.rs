@@ -8,8 +8,8 @@ use tidemill_contract::admin::trouble::{Affected, Trouble};
 use tidemill_crds::condition;
 
 pub(super) const SLOW: &str = "Slow";
-const NOT_REACHED: &str = "NotReachedByBrokers";
-const UNREACHABLE: &str = "Unreachable";
+pub(super) const NOT_REACHED: &str = "NotReachedByBrokers";
+pub(super) const UNREACHABLE: &str = "Unreachable";
 const RECOVERING: &str = "Recovering";
 /// Kafka must work for this long before the condition becomes true again.
 pub(crate) const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(15);

@@ -126,7 +126,9 @@ fn a_refused_spec_is_told_in_its_own_words_and_nothing_else_is_forgotten() {
 
     assert_eq!(status_and_reason(&status, condition::READY), ("False", "SpecInvalid"));
     assert!(
-        condition_of(&status, condition::DEGRADED).message.starts_with("exactly one of kafka and embedded")
+        condition_of(&status, condition::DEGRADED)
+            .message
+            .starts_with("exactly one of kafka, postgres, valkey, hbase and embedded")
     );
     assert_eq!(status_and_reason(&status, condition::AVAILABLE), ("True", "BrokerReady"));
     assert_eq!(status.ready_replicas, 3);

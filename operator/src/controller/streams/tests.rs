@@ -7,7 +7,8 @@ use crate::controller::build::build;
 use crate::controller::build::config_map::build_streams_record;
 use crate::controller::build::secrets::build_archives_secret;
 use crate::controller::fixtures::{
-    as_made, assert_golden, chosen_streams_cluster, embedded_cluster, healthy, kafka_cluster, now, with,
+    as_made, assert_golden, chosen_streams_cluster, embedded_cluster, healthy, kafka_cluster, now,
+    postgres_cluster, with,
 };
 use crate::controller::plan::plan;
 use crate::controller::status::build_status;
@@ -203,4 +204,22 @@ fn an_archive_in_a_folder_must_be_on_a_volume_that_lasts() {
     assert!(is_valid(embedded_cluster(), "file:///var/lib/tidemill/archive"));
     assert!(!is_valid(embedded_cluster(), "file:///tmp/archive"));
     assert!(!is_valid(kafka_cluster(), "file:///var/lib/tidemill/archive"));
+}
+
+#[test]
+fn streams_and_buffers_on_a_database_are_released_without_topics() {
+    let bridge = json!({
+        "name": "backend",
+        "kafka": {"bootstrapServers": "kafka:9092"},
+        "buffer": {},
+        "out": [{"filter": "a/#", "topic": "a"}],
+    });
+    let mut world =
+        World { resource: with(postgres_cluster(), json!({"bridges": [bridge]})), ..World::new() };
+
+    let plan = world.set(&["chat"]);
+
+    assert_eq!(plan.released.streams.len(), 2);
+    assert!(plan.buffer_faults.is_empty() && plan.statuses[0].topic.is_none() && world.topics.is_empty());
+    assert_eq!(world.set(&[]).released.deleted.len(), 1);
 }

@@ -1,5 +1,7 @@
 //! Reads the files that the spec names as brokers will, because a broker does not start with an unusable one.
 
+use crate::controller::broker_config::access::Mounts;
+use crate::controller::broker_config::databases::{CA, CERTIFICATE, KEY, PASSWORD, USERNAME};
 use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::rules;
 use crate::controller::validate::ValidatedCluster;
@@ -12,7 +14,6 @@ use std::path::{Path, PathBuf};
 use tidemill_access::rules::RuleSet;
 use tidemill_access::text::decode;
 use tidemill_access::{mosquitto, password_file, token};
-use tidemill_contract::config::ListenerTls;
 use tidemill_contract::rules::RulesFile;
 
 /// What the usable files have, and what is wrong with the others.
@@ -29,7 +30,7 @@ pub(crate) struct NamedFiles {
 
 pub(crate) fn read_files(cluster: &ValidatedCluster, observed: &ObservedAccess) -> NamedFiles {
     let (config, mut reader, mut files) =
-        (&cluster.config, Reader::new(cluster, observed), NamedFiles::default());
+        (&cluster.config, Reader::new(&cluster.mounts, observed), NamedFiles::default());
     let of_mosquitto = config.auth.mosquitto.clone().unwrap_or_default();
     for path in config.auth.password_files.iter().chain(&of_mosquitto.password_file) {
         reader.read(path, |name, bytes| {
@@ -53,9 +54,27 @@ pub(crate) fn read_files(cluster: &ValidatedCluster, observed: &ObservedAccess) 
         reader.read(path, |_, bytes| Ok(token::keys::parse(bytes)?));
     }
     for tls in config.listeners.0.iter().filter_map(|listener| listener.tls.as_ref()) {
-        reader.check_tls(tls);
+        reader.check_tls(tls.ca_file.as_deref(), &tls.certificate_file, &tls.key_file);
     }
     NamedFiles { faults: reader.faults.into_iter().collect(), ..files }
+}
+
+/// The problems with the Secrets of a database.
+pub(crate) fn check_store_secrets(cluster: &ValidatedCluster, observed: &ObservedAccess) -> Vec<String> {
+    let mut reader = Reader::new(&cluster.store_mounts, observed);
+    // The reader skips the keys that are not mounted.
+    for secret in cluster.store_mounts.keys.keys() {
+        reader.check_tls(Some(&secret.path(CA)), &secret.path(CERTIFICATE), &secret.path(KEY));
+        for key in [USERNAME, PASSWORD] {
+            reader.read(&secret.path(key), |_, bytes| {
+                match std::str::from_utf8(bytes).map(|text| text.trim_matches(['\r', '\n'])) {
+                    Ok(line) if !line.is_empty() && !line.contains(['\r', '\n']) => Ok(()),
+                    Ok(_) | Err(_) => Err("must be one line of UTF-8 text that is not empty".into()),
+                }
+            });
+        }
+    }
+    reader.faults.into_iter().collect()
 }
 
 /// Whatever a parser says; it only becomes a message.
@@ -68,9 +87,9 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(cluster: &ValidatedCluster, observed: &'a ObservedAccess) -> Self {
+    fn new(mounts: &Mounts, observed: &'a ObservedAccess) -> Self {
         let (mut files, mut faults) = (BTreeMap::new(), BTreeSet::new());
-        for (source, keys) in &cluster.mounts.keys {
+        for (source, keys) in &mounts.keys {
             for key in keys {
                 match observed.file(source, key) {
                     Ok(bytes) => {
@@ -91,12 +110,12 @@ impl<'a> Reader<'a> {
         parse(name, bytes).map_err(|fault| self.faults.insert(format!("{name}: {fault}"))).ok()
     }
 
-    fn check_tls(&mut self, tls: &ListenerTls) {
-        if let Some(path) = &tls.ca_file {
+    fn check_tls(&mut self, ca_file: Option<&Path>, certificate_file: &Path, key_file: &Path) {
+        if let Some(path) = ca_file {
             self.read(path, |_, bytes| certificate(bytes));
         }
-        let Some(first) = self.read(&tls.certificate_file, |_, bytes| certificate(bytes)) else { return };
-        self.read(&tls.key_file, |_, bytes| {
+        let Some(first) = self.read(certificate_file, |_, bytes| certificate(bytes)) else { return };
+        self.read(key_file, |_, bytes| {
             let key = PrivateKeyDer::from_pem_slice(decode(bytes)?.as_bytes());
             let key = key.map_err(|_| "no private key in PEM format found")?;
             // Other errors are left to the brokers, which may take certificates that this check cannot read.

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 42] = [
+const OF_THE_OPERATOR: [&str; 57] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -54,7 +54,22 @@ const OF_THE_OPERATOR: [&str; 42] = [
     "kafka.sasl.passwordFile",
     "kafka.sasl.clientSecretFile",
     "kafka.sasl.caFile",
-    // Follows from `kafka` or `embedded`.
+    "hbase.tls.caFile",
+    "hbase.tls.certificateFile",
+    "hbase.tls.keyFile",
+    "postgres.passwordFile",
+    "postgres.tls.caFile",
+    "postgres.tls.certificateFile",
+    "postgres.tls.keyFile",
+    "postgres.usernameFile",
+    "valkey.passwordFile",
+    "valkey.sentinel.passwordFile",
+    "valkey.sentinel.usernameFile",
+    "valkey.tls.caFile",
+    "valkey.tls.certificateFile",
+    "valkey.tls.keyFile",
+    "valkey.usernameFile",
+    // Follows from the store.
     "coordination",
     // The resource's namespace.
     "membership.namespace",
@@ -67,7 +82,7 @@ const OF_THE_OPERATOR: [&str; 42] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 29] = [
+const OF_KUBERNETES: [&str; 38] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -97,6 +112,15 @@ const OF_KUBERNETES: [&str; 29] = [
     "resources",
     "storage.size",
     "storage.storageClassName",
+    "hbase.tls.caSecretName",
+    "hbase.tls.secretName",
+    "postgres.secretName",
+    "postgres.tls.caSecretName",
+    "postgres.tls.secretName",
+    "valkey.secretName",
+    "valkey.sentinel.secretName",
+    "valkey.tls.caSecretName",
+    "valkey.tls.secretName",
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.

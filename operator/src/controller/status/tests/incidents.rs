@@ -1,5 +1,7 @@
 //! Conditions and Events over several passes.
 
+mod store;
+
 use super::*;
 use crate::controller::fixtures::{
     announce, lease_mut, owned_pod, set_status, start_rollout, terminate, waiting,

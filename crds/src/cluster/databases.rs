@@ -1,0 +1,234 @@
+//! Valkey, PostgreSQL and HBase as the store. Secrets replace the files of the broker's config.
+
+use super::file::OBJECT_NAME;
+use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE, default_partitions};
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+const ADDRESS: &str = r"^[^,\s/@]+:[0-9]+$";
+const ADDRESSES: &str = r"^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$";
+const PLAIN_NAME: &str = "^[A-Za-z0-9][-A-Za-z0-9_.]*$";
+const PARTITIONS_STAY: &str =
+    "partitions cannot change because existing session queues would map to different partitions";
+
+/// Valkey or Redis as the store for messages and state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(
+    validation = Rule::new("has(self.address) != has(self.sentinel)").message("exactly one of address and sentinel must be set"),
+    validation = Rule::new("!has(self.username) || has(self.secretName)").message("username requires secretName"),
+    validation = Rule::new("!has(self.durability) || self.durability != 'server' || !has(self.minReplicas) || self.minReplicas == 0")
+        .message("minReplicas has no effect with durability: server; remove it, or use fsync or replicas")
+        .field_path(".minReplicas"),
+    validation = Rule::new("has(self.prefix) ? has(oldSelf.prefix) && self.prefix == oldSelf.prefix : !has(oldSelf.prefix)")
+        .message("prefix cannot change because stored messages are not migrated")
+        .field_path(".prefix"),
+    validation = Rule::new(GROUPS_RULE).message("partitionGroups must not exceed partitions").field_path(".partitionGroups"),
+    validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct Valkey {
+    /// Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one
+    /// of `address` and `sentinel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
+    pub address: Option<String>,
+    /// Finds the primary through Sentinel. Set exactly one of `address` and `sentinel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<Sentinel>,
+    /// Name of the Secret with the keys `username` and `password`. Default: no authentication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub secret_name: Option<String>,
+    /// Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key
+    /// `username` of the Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub username: Option<String>,
+    /// Hash tag of all keys. Cannot change. Default: `<namespace>.<name>`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = PLAIN_NAME))]
+    pub prefix: Option<String>,
+    /// When a write is acknowledged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durability: Option<ValkeyDurability>,
+    /// Minimum number of replicas that must have a write, 0 to 16. Default: 1, or 0 with `durability: server`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 16))]
+    pub min_replicas: Option<u16>,
+    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
+    #[serde(default = "default_partitions")]
+    #[schemars(range(min = 1, max = 64))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
+    pub partitions: u16,
+    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub partition_groups: Option<u16>,
+}
+
+/// The Sentinels that monitor the primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("!has(self.username) || has(self.secretName)").message("username requires secretName"))]
+#[serde(rename_all = "camelCase")]
+pub struct Sentinel {
+    /// Address of each Sentinel, as `host:port`. A majority of them must report the same primary. Required.
+    #[schemars(length(min = 1, max = 16), inner(length(min = 3, max = 260), regex(pattern = ADDRESS)))]
+    pub addresses: Vec<String>,
+    /// Name in the Sentinel setting `sentinel monitor`. Required.
+    #[schemars(length(min = 1, max = 253), regex(pattern = PLAIN_NAME))]
+    pub primary_name: String,
+    /// Name of the Secret with the keys `username` and `password`. Default: no authentication to the Sentinels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub secret_name: Option<String>,
+    /// Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key
+    /// `username` of the Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub username: Option<String>,
+}
+
+/// When a write is acknowledged. With `fsync`, the primary and all online replicas have synced it to disk. With
+/// `replicas`, all online replicas have it in memory. With `server`, the primary has responded. Default: `fsync`.
+// The definition describes an optional enum by the comment of its type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ValkeyDurability {
+    /// Confirmed with `WAIT` and `WAITAOF`.
+    Fsync,
+    /// Confirmed with `WAIT`.
+    Replicas,
+    /// Confirmed by the response.
+    Server,
+}
+
+/// PostgreSQL as the store for messages and state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(
+    validation = Rule::new("has(self.secretName) || has(self.username)")
+        .message("set secretName, or set username if the server requires no password"),
+    validation = Rule::new("has(self.schema) ? has(oldSelf.schema) && self.schema == oldSelf.schema : !has(oldSelf.schema)")
+        .message("schema cannot change because stored messages are not migrated")
+        .field_path(".schema"),
+    validation = Rule::new(GROUPS_RULE).message("partitionGroups must not exceed partitions").field_path(".partitionGroups"),
+    validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct Postgres {
+    /// Address of the primary, as `host:port`, or of several servers, separated by commas. Do not use a connection
+    /// pooler. Required.
+    #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
+    pub address: String,
+    /// Name of an existing database. Required.
+    #[schemars(length(min = 1, max = 63))]
+    pub database: String,
+    /// Name of the Secret with the keys `username` and `password`. CloudNativePG names it `<cluster>-app`. Default: no
+    /// password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub secret_name: Option<String>,
+    /// Username, if the Secret has only the key `password`. Required without `secretName`. Default: the key `username`
+    /// of the Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub username: Option<String>,
+    /// Schema of all tables. Cannot change. Default: `tidemill_<namespace>_<name>`, followed by a hash if the names
+    /// contain `-` or are too long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z_][a-z0-9_]*$"))]
+    pub schema: Option<String>,
+    /// Minimum number of synchronous standbys that must have a write, 0 to 16. Use 0 for a single server. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 16))]
+    pub min_replicas: Option<u16>,
+    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
+    #[serde(default = "default_partitions")]
+    #[schemars(range(min = 1, max = 64))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
+    pub partitions: u16,
+    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub partition_groups: Option<u16>,
+}
+
+/// HBase as the store for messages and state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(
+    validation = Rule::new("has(self.table) ? has(oldSelf.table) && self.table == oldSelf.table : !has(oldSelf.table)")
+        .message("table cannot change because stored messages are not migrated")
+        .field_path(".table"),
+    validation = Rule::new(GROUPS_RULE).message("partitionGroups must not exceed partitions").field_path(".partitionGroups"),
+    validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct Hbase {
+    /// RPC addresses of masters or region servers, as `host:port,host:port`. Required.
+    #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
+    pub bootstrap_servers: String,
+    /// User for simple authentication. Default: `tidemill`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub user: Option<String>,
+    /// Name of the table, with an optional HBase namespace and a colon before it. Cannot change. Default:
+    /// `<namespace>.<name>`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = "^([A-Za-z0-9_]+:)?[A-Za-z0-9][-A-Za-z0-9_.]*$"))]
+    pub table: Option<String>,
+    /// When a write is acknowledged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durability: Option<HbaseDurability>,
+    /// Whether the brokers create a missing table. Default: `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub create_table: Option<bool>,
+    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 8.
+    #[serde(default = "default_hbase_partitions")]
+    #[schemars(range(min = 1, max = 64))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
+    pub partitions: u16,
+    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub partition_groups: Option<u16>,
+}
+
+/// When a write is acknowledged. With `replicas`, the HDFS data nodes have it in memory. With `fsync`, they have synced
+/// it to disk. Default: `replicas`.
+// The definition describes an optional enum by the comment of its type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum HbaseDurability {
+    /// `SYNC_WAL`.
+    Replicas,
+    /// `FSYNC_WAL`.
+    Fsync,
+}
+
+/// TLS for connections to a database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreTls {
+    /// Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub ca_secret_name: Option<String>,
+    /// Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no
+    /// client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub secret_name: Option<String>,
+}
+
+fn default_hbase_partitions() -> u16 {
+    8
+}
