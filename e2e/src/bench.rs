@@ -19,6 +19,7 @@ pub mod pipeline;
 pub mod process;
 pub mod route;
 pub mod scale;
+pub mod stores;
 pub mod streams;
 pub mod subject;
 pub mod table;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
+use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::config::Config;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -234,6 +235,20 @@ impl Broker {
         until(what, READY_LIMIT, || async {
             let status = self.status().await?;
             Ok(wanted(&status).then_some(status))
+        })
+        .await
+    }
+
+    /// Waits until the broker reports this state of its database.
+    ///
+    /// # Errors
+    ///
+    /// When it does not within [`READY_LIMIT`].
+    pub async fn wait_for_store(&self, state: StoreState) -> Result<StoreStatus> {
+        until(&format!("the store state {state:?}"), READY_LIMIT, || async {
+            let store = self.status().await?.store.context("the status has no store")?;
+            ensure!(store.state == state, "{store:?}");
+            Ok(Some(store))
         })
         .await
     }

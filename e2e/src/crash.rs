@@ -11,6 +11,7 @@ pub mod plan;
 mod publisher;
 mod receiver;
 mod sender;
+pub(crate) mod steady;
 mod stream;
 pub mod streams;
 mod subscriber;
@@ -64,6 +65,17 @@ fn seed() -> Result<u64> {
     number("TIDEMILL_CRASH_SEED", SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())
 }
 
+fn start_clients(world: &Arc<World>) -> JoinSet<()> {
+    let mut clients = JoinSet::new();
+    for number in world.plan.publishers() {
+        clients.spawn(publisher::run(Arc::clone(world), number));
+    }
+    for number in world.plan.subscribers() {
+        clients.spawn(subscriber::run(Arc::clone(world), number));
+    }
+    clients
+}
+
 /// Runs the clients for as long as `disasters` takes, and fails unless the auditor is satisfied.
 async fn audit(
     endpoints: Vec<Endpoint>,
@@ -75,13 +87,7 @@ async fn audit(
     let this = format!("TIDEMILL_CRASH_SEED={seed}, {rounds} rounds, {disaster:?}");
     println!("{this}");
     let world = Arc::new(World::new(endpoints, Plan { seed, rounds, disaster }));
-    let mut clients = JoinSet::new();
-    for number in 0..world.plan.publishers() {
-        clients.spawn(publisher::run(Arc::clone(&world), number));
-    }
-    for number in 0..world.plan.subscribers() {
-        clients.spawn(subscriber::run(Arc::clone(&world), number));
-    }
+    let mut clients = start_clients(&world);
 
     disasters(&world).await.with_context(|| this.clone())?;
     world.set_stage(Stage::Over);
@@ -131,7 +137,7 @@ async fn strike(broker: &mut Broker, kafka: Option<&KafkaCluster>, world: &World
             world.begin_next_round();
             Ok(())
         }
-        Disaster::BrokersLost(_) => bail!("this disaster needs a cluster"),
+        Disaster::BrokersLost(_) | Disaster::External { .. } => bail!("this disaster needs a cluster"),
         Disaster::KafkaAway => {
             let kafka = kafka.context("a disaster of Kafka needs one")?;
             let outage = world.plan.outage(world.begin_next_round());

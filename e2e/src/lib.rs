@@ -22,6 +22,7 @@ pub mod random;
 pub mod raw_client;
 pub mod relay;
 pub mod site;
+pub mod stores;
 pub mod streams;
 pub mod wait;
 pub mod watched;

@@ -1,9 +1,10 @@
-//! Three broker processes on a real Kafka and a real Kubernetes API, without pods.
+//! Three broker processes on a real store and a real Kubernetes API, without pods.
 
 use crate::broker::Broker;
 use crate::certificates::Authority;
-use crate::environment::{binary, kafka, kubeconfig};
+use crate::environment::{binary, kubeconfig};
 use crate::mosquitto::Endpoint;
+use crate::stores::Store;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use std::collections::BTreeSet;
@@ -38,8 +39,8 @@ pub fn client_of_each_group(name: &str) -> Vec<String> {
 
 /// What the brokers of one cluster live on.
 pub struct Surroundings {
-    /// For each broker, the bootstrap servers at which it reaches the same Kafka.
-    pub kafkas: Vec<String>,
+    /// For each broker, how it reaches the store of the cluster.
+    pub stores: Vec<Store>,
     /// How they reach the Kubernetes API.
     pub kubeconfig: PathBuf,
     pub membership: Membership,
@@ -51,8 +52,26 @@ impl Surroundings {
     /// # Errors
     ///
     /// When there is no API server.
+    pub fn of(stores: Vec<Store>) -> Result<Self> {
+        Ok(Self { stores, kubeconfig: kubeconfig()?, membership: quick_leases() })
+    }
+
+    /// Like [`Self::of`], with the Kafka bootstrap servers of each broker.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::of`].
     pub fn on(kafkas: Vec<String>) -> Result<Self> {
-        Ok(Self { kafkas, kubeconfig: kubeconfig()?, membership: quick_leases() })
+        Self::of(kafkas.into_iter().map(Store::Kafka).collect())
+    }
+
+    /// Like [`Self::of`], with `count` brokers on [`Store::selected`].
+    ///
+    /// # Errors
+    ///
+    /// When the API server or the store is not available.
+    pub async fn selected(count: usize) -> Result<Self> {
+        Self::of(vec![Store::selected().await?; count])
     }
 }
 
@@ -71,6 +90,8 @@ pub fn quick_leases() -> Membership {
 pub struct Processes {
     /// By number; their member ids are `<cluster>-<number>`.
     pub brokers: Vec<Broker>,
+    /// The number of partition groups.
+    groups: u16,
     _folder: TempDir,
 }
 
@@ -81,7 +102,7 @@ impl Processes {
     ///
     /// When a broker does not become ready, with the end of its log.
     pub async fn start(cluster: &str, count: usize) -> Result<Self> {
-        Self::start_on(cluster, &vec![kafka()?; count]).await
+        Self::start_in(cluster, Surroundings::selected(count).await?).await
     }
 
     /// Like [`Self::start`], with one broker for each of `kafkas`, the bootstrap servers at which it reaches the same Kafka.
@@ -93,7 +114,7 @@ impl Processes {
         Self::start_in(cluster, Surroundings::on(kafkas.to_vec())?).await
     }
 
-    /// Like [`Self::start`], with one broker for each of the Kafkas.
+    /// Like [`Self::start`], with one broker for each of the stores.
     ///
     /// # Errors
     ///
@@ -144,12 +165,12 @@ impl Processes {
         kubeconfigs: &[PathBuf],
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
-        let Surroundings { kafkas, kubeconfig, membership } = surroundings;
+        let Surroundings { stores, kubeconfig, membership } = surroundings;
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
-        let members: Vec<_> = (0..kafkas.len()).map(|number| format!("{cluster}-{number}")).collect();
-        let configs = members.iter().zip(&kafkas).map(|(member, kafka)| {
-            let config = config(cluster, member, &authority, kafka)?;
+        let members: Vec<_> = (0..stores.len()).map(|number| format!("{cluster}-{number}")).collect();
+        let configs = members.iter().zip(&stores).map(|(member, store)| {
+            let config = config(cluster, member, &authority, store)?;
             let membership = Membership { namespace: Some("default".into()), ..membership.clone() };
             Ok(Config { membership, ..config })
         });
@@ -160,6 +181,9 @@ impl Processes {
         if let (Some(kafka), Some(changed)) = (&mut for_leases.kafka, &configs[0].kafka) {
             (kafka.partitions, kafka.partition_groups) = (changed.partitions, changed.partition_groups);
         }
+        for_leases.valkey.clone_from(&configs[0].valkey);
+        for_leases.postgres.clone_from(&configs[0].postgres);
+        for_leases.hbase.clone_from(&configs[0].hbase);
         create_leases(folder.path(), &for_leases, &members).await?;
 
         let mut brokers = Vec::new();
@@ -173,7 +197,7 @@ impl Processes {
                 &[("KUBECONFIG", kubeconfig)],
             )?);
         }
-        Ok(Self { brokers, _folder: folder })
+        Ok(Self { brokers, groups: for_leases.group_count(), _folder: folder })
     }
 
     /// Waits until all brokers are ready.
@@ -197,7 +221,7 @@ impl Processes {
     ///
     /// As [`Self::owner_of`].
     pub async fn wait_for_owners(&self) -> Result<()> {
-        for group in 0..GROUPS {
+        for group in 0..self.groups {
             self.owner_of(group).await?;
         }
         Ok(())
@@ -220,9 +244,12 @@ impl Processes {
             let groups = broker.status().await?.partition_groups;
             served.push(groups.iter().filter(|group| group.serving).count());
         }
-        let least = usize::from(GROUPS) / served.len();
+        let least = usize::from(self.groups) / served.len();
         let is_even = served.iter().all(|share| (least..=least + 1).contains(share));
-        ensure!(is_even && served.iter().sum::<usize>() == usize::from(GROUPS), "the shares are {served:?}");
+        ensure!(
+            is_even && served.iter().sum::<usize>() == usize::from(self.groups),
+            "the shares are {served:?}"
+        );
         Ok(())
     }
 
@@ -239,7 +266,7 @@ impl Processes {
                 ensure!(status.members.len() < self.brokers.len(), "{:?}", status.members);
                 served += status.partition_groups.iter().filter(|group| group.serving).count();
             }
-            Ok((served == usize::from(GROUPS)).then_some(()))
+            Ok((served == usize::from(self.groups)).then_some(()))
         })
         .await
     }
@@ -290,23 +317,14 @@ impl Drop for Processes {
     }
 }
 
-fn config(cluster: &str, member: &str, authority: &Authority, kafka: &str) -> Result<Config> {
+fn config(cluster: &str, member: &str, authority: &Authority, store: &Store) -> Result<Config> {
     let peers = format!("127.0.0.1:{}", crate::broker::free_port()?);
     let shared =
         serde_json::json!({ "groups": [{ "name": SHARE_BY_TOPIC, "strategy": SharedStrategy::HashTopic }] });
-    Ok(Config {
+    let mut config = Config {
         member: Some(member.to_owned()),
         cluster: tidemill_contract::config::ClusterName(cluster.to_owned()),
         coordination: Coordination::Kubernetes,
-        kafka: Some(Kafka {
-            topic_prefix: Some(format!("e2e.{cluster}")),
-            partitions: PARTITIONS,
-            partition_groups: Some(GROUPS),
-            replication_factor: 1,
-            min_in_sync_replicas: 1,
-            create_topics: true,
-            ..Kafka::at(kafka.to_owned())
-        }),
         peers: Some(Peers {
             address: peers.clone(),
             advertised: Some(peers),
@@ -314,7 +332,22 @@ fn config(cluster: &str, member: &str, authority: &Authority, kafka: &str) -> Re
         }),
         shared_subscriptions: serde_json::from_value(shared)?,
         ..Config::default()
-    })
+    };
+    match store {
+        Store::Kafka(servers) => {
+            config.kafka = Some(Kafka {
+                topic_prefix: Some(format!("e2e.{cluster}")),
+                partitions: PARTITIONS,
+                partition_groups: Some(GROUPS),
+                replication_factor: 1,
+                min_in_sync_replicas: 1,
+                create_topics: true,
+                ..Kafka::at(servers.clone())
+            });
+        }
+        Store::Database(section) => section.clone().with_partitions(PARTITIONS, GROUPS).apply(&mut config),
+    }
+    Ok(config)
 }
 
 /// Runs `tidemill-operator leases`, which creates the leases of a cluster without an operator.

@@ -5,7 +5,6 @@ use super::pairs::{self, Outcome, PAIRS};
 use super::table::{Figure, order};
 use super::{fan_out, live_routes};
 use crate::broker::Broker;
-use crate::environment::kubeconfig;
 use crate::processes::{Processes, Surroundings, quick_leases, unique};
 use anyhow::Result;
 use std::time::{Duration, Instant};
@@ -86,8 +85,7 @@ impl Row {
     async fn start(&self, kafka: &str) -> Result<Processes> {
         // Quick leases halve the wait for equal shares. Their renewals would show only at rest.
         let membership = if matches!(self.load, Load::Rest) { Membership::default() } else { quick_leases() };
-        let surroundings =
-            Surroundings { kafkas: vec![kafka.to_owned(); BROKERS], kubeconfig: kubeconfig()?, membership };
+        let surroundings = Surroundings { membership, ..Surroundings::on(vec![kafka.to_owned(); BROKERS])? };
         let cluster = Processes::start_in(&unique("bench"), surroundings).await?;
         cluster.wait_for_balance().await?;
         Ok(cluster)

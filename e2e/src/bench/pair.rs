@@ -58,8 +58,7 @@ pub struct Tally {
 pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tally> {
     ensure!(plan.payload_bytes >= PAYLOAD_BYTES_MIN, "a payload has at least {PAYLOAD_BYTES_MIN} bytes");
     let topic = format!("bench/{number}");
-    let mut subscriber =
-        Connection::open(&plan.endpoint, &format!("bench-s{number}"), !plan.persistent).await?;
+    let mut subscriber = Connection::open(&plan.endpoint, &subscriber_id(number), !plan.persistent).await?;
     subscriber.subscribe(&[&topic], plan.qos).await?;
     let publisher = Connection::open(&publisher_at, &format!("bench-p{number}"), true).await?;
     let ticks = match plan.pace {
@@ -69,6 +68,10 @@ pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tall
     let started = Instant::now();
     let progress = Progress::default();
     Pair { plan, topic, publisher, subscriber, ticks, started, progress }.drive().await
+}
+
+pub(super) fn subscriber_id(number: u32) -> String {
+    format!("bench-s{number}")
 }
 
 /// Spreads the ticks of many pairs, so that they do not coincide.

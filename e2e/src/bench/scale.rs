@@ -6,7 +6,6 @@ pub mod load;
 use super::pairs::Latencies;
 use super::table::Figure;
 use crate::broker::Broker;
-use crate::environment::kubeconfig;
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
 use crate::raw_client::RawClient;
@@ -84,7 +83,7 @@ pub async fn run(sizes: Sizes, kafka: &str) -> Result<Vec<Figure>> {
 
 async fn start(sizes: Sizes, kafka: &str) -> Result<Processes> {
     let kafkas = vec![kafka.to_owned(); sizes.brokers.into()];
-    let surroundings = Surroundings { kafkas, kubeconfig: kubeconfig()?, membership: Membership::default() };
+    let surroundings = Surroundings { membership: Membership::default(), ..Surroundings::on(kafkas)? };
     let resize = |_, config: &mut Config| {
         if let Some(kafka) = &mut config.kafka {
             (kafka.partitions, kafka.partition_groups) = (sizes.groups, Some(sizes.groups));

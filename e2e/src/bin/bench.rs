@@ -16,7 +16,7 @@ use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Figure, head, lines, order};
 use tidemill_e2e::bench::{
     boot, cluster, doors, drain, fan_in, fan_out, idle, many, offline, on_kafka, pairs, process, route,
-    scale, streams, trie,
+    scale, stores, streams, trie,
 };
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
@@ -28,8 +28,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 struct Arguments {
     /// Only rows whose name contains this; with `$` at its end, whose name ends with it. Rows of a cluster need a
-    /// Kubernetes API, and are chosen only by a text that begins with "cluster". The row "scale" also needs one, and runs
-    /// only with `--only scale`.
+    /// Kubernetes API, and are chosen only by a text that begins with "cluster" or "store". The row "scale" also needs
+    /// one, and runs only with `--only scale`.
     #[arg(long, default_value = "")]
     only: String,
     /// Runs of each row; each is on a new process, with the brokers in turn, but those of a cluster share theirs
@@ -85,8 +85,9 @@ impl Arguments {
     }
 
     fn chooses(&self, row: &str) -> bool {
-        let may_be_cluster = self.only.is_empty() || self.only.starts_with("cluster");
-        format!("{row}$").contains(&self.only) && (may_be_cluster || !row.starts_with("cluster"))
+        let is_allowed =
+            |prefix| self.only.is_empty() || self.only.starts_with(prefix) || !row.starts_with(prefix);
+        format!("{row}$").contains(&self.only) && is_allowed("cluster") && is_allowed("store")
     }
 
     async fn kafka(&self) -> Result<Kafka> {
@@ -239,6 +240,11 @@ async fn main() -> Result<()> {
         let (kafka, duration) = (arguments.kafka().await?, Duration::from_secs_f64(arguments.seconds));
         let runs = row.measure(&kafka.servers, arguments.runs, duration).await.with_context(|| row.name)?;
         println!("{}", lines(row.name, &runs, &[]));
+    }
+    for row in stores::ROWS.iter().filter(|row| arguments.chooses(row.name)) {
+        begin_table(head(None));
+        let (runs, duration) = (arguments.runs.unwrap_or(3), Duration::from_secs_f64(arguments.seconds));
+        println!("{}", lines(row.name, &row.measure(runs, duration).await.context(row.name)?, &[]));
     }
     Ok(())
 }

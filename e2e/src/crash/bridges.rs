@@ -9,6 +9,7 @@ use super::world::World;
 use crate::broker::{Broker, READY_LIMIT};
 use crate::environment::kafka;
 use crate::processes::unique;
+use crate::stores::Store;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use auditor::{Guarantee, Record, Violation};
@@ -55,8 +56,10 @@ pub async fn on_one_broker(rounds: u32) -> Result<()> {
 /// If a client or a target topic shows a violation.
 pub async fn on_three_brokers(losses: u32, ways: &'static [Loss]) -> Result<()> {
     let target = Target::new()?;
-    super::cluster::audit_cluster(losses, ways, &target.bridges()?, async |world| target.audit(world).await)
-        .await
+    super::cluster::audit_cluster(Store::selected().await?, losses, ways, &target.bridges()?, async |world| {
+        target.audit(world).await
+    })
+    .await
 }
 
 struct Target {

@@ -5,11 +5,11 @@ use super::stream::{self, Stream};
 use super::world::World;
 use super::{audit, drain, wait_for};
 use crate::broker::{Broker, READY_LIMIT};
-use crate::environment::kafka;
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
 use crate::raw_client::RawClient;
 use crate::relay::{LinkState, Relay, free_address};
+use crate::stores::Store;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
@@ -29,11 +29,21 @@ const SLOW: LinkState = LinkState::Open(Duration::from_millis(200));
 ///
 /// When a broker did anything that it must not do, ends by itself or does not start again.
 pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<()> {
-    audit_cluster(losses, ways, &[], async |_| Ok(())).await
+    expect_no_violation_on(Store::selected().await?, losses, ways).await
+}
+
+/// Like [`expect_no_violation`], on `store` instead of the selected store.
+///
+/// # Errors
+///
+/// As [`expect_no_violation`].
+pub async fn expect_no_violation_on(store: Store, losses: u32, ways: &'static [Loss]) -> Result<()> {
+    Box::pin(audit_cluster(store, losses, ways, &[], async |_| Ok(()))).await
 }
 
 /// `audit_targets` runs after the last loss, while all brokers are running.
 pub(super) async fn audit_cluster(
+    store: Store,
     losses: u32,
     ways: &'static [Loss],
     bridges: &[Bridge],
@@ -47,7 +57,7 @@ pub(super) async fn audit_cluster(
             peers.advertised = Some(proxies[number].address.to_string());
         }
     };
-    let mut surroundings = Surroundings::on(vec![kafka()?; BROKERS])?;
+    let mut surroundings = Surroundings::of(vec![store; BROKERS])?;
     if ways.contains(&Loss::LinksCut) {
         // With `hold`, repeated cuts count as a split and a broker exits. This run needs links that are restored.
         let mut membership = serde_json::to_value(&surroundings.membership)?;
@@ -180,17 +190,18 @@ async fn settle(world: &World) -> Result<bool> {
 }
 
 /// Tells the auditor what each broker retains. No publish may be in flight.
-async fn audit_retained(world: &World) -> Result<()> {
+pub(super) async fn audit_retained(world: &World) -> Result<()> {
     let count = world.auditor.lock().retained().len();
     for (broker, endpoint) in world.endpoints.iter().enumerate() {
-        let found = read_retained(endpoint, count).await.with_context(|| format!("broker {broker}"))?;
+        let found =
+            read_retained(world, endpoint, count).await.with_context(|| format!("broker {broker}"))?;
         world.auditor.lock().record_all_retained(broker, &found);
     }
     Ok(())
 }
 
 /// The first `count` retained messages of a new subscription, or as many as come.
-async fn read_retained(endpoint: &Endpoint, count: usize) -> Result<BTreeMap<Stream, u64>> {
+async fn read_retained(world: &World, endpoint: &Endpoint, count: usize) -> Result<BTreeMap<Stream, u64>> {
     // CONNECT is refused while the client's partition group has no owner.
     let connect = || async { RawClient::connect(endpoint, 5, "retained", true).await.map(Some) };
     let (mut reader, _) = until("a connection", READY_LIMIT, connect).await?;
@@ -200,7 +211,11 @@ async fn read_retained(endpoint: &Endpoint, count: usize) -> Result<BTreeMap<Str
         let next = reader.next_delivery().await;
         let Ok(message) = next.inspect_err(|error| println!("retained messages: {error:#}")) else { break };
         ensure!(message.retain, "a live message to {} although nobody publishes", message.topic);
-        found.insert(Stream::parse(&message.topic)?, stream::sequence(&message.payload)?);
+        let stream = Stream::parse(&message.topic)?;
+        // Publishers with lower numbers belong to an earlier load.
+        if stream.publisher >= world.plan.publishers().start {
+            found.insert(stream, stream::sequence(&message.payload)?);
+        }
     }
     Ok(found)
 }

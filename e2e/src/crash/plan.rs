@@ -3,6 +3,7 @@
 use super::stream::Stream;
 use crate::processes::SHARE_BY_TOPIC;
 use crate::random::Numbers;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Of a cluster.
@@ -11,6 +12,8 @@ pub const BROKERS: usize = 3;
 pub const ROUNDS_PER_LOSS: u32 = 2;
 const PUBLISHERS: u32 = 10;
 const SUBSCRIBERS: u32 = 14;
+/// With [`Disaster::External`], these subscribers are offline between audits. They get their messages from the store.
+const OFFLINE_SUBSCRIBERS: u32 = 3;
 /// Most messages that one publisher sends in a round.
 const QUOTA_MAX: usize = 120;
 /// Messages of one publisher in the rounds after the storm: enough that a late repeat would arrive before the last one.
@@ -37,6 +40,8 @@ pub enum Disaster {
     /// A cluster loses brokers, each time in one of these ways. Its clients also use retained messages and shared
     /// subscriptions.
     BrokersLost(&'static [Loss]),
+    /// The test injects the faults into a cluster. The publishers take turns, with one message in each round.
+    External { first_client: u32 },
 }
 
 /// How a cluster loses brokers.
@@ -174,13 +179,13 @@ enum About {
 
 impl Plan {
     #[must_use]
-    pub fn publishers(&self) -> u32 {
-        PUBLISHERS
+    pub fn publishers(&self) -> Range<u32> {
+        self.clients(PUBLISHERS)
     }
 
     #[must_use]
-    pub fn subscribers(&self) -> u32 {
-        SUBSCRIBERS
+    pub fn subscribers(&self) -> Range<u32> {
+        self.clients(SUBSCRIBERS)
     }
 
     #[must_use]
@@ -199,6 +204,9 @@ impl Plan {
     /// How many messages publisher `number` publishes in `round`.
     #[must_use]
     pub fn quota(&self, number: u32, round: u32) -> u64 {
+        if self.is_steady() {
+            return u64::from(round % PUBLISHERS == number % PUBLISHERS);
+        }
         if round >= self.rounds {
             return LAST_WORDS;
         }
@@ -221,9 +229,9 @@ impl Plan {
         let mut numbers = self.numbers(About::Subscriber, number, 0);
         let (level, qos) = (numbers.one_of(&[4, 5]), numbers.one_of(&[1, 2, 2]));
         let small = (level == 5).then(|| numbers.one_of(&[1, 2, 5, 20, 1_000]));
-        let receive_maximum = small.filter(|maximum| *maximum < 1_000);
+        let receive_maximum = small.filter(|maximum| *maximum < 1_000 && !self.is_steady());
         let mut subscriptions = Vec::new();
-        for publisher in 0..PUBLISHERS {
+        for publisher in self.publishers() {
             let choice = numbers.below(10);
             let group = if publisher.is_multiple_of(2) { Group::InTurn } else { Group::ByTopic };
             let group = (self.is_for_cluster() && choice >= 8).then_some(group);
@@ -243,6 +251,9 @@ impl Plan {
     /// What subscriber `number` does in `round`.
     #[must_use]
     pub fn behaviour(&self, number: u32, round: u32) -> Behaviour {
+        if self.is_steady() && self.clients(OFFLINE_SUBSCRIBERS).contains(&number) {
+            return Behaviour::Offline;
+        }
         if round >= self.rounds {
             return Behaviour::Prompt;
         }
@@ -298,7 +309,16 @@ impl Plan {
     }
 
     fn is_for_cluster(&self) -> bool {
-        matches!(self.disaster, Disaster::BrokersLost(_))
+        matches!(self.disaster, Disaster::BrokersLost(_) | Disaster::External { .. })
+    }
+
+    fn is_steady(&self) -> bool {
+        matches!(self.disaster, Disaster::External { .. })
+    }
+
+    fn clients(&self, count: u32) -> Range<u32> {
+        let first = if let Disaster::External { first_client } = self.disaster { first_client } else { 0 };
+        first..first + count
     }
 
     fn numbers(&self, about: About, number: u32, round: u32) -> Numbers {
@@ -353,10 +373,10 @@ mod tests {
         let (mut publishers, mut subscribers, mut behaviours, mut moments) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for plan in &plans {
-            publishers.extend((0..plan.publishers()).map(|number| plan.publisher(number)));
-            subscribers.extend((0..plan.subscribers()).map(|number| plan.subscriber(number)));
+            publishers.extend(plan.publishers().map(|number| plan.publisher(number)));
+            subscribers.extend(plan.subscribers().map(|number| plan.subscriber(number)));
             moments.extend((0..plan.rounds).map(|round| plan.moment(round)));
-            for number in 0..plan.subscribers() {
+            for number in plan.subscribers() {
                 behaviours.extend((0..plan.rounds).map(|round| plan.behaviour(number, round)));
             }
         }

@@ -151,6 +151,7 @@ impl Publisher {
         let is_refused = reason >= 0x80 && kind != kind::PUBCOMP;
         match outcome {
             Outcome::Acknowledged(message) if !is_refused => {
+                self.world.acknowledgments.lock().record(self.number, self.broker);
                 self.world.auditor.lock().record_acknowledged(message.stream, message.sequence);
                 self.world.count(Event::Acknowledged);
             }

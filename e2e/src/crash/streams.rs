@@ -31,7 +31,7 @@ pub async fn on_one_broker(kills: u32) -> Result<()> {
     audit(&mut [Broker::start(folder.path(), config, &[]).await?], archive.path(), kills).await
 }
 
-/// Kills one of three brokers on Kafka `kills` times. Every second one stays away until the others have replaced it.
+/// Kills one of three brokers `kills` times. Every second one stays away until the others have replaced it.
 ///
 /// # Errors
 ///
@@ -39,7 +39,7 @@ pub async fn on_one_broker(kills: u32) -> Result<()> {
 pub async fn on_three_brokers(kills: u32) -> Result<()> {
     let archive = tempfile::tempdir()?;
     let stream = definition(archive.path(), CLUSTER_PARTITIONS)?;
-    let surroundings = Surroundings::on(vec![crate::environment::kafka()?; BROKERS])?;
+    let surroundings = Surroundings::selected(BROKERS).await?;
     let define = |_, config: &mut Config| config.streams = vec![stream.clone()];
     let mut cluster = Processes::start_with(&unique("streams"), surroundings, define).await?;
     audit(&mut cluster.brokers, archive.path(), kills).await

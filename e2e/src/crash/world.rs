@@ -5,7 +5,7 @@ use super::plan::{Disaster, Event, Plan, ROUNDS_PER_LOSS};
 use crate::mosquitto::Endpoint;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Between a failed connection and the next attempt.
@@ -16,6 +16,7 @@ pub(super) struct World {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) plan: Plan,
     pub(super) auditor: Mutex<Auditor>,
+    pub(super) acknowledgments: Mutex<Acknowledgments>,
     pub(super) counts: watch::Sender<Counts>,
     pub(super) phase: watch::Sender<Phase>,
     /// For each publisher, the last round in which all its messages were acknowledged.
@@ -50,6 +51,29 @@ pub(super) struct Counts {
     delivered: u64,
 }
 
+/// Where and when messages were acknowledged.
+#[derive(Debug, Default)]
+pub(super) struct Acknowledgments {
+    pub(super) by_broker: BTreeMap<usize, u64>,
+    last_by_publisher: BTreeMap<u32, Instant>,
+    longest_pause: Duration,
+}
+
+impl Acknowledgments {
+    pub(super) fn record(&mut self, publisher: u32, broker: usize) {
+        *self.by_broker.entry(broker).or_default() += 1;
+        if let Some(previous) = self.last_by_publisher.insert(publisher, Instant::now()) {
+            self.longest_pause = self.longest_pause.max(previous.elapsed());
+        }
+    }
+
+    /// Returns the longest time between two acknowledgments of one publisher, and starts a new measurement.
+    pub(super) fn take_longest_pause(&mut self) -> Duration {
+        self.last_by_publisher.clear();
+        std::mem::take(&mut self.longest_pause)
+    }
+}
+
 pub(super) fn publisher_name(number: u32) -> String {
     format!("publisher-{number}")
 }
@@ -71,6 +95,7 @@ impl World {
             endpoints,
             plan,
             auditor: Mutex::default(),
+            acknowledgments: Mutex::default(),
             counts: watch::Sender::default(),
             phase: watch::Sender::new(Phase { round: 0, stage: Stage::Storm, frozen: None }),
             finished: Mutex::default(),
@@ -98,6 +123,7 @@ impl World {
         match self.plan.disaster {
             Disaster::BrokerKilled | Disaster::KafkaAway => false,
             Disaster::ConnectionsBroken => now.round != round,
+            Disaster::External { .. } => now.frozen == Some(broker),
             // Clients gather at the survivors. They spread again before each loss, so that every victim has some.
             Disaster::BrokersLost(_) => {
                 let is_whole = now.round.is_multiple_of(ROUNDS_PER_LOSS);
@@ -131,7 +157,7 @@ impl World {
     pub(super) fn is_idle(&self) -> bool {
         let round = self.phase.borrow().round;
         let finished = self.finished.lock();
-        (0..self.plan.publishers()).all(|publisher| finished.get(&publisher) == Some(&round))
+        self.plan.publishers().all(|publisher| finished.get(&publisher) == Some(&round))
     }
 
     pub(super) fn record_violation(&self, violation: Violation) {
@@ -157,7 +183,7 @@ impl World {
     pub(super) fn verdict(&self) -> Verdict {
         let mut auditor = self.auditor.lock();
         let round = self.phase.borrow().round;
-        for publisher in 0..self.plan.publishers() {
+        for publisher in self.plan.publishers() {
             if self.finished.lock().get(&publisher) != Some(&round) {
                 let client = publisher_name(publisher);
                 auditor.record_violation(Violation::NeverAcknowledged { client });

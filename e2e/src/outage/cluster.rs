@@ -3,7 +3,7 @@
 use super::DEADLINE;
 use super::network::Network;
 use crate::broker::READY_LIMIT;
-use crate::environment::{binary, kafka, kubeconfig};
+use crate::environment::{binary, kafka};
 use crate::kafka::{KafkaCluster, Listener, Protocol, Settings};
 use crate::processes::{Processes, Surroundings, unique};
 use crate::relay::LinkState;
@@ -94,7 +94,7 @@ impl Cluster {
             }
         };
         let program = setup.program.map_or_else(|| binary("tidemill-broker"), Ok)?;
-        let surroundings = Surroundings { kafkas, kubeconfig: kubeconfig()?, membership: setup.membership };
+        let surroundings = Surroundings { membership: setup.membership, ..Surroundings::on(kafkas)? };
         let mut processes =
             Processes::spawn(&program, &name, surroundings, &network.kubeconfigs, behind_relay).await?;
         for (number, broker) in processes.brokers.iter().enumerate() {

@@ -6,17 +6,17 @@ use crate::kafka_bridges::inbound::source::{Source, clean_subscriber, expect, ne
 use crate::kafka_bridges::topic::Topic;
 use crate::processes_buffers::start_cluster;
 use rustix::process::Signal;
-use serde_json::json;
 use std::collections::BTreeSet;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::stores::bridge_kafka;
 use tidemill_e2e::wait::until;
 
 async fn start(partitions: i32, retain: bool) -> (Source, Processes) {
     let mut source = Source::of(Topic::missing(kafka().unwrap()));
     source.topic.create(partitions).await;
     source.write(0..partitions, &["before the route"]).await;
-    source.bridge["kafka"] = json!({});
+    source.bridge["kafka"] = bridge_kafka().unwrap();
     let cluster = start_cluster(&unique("inbound"), source.set("retain", retain)).await;
     wait_until_running(&cluster).await;
     (source, cluster)

@@ -13,6 +13,7 @@ use tidemill_e2e::environment::kafka;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::stores::bridge_kafka;
 use tidemill_e2e::wait::until;
 
 const MESSAGES_EACH: u16 = 200;
@@ -21,7 +22,7 @@ const MESSAGES_EACH: u16 = 200;
 async fn a_cluster_bridges_each_message_once_and_loses_none_when_a_broker_is_killed() {
     let topic = Topic::missing(kafka().unwrap());
     let mut bridge = bridge("data", &topic);
-    bridge["kafka"] = json!({});
+    bridge["kafka"] = bridge_kafka().unwrap();
     bridge["createTopics"] = json!({"partitions": 4, "replicationFactor": 1});
     let mut cluster = start_cluster(&unique("bridges"), &[bridge]).await;
 

@@ -16,6 +16,7 @@ use tidemill_core::packet::Version;
 use tidemill_e2e::environment::{self, is_soak};
 use tidemill_e2e::kafka::{ApiKey, CutPoint};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::stores::Kind;
 use tidemill_e2e::wait::until;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,10 +50,14 @@ async fn a_full_buffer_blocks_all_brokers_and_a_frozen_owner_causes_no_duplicate
     cluster.wait_for_balance().await.unwrap();
 
     block_and_release_publishers(&cluster, &late).await;
-    let log = Topic::find(environment::kafka().unwrap(), |topic| {
-        topic.starts_with(&format!("e2e.{name}.")) && topic.contains("bridge-full")
-    });
-    until("a trimmed log", LIMIT, || async { Ok((log.start_offset() >= 2).then_some(())) }).await.unwrap();
+    if Kind::selected().unwrap().is_none() {
+        let log = Topic::find(environment::kafka().unwrap(), |topic| {
+            topic.starts_with(&format!("e2e.{name}.")) && topic.contains("bridge-full")
+        });
+        until("a trimmed log", LIMIT, || async { Ok((log.start_offset() >= 2).then_some(())) })
+            .await
+            .unwrap();
+    }
 
     freeze_the_owner(&mut cluster, &bridges, &exact).await;
 }
@@ -121,7 +126,7 @@ async fn freeze_the_owner(cluster: &mut Processes, [full, exact]: &[Value; 2], t
 }
 
 pub(crate) async fn start_cluster(name: &str, bridges: &[Value]) -> Processes {
-    let surroundings = Surroundings::on(vec![environment::kafka().unwrap(); 3]).unwrap();
+    let surroundings = Surroundings::selected(3).await.unwrap();
     let add_bridges =
         |_, config: &mut Config| config.bridges = serde_json::from_value(json!(bridges)).unwrap();
     let cluster = Processes::start_with(name, surroundings, add_bridges).await.unwrap();

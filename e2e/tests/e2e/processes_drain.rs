@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::config::{Drain, Membership};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
-use tidemill_e2e::environment::{is_soak, kafka};
+use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::outage::ApiRelay;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
@@ -33,8 +33,8 @@ async fn start(name: &str, surroundings: Surroundings, drain: Drain) -> Processe
     cluster
 }
 
-fn surroundings() -> Surroundings {
-    Surroundings::on(vec![kafka().unwrap(); 3]).unwrap()
+async fn surroundings() -> Surroundings {
+    Surroundings::selected(3).await.unwrap()
 }
 
 async fn expect_status(broker: &Broker, path: &str, status: u16) {
@@ -103,7 +103,7 @@ async fn a_drain_moves_all_clients_at_the_set_rate_without_a_will_a_loss_or_a_re
     tidemill_e2e::bench::process::raise_descriptor_limit().unwrap();
     let (devices, rate) = if is_soak() { (5_000, 500) } else { (300, 100) };
     let drain = Drain { connections_per_second: Some(rate), ..Drain::default() };
-    let mut cluster = start("drain", surroundings(), drain).await;
+    let mut cluster = start("drain", surroundings().await, drain).await;
     cluster.wait_for_balance().await.unwrap();
     let endpoints = cluster.endpoints();
     let (mut watcher, _) = RawClient::connect(&endpoints[2], 5, "watcher", true).await.unwrap();
@@ -174,7 +174,7 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
     let folder = tempfile::tempdir().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
     let relay = ApiRelay::open(&kubeconfig).await.unwrap();
-    let surroundings = Surroundings { kubeconfig, membership: Membership::default(), ..surroundings() };
+    let surroundings = Surroundings { kubeconfig, membership: Membership::default(), ..surroundings().await };
     let drain = Drain { delay_secs: Some(0), timeout_secs: Some(4), ..Drain::default() };
     let mut cluster = start("drain-api", surroundings, drain).await;
     cluster.wait_for_owners().await.unwrap();
@@ -197,7 +197,7 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_or_a_signal_for_all_brokers_ends_the_drain() {
     let drain = Drain { delay_secs: Some(300), ..Drain::default() };
-    let mut cluster = start("drain-all", surroundings(), drain).await;
+    let mut cluster = start("drain-all", surroundings().await, drain).await;
     let limit = Duration::from_secs(if is_soak() { 10 } else { 40 });
 
     let broker = &mut cluster.brokers[2];

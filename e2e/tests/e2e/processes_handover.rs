@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::member::MemberId;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
-use tidemill_e2e::environment::{is_soak, kafka};
+use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
@@ -62,7 +62,7 @@ impl Scene {
     async fn start(offline: usize, connected: usize) -> Self {
         tidemill_e2e::bench::process::raise_descriptor_limit().unwrap();
         let name = unique("handover");
-        let surroundings = Surroundings::on(vec![kafka().unwrap(); 2]).unwrap();
+        let surroundings = Surroundings::selected(2).await.unwrap();
         // Rebalancing would close clients of the host.
         let cluster =
             Processes::start_with(&name, surroundings, |_, config| config.drain.rebalance = Some(false))

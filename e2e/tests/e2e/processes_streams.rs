@@ -1,4 +1,4 @@
-//! Streams on three broker processes. One test, because the parts share a cluster and a Kafka that take long to start.
+//! Streams on three broker processes. One test, because the parts share a cluster and a store that take long to start.
 
 use anyhow::{Result, ensure};
 use futures::future::join_all;
@@ -11,20 +11,19 @@ use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_contract::streams::{Catalog, Stream};
 use tidemill_e2e::broker::READY_LIMIT;
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::stores::OwnServer;
 use tidemill_e2e::streams::{Delivered, Refused, StreamClient};
 use tidemill_e2e::wait::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_are_the_same_at_every_broker_through_changes_and_outages() {
-    let (folder, kafka) =
-        (tempfile::tempdir().unwrap(), KafkaCluster::start(Settings::default()).await.unwrap());
+    let (folder, server) = (tempfile::tempdir().unwrap(), OwnServer::start().await.unwrap());
     let files = [0, 1, 2].map(|number| folder.path().join(format!("streams-{number}.yaml")));
     let catalog = Catalog::default().changed_to(&[stream("wide", 6), stream("once", 1)], 1).unwrap();
     files.iter().for_each(|file| write(file, &catalog));
-    let surroundings = Surroundings::on(vec![kafka.bootstrap_servers(); 3]).unwrap();
+    let surroundings = Surroundings::of(vec![server.new_store(); 3]).unwrap();
     let with_file = |number: usize, config: &mut Config| config.streams_file = Some(files[number].clone());
     let cluster = Processes::start_with(&unique("streams"), surroundings, with_file).await.unwrap();
     let mut scene = Scene { cluster, files, catalog };
@@ -34,7 +33,7 @@ async fn streams_are_the_same_at_every_broker_through_changes_and_outages() {
     let stopped = a_frozen_owner_that_wakes_stops_and_repeats_nothing(&mut scene).await;
     a_definition_reaches_all_members_and_a_joiner(&mut scene, stopped).await;
     a_deletion_holds_no_puback(&mut scene).await;
-    nothing_is_acknowledged_or_lost_while_kafka_is_frozen(&scene, &kafka).await;
+    nothing_is_acknowledged_or_lost_while_the_store_is_frozen(&scene, &server).await;
 }
 
 async fn large_answers_and_long_polls_cross_brokers(scene: &Scene) {
@@ -140,21 +139,21 @@ async fn a_deletion_holds_no_puback(scene: &mut Scene) {
     .await;
 }
 
-async fn nothing_is_acknowledged_or_lost_while_kafka_is_frozen(scene: &Scene, kafka: &KafkaCluster) {
+async fn nothing_is_acknowledged_or_lost_while_the_store_is_frozen(scene: &Scene, server: &OwnServer) {
     let clients = scene.clients("wide");
     let start = clients[0].read("latest", 0).await.unwrap().last;
     let mut sent = send(&clients[0], "wide", 10..20).await;
 
-    kafka.freeze(1).unwrap();
+    server.freeze().unwrap();
     let batch = messages("wide", 20..30);
     let outage = Duration::from_secs(3);
     let (answer, marked) = tokio::join!(
         tokio::time::timeout(outage, clients[1].send(&batch)),
         tokio::time::timeout(outage, clients[2].receive(json!({ "consumer": "c", "last": start }))),
     );
-    kafka.thaw(1).unwrap();
+    server.thaw().unwrap();
 
-    assert!(!matches!(answer, Ok(Ok(_))), "acknowledged without Kafka");
+    assert!(!matches!(answer, Ok(Ok(_))), "acknowledged without the store");
     assert!(!matches!(marked, Ok(Ok(taken)) if !taken.messages.is_empty()), "delivered without a mark");
     sent.extend(send(&clients[2], "wide", 20..40).await);
     for client in &clients {

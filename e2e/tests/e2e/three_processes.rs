@@ -1,4 +1,4 @@
-//! Three broker processes, a real Kafka and a real Kubernetes API: both stories, without pods.
+//! Three broker processes, a real store and a real Kubernetes API: both stories, without pods.
 
 use rumqttc::v5::mqttbytes::v5::{DisconnectReasonCode, Packet};
 use rumqttc::v5::{AsyncClient, ConnectionError, Event, MqttOptions, StateError};

@@ -18,6 +18,7 @@ use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{Server, Site};
+use tidemill_e2e::stores::bridge_kafka;
 use tidemill_e2e::wait::until;
 
 /// The pause after each message of a source.
@@ -53,7 +54,8 @@ impl Load {
         let mut bridges = vec![buffered("buffered", &self.buffered), exactly_once("exact", &self.exact)];
         bridges.iter_mut().for_each(|bridge| bridge["out"][0]["filter"] = "data".into());
         bridges.push(json!({
-            "name": "inbound", "kafka": {}, "in": [{"from": self.inbound.name, "topic": "data", "start": "earliest"}],
+            "name": "inbound", "kafka": bridge_kafka().unwrap(),
+            "in": [{"from": self.inbound.name, "topic": "data", "start": "earliest"}],
         }));
         bridges.push(json!({
             "name": "mqtt",

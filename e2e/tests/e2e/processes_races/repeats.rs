@@ -1,4 +1,4 @@
-//! QoS 2 publishers give up on their brokers because Kafka stands still, and repeat at others. Nobody dies, so the first
+//! QoS 2 publishers give up on their brokers because the store is frozen, and repeat at others. Nobody dies, so the first
 //! attempts go on, too.
 
 use super::{connect, number};
@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_e2e::broker::READY_LIMIT;
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::stores::OwnServer;
 use tidemill_e2e::wait::until;
 use tidemill_e2e::wire::Publish;
 use tokio::sync::watch;
@@ -27,9 +27,10 @@ const END: u32 = u32::MAX;
 type Messages = BTreeMap<String, Vec<u32>>;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_qos_2_publish_that_is_repeated_at_another_broker_while_kafka_is_frozen_arrives_once() {
-    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let cluster = Processes::start_on(&unique("repeats"), &vec![kafka.bootstrap_servers(); 3]).await.unwrap();
+async fn a_qos_2_publish_that_is_repeated_at_another_broker_while_the_store_is_frozen_arrives_once() {
+    let server = OwnServer::start().await.unwrap();
+    let surroundings = Surroundings::of(vec![server.new_store(); 3]).unwrap();
+    let cluster = Processes::start_in(&unique("repeats"), surroundings).await.unwrap();
     cluster.wait_for_owners().await.unwrap();
     let endpoints = cluster.endpoints();
     let (mut away, _) = RawClient::connect(&endpoints[0], 4, "away", false).await.unwrap();
@@ -42,7 +43,7 @@ async fn a_qos_2_publish_that_is_repeated_at_another_broker_while_kafka_is_froze
     let progress = watch::Sender::default();
     let publishers = try_join_all((0..PUBLISHERS).map(|number| publish(number, &endpoints, &progress)));
     let (sent, from_memory, ()) =
-        tokio::try_join!(publishers, read(live), freeze(&kafka, &progress)).unwrap();
+        tokio::try_join!(publishers, read(live), freeze(&server, &progress)).unwrap();
 
     let (back, _) = RawClient::connect(&endpoints[2], 4, "away", false).await.unwrap();
     let from_log = read(back).await.unwrap();
@@ -66,8 +67,8 @@ struct Progress {
     is_over: bool,
 }
 
-/// Freezes Kafka until every publisher has left its broker. A freeze counts if it made one of them repeat a PUBLISH.
-async fn freeze(kafka: &KafkaCluster, progress: &watch::Sender<Progress>) -> Result<()> {
+/// Freezes the store until every publisher has left its broker. A freeze counts if it made one of them repeat a PUBLISH.
+async fn freeze(server: &OwnServer, progress: &watch::Sender<Progress>) -> Result<()> {
     let wait_for = async |wanted: &dyn Fn(&Progress) -> bool| {
         let mut changes = progress.subscribe();
         let reached = tokio::time::timeout(READY_LIMIT, changes.wait_for(wanted)).await.map(drop);
@@ -78,9 +79,9 @@ async fn freeze(kafka: &KafkaCluster, progress: &watch::Sender<Progress>) -> Res
         let goal = progress.borrow().completed + 5 * PUBLISHERS;
         wait_for(&|now| now.completed >= goal).await?;
         let repeated = progress.borrow().repeated;
-        kafka.freeze(1)?;
+        server.freeze()?;
         wait_for(&|now| now.moving == PUBLISHERS).await?;
-        kafka.thaw(1)?;
+        server.thaw()?;
         wait_for(&|now| now.moving == 0).await?;
         left -= usize::from(progress.borrow().repeated > repeated);
         if left == 0 {

@@ -1,0 +1,50 @@
+//! Valkey, PostgreSQL and HBase, each compared with a bare client. `docs/store-benchmarks.md` describes the method.
+
+mod brokers;
+mod logs;
+
+use super::table::Figure;
+use crate::stores::{Database, Kind, Section, Topology};
+use anyhow::{Context, Result};
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::partition::Partitioning;
+
+/// The size of a record, and of an MQTT payload.
+const RECORD_BYTES: usize = 200;
+
+pub const ROWS: [Row; 3] = [
+    Row { name: "store, Valkey", kind: Kind::Valkey },
+    Row { name: "store, PostgreSQL", kind: Kind::Postgres },
+    Row { name: "store, HBase", kind: Kind::Hbase },
+];
+
+pub struct Row {
+    pub name: &'static str,
+    kind: Kind,
+}
+
+impl Row {
+    /// The figures of each run. All runs share one replicated database.
+    ///
+    /// # Errors
+    ///
+    /// When a server does not start, or a message is missing, duplicated or out of order.
+    pub async fn measure(&self, runs: u32, duration: Duration) -> Result<Vec<Vec<Figure>>> {
+        let database: Arc<dyn Database> = self.kind.start(Topology::Replicated).await?.into();
+        // On one thread, the store cannot send a call before a writer has submitted all records of its round.
+        let shared = Arc::clone(&database);
+        let logs = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(logs::measure(&*shared, runs, duration))
+        });
+        let logs = logs.await?.context("appends and reads")?;
+        let brokers = Box::pin(brokers::measure(&*database, runs, duration)).await.context("brokers")?;
+        Ok(logs.into_iter().zip(brokers).map(|(logs, brokers)| [logs, brokers].concat()).collect())
+    }
+}
+
+fn partitioning(section: &Section) -> Result<Partitioning> {
+    let config = section.config();
+    Ok(Partitioning::new(config.partition_count(), config.group_count())?)
+}
