@@ -16,8 +16,8 @@ run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' p
 	@deploy/local/packages.sh build clients
 	@exec cargo run --profile quick --locked --bin tidemill-broker -- serve $(ARGS)
 
-demo: ## Start a local Kubernetes cluster with Kafka, the operator and three brokers (root)
-	@deploy/local/demo.sh
+demo: ## Start a local Kubernetes cluster with the operator and three brokers; STORE=kafka, postgres or valkey (root)
+	@deploy/local/demo.sh "$(STORE)"
 
 down: ## Stop the local cluster of demo, e2e, test or bench, and delete its state (root)
 	@deploy/local/cluster.sh down
@@ -36,7 +36,7 @@ unit: ## Run the unit tests whose name contains T; P=core selects the crate tide
 e2e: ## Run e2e/tests/e2e/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
-test: ## Run check, then the end-to-end tests on real Kafka and Kubernetes (root)
+test: ## Run check, then the end-to-end tests on real stores and Kubernetes (root)
 	@deploy/ci/steps.sh check services
 
 bench: ## Run the benchmarks and print the results; ARGS='...' passes options
@@ -44,9 +44,13 @@ bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	@deploy/local/tools.sh mosquitto || echo "using the Mosquitto in PATH for the MQTT bridge benchmark"
+ifneq ($(if $(findstring --only,$(ARGS)),$(findstring store,$(ARGS)),all),)
+	@deploy/local/packages.sh postgres
+	@deploy/local/tools.sh valkey hbase
+endif
 	cargo build --release --locked -p tidemill-broker
 # The rows of a cluster need leases. The API server stays until `make down`.
-ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS))$(findstring scale,$(ARGS)),all),)
+ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS))$(findstring scale,$(ARGS))$(findstring store,$(ARGS)),all),)
 	cargo build --release --locked -p tidemill-operator
 	@deploy/local/tools.sh etcd kubernetes
 	@deploy/local/cluster.sh api

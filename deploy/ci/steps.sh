@@ -2,7 +2,7 @@
 # Runs groups of steps, shows where the time went, and leaves nothing running.
 #
 #   steps.sh check                 quick ones, no services
-#   steps.sh services              tests that need a broker process, Kafka, an API server, or Kubernetes (root)
+#   steps.sh services              tests that need a broker process, a store, an API server, or Kubernetes (root)
 #   steps.sh check services        both; services only if check passed
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
 #   steps.sh reliability           the long fault schedules; prints the table of docs/reliability.md
@@ -87,7 +87,7 @@ bound_target() {
 # --- services ---
 
 # All system packages in one call, before anything else runs, because apt can replace libraries that are in use.
-step_packages() { deploy/local/packages.sh build check mosquitto doors hdfs clocks cluster; }
+step_packages() { deploy/local/packages.sh build check mosquitto doors hdfs postgres clocks cluster; }
 step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
@@ -134,6 +134,21 @@ step_fuzz() {
 step_archives() { needs_archives; RUST_TEST_THREADS=4 e2e archives; }
 step_kafka() { needs_kafka; e2e kafka; }
 step_processes() { needs_processes; e2e processes; }
+# The tests start their own Valkey, PostgreSQL and HBase.
+step_stores() { needs_stores; e2e stores; }
+# The fault schedules of the databases. They print the measured pauses. Only in `make soak`.
+step_store_faults() { needs_store_faults; RUST_TEST_NOCAPTURE=1 e2e store_faults; }
+# The short form of the cluster tests on each database, or on the one in TIDEMILL_E2E_STORE. Only in `make soak`.
+step_store_clusters() {
+  local store status=0
+  needs_processes
+  needs_stores
+  for store in ${TIDEMILL_E2E_STORE:-valkey postgres hbase}; do
+    printf '\n--- on %s\n' "$store"
+    TIDEMILL_SOAK=0 TIDEMILL_E2E_STORE=$store run_files "${ON_EVERY_STORE[@]}" || status=1
+  done
+  return $status
+}
 # Upgrades from the last release, and rollbacks to it. Only `make soak` runs this step, because it compiles that release.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
@@ -180,6 +195,11 @@ step_kubernetes() {
   needs_kafka_image
   e2e kubernetes || { deploy/local/explain.sh; return 1; }
 }
+# Broker pods on each database. Only in `make soak`.
+step_store_pods() {
+  needs_store_pods
+  e2e store_pods || { deploy/local/explain.sh; return 1; }
+}
 # Upgrades from both releases on pods. Only in `make soak`, because it compiles them.
 step_upgrades() {
   needs_upgrades
@@ -215,8 +235,33 @@ needs_kafka() {
 needs_processes() {
   needs_clients
   needs_kafka
+  deploy/local/tools.sh etcd kubernetes cnpg
+  $cluster api
+  [ "${TIDEMILL_E2E_STORE:-kafka}" = kafka ] || needs_databases
+}
+needs_databases() {
+  deploy/local/packages.sh build kafka postgres
+  deploy/local/tools.sh valkey redis hbase
+}
+needs_stores() {
+  needs_standalone
+  needs_databases
   deploy/local/tools.sh etcd kubernetes
   $cluster api
+}
+needs_store_faults() {
+  needs_stores
+  export RUST_TEST_THREADS=1
+}
+needs_store_pods() {
+  local name
+  needs_databases
+  deploy/local/demo.sh cluster
+  for name in valkey postgres; do
+    deploy/images/build.sh "$name"
+    $cluster load "$TIDEMILL_CACHE/images/tidemill-$name.tar"
+  done
+  export RUST_TEST_THREADS=1
 }
 needs_bridges() { needs_processes; }
 needs_chains() { needs_processes; }
@@ -254,12 +299,20 @@ declare -A TESTS=(
   [archives]='archives'
   [kafka]='kafka* !(released)_kafka*'
   [processes]='*processes* api_server* leases* released_kafka'
+  [stores]='store_*'
+  [store_faults]='long_store_*'
+  [store_pods]='pods_stores'
   [released]='upgrade*'
   [bridges]='long_bridges'
   [chains]='fault_chains'
-  [kubernetes]='pods!(_outages|_upgrades)'
+  [kubernetes]='pods!(_outages|_stores|_upgrades)'
   [upgrades]='pods_upgrades'
   [nodes]='pods_outages'
+)
+
+# The test files that the step `store_clusters` repeats on each database.
+ON_EVERY_STORE=(
+  three_processes processes_races processes_streams processes_bridges processes_bridge_inbound processes_buffers processes_crash
 )
 
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
@@ -446,7 +499,8 @@ run_step() {
 run_check() {
   local name failed=0
   run_step setup || return 1
-  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs hadoop azurite duckdb
+  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs hadoop azurite duckdb \
+    valkey redis hbase
   for name in format scripts docs dependencies charts lints; do run_step "$name" || failed=1; done
   await_job downloads
   [ "$with_services" = no ] || start_quick_build
@@ -466,10 +520,10 @@ run_services() {
   for name in standalone interop archives kafka; do run_step "$name" || failed=1; done
   await_job go-builds
   run_step tools || return 1
-  run_step processes || failed=1
+  for name in processes stores; do run_step "$name" || failed=1; done
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    for name in released chains bridges fuzz; do run_step "$name" || failed=1; done
+    for name in released chains bridges store_faults store_clusters fuzz; do run_step "$name" || failed=1; done
   fi
   $cluster down
   run_step recipe || failed=1
@@ -477,7 +531,7 @@ run_services() {
   if run_step newcomer; then
     for name in release kubernetes; do run_step "$name" || failed=1; done
     if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-      for name in upgrades nodes; do run_step "$name" || failed=1; done
+      for name in store_pods upgrades nodes; do run_step "$name" || failed=1; done
     fi
   else
     failed=1
