@@ -138,6 +138,8 @@ cmd_env() {
   [ ! -x "$redis" ] || echo "export TIDEMILL_E2E_REDIS='$redis'"
   local hbase=$TOOLS/hbase-$HBASE_VERSION/jars
   [ ! -d "$hbase" ] || echo "export TIDEMILL_E2E_HBASE='$hbase'"
+  local cnpg=$TOOLS/cnpg-$CNPG_VERSION/clusters.yaml
+  [ ! -f "$cnpg" ] || echo "export TIDEMILL_E2E_CNPG='$cnpg'"
   local mosquitto=$TOOLS/mosquitto-$MOSQUITTO_VERSION/bin/mosquitto
   [ ! -x "$mosquitto" ] || echo "export TIDEMILL_E2E_BRIDGE_MOSQUITTO='$mosquitto'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"

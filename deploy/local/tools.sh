@@ -2,7 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey redis hbase mosquitto
+#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -59,8 +59,9 @@ version() {
     valkey) echo "$VALKEY_VERSION" ;;
     redis) echo "$REDIS_VERSION" ;;
     hbase) echo "$HBASE_VERSION" ;;
+    cnpg) echo "$CNPG_VERSION" ;;
     mosquitto) echo "$MOSQUITTO_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, mosquitto; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -270,10 +271,18 @@ build_hbase() {
 <project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
 <groupId>tidemill.local</groupId><artifactId>hbase</artifactId><version>1</version><packaging>pom</packaging><dependencies>
 <dependency><groupId>org.apache.hbase</groupId><artifactId>hbase-server</artifactId><version>$HBASE_VERSION</version></dependency>
-<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>$SLF4J_VERSION</version></dependency>
 </dependencies></project>
 XML
   mvn -q -B -Dstyle.color=never dependency:copy-dependencies -DoutputDirectory="$1/jars"
+}
+
+# Only the CRD of CloudNativePG's Cluster, from its Go module.
+build_cnpg() {
+  local module=github.com/cloudnative-pg/cloudnative-pg@$CNPG_VERSION
+  need_go
+  cd "$1/src"
+  go mod download "$module"
+  install -m 644 "$(go env GOMODCACHE)/$module/config/crd/bases/postgresql.cnpg.io_clusters.yaml" "$1/clusters.yaml"
 }
 
 build_azurite() {
@@ -295,7 +304,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase mosquitto) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto) ;;
     *) wanted+=("$name") ;;
   esac
 done

@@ -3,6 +3,7 @@
 //! Needs `TIDEMILL_E2E_KUBECONFIG`, a kubeconfig with the right to create definitions and namespaces.
 
 mod operator;
+mod stores;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Namespace;
@@ -109,8 +110,8 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
     let timings = json!({"renewIntervalSecs": 5, "stopAfterSecs": 10, "leaseDurationSecs": 20});
     let twice = json!([{"name": "a", "port": 1883}, {"name": "b", "port": 1883}]);
     let refused = [
-        (kafka(&[("kafka", Value::Null)]), "exactly one of kafka and embedded must be set"),
-        (kafka(&[("embedded", json!({}))]), "exactly one of kafka and embedded must be set"),
+        (kafka(&[("kafka", Value::Null)]), "exactly one of kafka, postgres, valkey, hbase and embedded must be set"),
+        (kafka(&[("embedded", json!({}))]), "exactly one of kafka, postgres, valkey, hbase and embedded must be set"),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
         (kafka(&[("replicas", json!(-1))]), "spec.replicas"),
         (kafka(&[("replicas", json!(65))]), "spec.replicas"),
@@ -228,11 +229,14 @@ async fn a_secured_kafka_is_described_completely_or_refused() -> anyhow::Result<
 
 #[tokio::test]
 async fn the_sample_kafka_is_taken_as_it_is() -> anyhow::Result<()> {
-    clusters().await?;
-    let client = client().await?;
-    let documents: Vec<DynamicObject> =
-        serde_saphyr::from_multiple(include_str!("../../../deploy/samples/kafka.yaml"))?;
-    assert_eq!(documents.len(), 6);
+    dry_run_sample(include_str!("../../../deploy/samples/kafka.yaml"), 6).await
+}
+
+/// Validates all `count` objects of a sample.
+async fn dry_run_sample(sample: &str, count: usize) -> anyhow::Result<()> {
+    let client = clusters().await?.into_client();
+    let documents: Vec<DynamicObject> = serde_saphyr::from_multiple(sample)?;
+    assert_eq!(documents.len(), count);
     // An unknown field is an error, not a warning.
     let mut params = PatchParams::apply("tidemill-rules").force().dry_run();
     params.field_validation = Some(ValidationDirective::Strict);
@@ -284,8 +288,8 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
             changed(prefixed, &[("kafka/topicPrefix", json!("other"))]),
             "topicPrefix cannot change",
         ),
-        ("kept", to_embedded, "cannot switch between kafka and embedded"),
-        ("solo", to_kafka, "cannot switch between kafka and embedded"),
+        ("kept", to_embedded, "cannot switch to another store"),
+        ("solo", to_kafka, "cannot switch to another store"),
         (
             "solo",
             changed(embedded_spec(), &[("storage/storageClassName", json!("fast"))]),
