@@ -4,6 +4,7 @@ pub mod bridges;
 pub mod groups;
 pub mod partitions;
 pub mod sessions;
+pub mod store;
 pub mod trouble;
 
 use schemars::JsonSchema;
@@ -49,6 +50,9 @@ pub struct BrokerStatus {
     /// The storage format of this broker. Absent if the broker supports only format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
+    /// The status of Valkey, PostgreSQL or HBase. Absent with Kafka and with the embedded log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<store::StoreStatus>,
 }
 
 /// The storage format of a broker.

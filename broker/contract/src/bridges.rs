@@ -186,7 +186,9 @@ pub enum StartOffset {
 }
 
 /// Rejects a section without a value. Serde would treat it as absent, which disables the feature.
-fn not_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn not_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
     let reason = "the key has no value; write {} to use the defaults, or remove the key";
     Option::deserialize(deserializer)?.map(Some).ok_or_else(|| de::Error::custom(reason))
 }

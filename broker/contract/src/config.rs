@@ -3,6 +3,7 @@
 
 mod auth;
 mod check;
+mod databases;
 mod drain;
 mod kafka;
 mod listeners;
@@ -10,6 +11,7 @@ mod live;
 mod sections;
 mod sessions;
 mod shared;
+mod store;
 
 pub use auth::{
     Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, Permission,
@@ -17,6 +19,7 @@ pub use auth::{
 };
 pub use check::ConfigError;
 pub(crate) use check::conflict;
+pub use databases::{Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability};
 pub use drain::Drain;
 pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
@@ -26,8 +29,9 @@ pub use listeners::{CertificateName, ClientCertificates, Listener, ListenerTls, 
 pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
+pub use store::Store;
 
-use crate::bridges::Bridge;
+use crate::bridges::{Bridge, not_null};
 use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -51,10 +55,19 @@ pub struct Config {
     pub auth: Auth,
     /// What clients may publish and receive.
     pub acl: Acl,
-    /// Stores messages and state in Kafka. Without it they are in the embedded log.
+    /// Stores messages and state in Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
-    /// The embedded log. Not with `kafka`.
+    /// Stores messages and state in Valkey or Redis.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub valkey: Option<Valkey>,
+    /// Stores messages and state in PostgreSQL.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<Postgres>,
+    /// Stores messages and state in HBase.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub hbase: Option<Hbase>,
+    /// The embedded log, which is the default store. At most one store can be configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
     /// How brokers agree on members and on owners of partition groups.

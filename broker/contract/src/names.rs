@@ -44,6 +44,9 @@ pub const ANNOTATION_SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the active, the accepted and the supported
 /// storage format, such as `1/2/2`. A broker that supports only format 1 does not write it.
 pub const ANNOTATION_STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
+/// Annotation of a member lease: the incarnation that wrote it, a space, and its
+/// [`StoreStatus`](crate::admin::store::StoreStatus) as JSON. It is empty with Kafka.
+pub const ANNOTATION_STORE: &str = "tidemill.dev/store-status";
 
 /// Environment variable with the member id if the config file has none. In a pod it is the name of the pod.
 pub const ENV_MEMBER: &str = "TIDEMILL_MEMBER";
@@ -80,6 +83,29 @@ pub fn view_lease(cluster: &str) -> String {
 #[must_use]
 pub fn default_topic_prefix(namespace: &str, cluster: &str) -> String {
     format!("{namespace}.{cluster}")
+}
+
+/// `<namespace>.<cluster>`, or `<cluster>` for a standalone broker: the default Valkey prefix and HBase table.
+#[must_use]
+pub fn qualified_cluster(namespace: Option<&str>, cluster: &str) -> String {
+    namespace.map_or_else(|| cluster.to_owned(), |namespace| default_topic_prefix(namespace, cluster))
+}
+
+/// PostgreSQL truncates longer identifiers.
+pub(crate) const POSTGRES_NAME_BYTES_MAX: usize = 63;
+
+/// The default PostgreSQL schema: `tidemill_<namespace>_<cluster>`, which needs no quotes in SQL.
+///
+/// If a character must be replaced or the name must be shortened, it ends with `__` and a hash of the original names.
+#[must_use]
+pub fn default_schema(namespace: Option<&str>, cluster: &str) -> String {
+    let parts: Vec<_> = namespace.into_iter().chain([cluster]).collect();
+    let is_replaced = |letter: char| !letter.is_ascii_lowercase() && !letter.is_ascii_digit();
+    let name = format!("tidemill_{}", parts.join("_").to_ascii_lowercase().replace(is_replaced, "_"));
+    if name.len() <= POSTGRES_NAME_BYTES_MAX && !parts.iter().any(|part| part.contains(is_replaced)) {
+        return name;
+    }
+    format!("{name:.45}__{:016x}", xxhash_rust::xxh3::xxh3_64(parts.join("/").as_bytes()))
 }
 
 /// The Kafka topics of one cluster.

@@ -32,8 +32,17 @@ impl std::fmt::Display for Fault {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_config(text: &str) -> Result<Config, Fault> {
-    parse(text)
+    parse(text).map_err(|fault| {
+        let renamed = OTHER_STORE_NAMES.iter().find_map(|(name, section)| {
+            let unknown = format!("unknown field '{name}'");
+            fault.message.starts_with(&unknown).then(|| format!("{unknown}; use the section {section}"))
+        });
+        Fault { message: renamed.unwrap_or(fault.message), place: fault.place }
+    })
 }
+
+const OTHER_STORE_NAMES: [(&str, &str); 2] =
+    [("redis", "valkey, which also supports Redis"), ("postgresql", "postgres")];
 
 /// Parses an ACL file.
 ///

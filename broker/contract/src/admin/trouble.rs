@@ -26,9 +26,9 @@ pub struct Trouble {
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
 pub enum Affected {
-    /// The storage of the message log does not respond. In a cluster, the storage is Kafka.
+    /// The store of the message log is unavailable.
     Storage,
-    /// Kafka topics are missing or have the wrong settings.
+    /// Kafka topics are missing or have the wrong settings, or the database does not match the config.
     Topics,
     /// Publishes that must be stored are blocked.
     Appends,

@@ -3,7 +3,7 @@
 mod access;
 mod addresses;
 
-use super::{Config, Coordination, Durability, default_partition_groups, default_partitions};
+use super::{Config, Coordination, Durability, Store};
 pub(super) use addresses::is_host_and_port;
 use std::borrow::Cow;
 
@@ -120,6 +120,7 @@ impl Config {
     ///
     /// The first [`ConfigError`]. The broker must not start with such a config.
     pub fn check(&self) -> Result<(), ConfigError> {
+        self.check_one_store()?;
         self.check_partitioning()?;
         if let Some(threads) = self.threads {
             range("threads", u64::from(threads), 1..=1_024, "1 to 1024")?;
@@ -134,9 +135,7 @@ impl Config {
         self.sessions.check()?;
         self.check_mqtt()?;
         self.check_names()?;
-        if let Some(kafka) = &self.kafka {
-            kafka.check()?;
-        }
+        self.check_store()?;
         self.check_bridges()?;
         self.check_membership()?;
         self.drain.check()?;
@@ -148,34 +147,25 @@ impl Config {
     /// Whether several brokers can use the configured store at the same time.
     #[must_use]
     pub fn has_shared_store(&self) -> bool {
-        self.kafka.is_some()
+        !matches!(self.store(), Store::Embedded(_))
     }
 
-    /// Partitions of the log, in Kafka or embedded.
+    /// Partitions of the log.
     #[must_use]
     pub fn partition_count(&self) -> u16 {
-        match (&self.kafka, &self.embedded) {
-            (Some(kafka), _) => kafka.partitions,
-            (None, Some(embedded)) => embedded.partitions,
-            (None, None) => default_partitions(),
-        }
+        self.store().partition_count()
     }
 
     /// Partition groups of the log.
     #[must_use]
     pub fn group_count(&self) -> u16 {
-        let given = match (&self.kafka, &self.embedded) {
-            (Some(kafka), _) => kafka.partition_groups,
-            (None, Some(embedded)) => embedded.partition_groups,
-            (None, None) => None,
-        };
-        given.unwrap_or_else(|| default_partition_groups(self.partition_count()))
+        self.store().group_count()
     }
 
     /// `limits.maximumPacketBytes` or its default. Kafka rejects records above about 1 MiB unless it is configured otherwise.
     #[must_use]
     pub fn maximum_packet_bytes(&self) -> u32 {
-        self.limits.maximum_packet_bytes.unwrap_or(if self.kafka.is_some() { 1 << 20 } else { 16 << 20 })
+        self.limits.maximum_packet_bytes.unwrap_or(if self.has_shared_store() { 1 << 20 } else { 16 << 20 })
     }
 
     /// `limits.mailboxBytes` or its default, which has room for a 16 MiB message and for the messages around it.
@@ -186,9 +176,16 @@ impl Config {
 
     fn check_partitioning(&self) -> Result<(), ConfigError> {
         let (partitions, groups) = (self.partition_count(), self.group_count());
-        let (partitions_key, groups_key, groups_allowed) = match &self.kafka {
-            Some(_) => ("kafka.partitions", "kafka.partitionGroups", "1 to kafka.partitions"),
-            None => ("embedded.partitions", "embedded.partitionGroups", "1 to embedded.partitions"),
+        let (partitions_key, groups_key, groups_allowed) = match self.store() {
+            Store::Embedded(_) => {
+                ("embedded.partitions", "embedded.partitionGroups", "1 to embedded.partitions")
+            }
+            Store::Kafka(_) => ("kafka.partitions", "kafka.partitionGroups", "1 to kafka.partitions"),
+            Store::Valkey(_) => ("valkey.partitions", "valkey.partitionGroups", "1 to valkey.partitions"),
+            Store::Postgres(_) => {
+                ("postgres.partitions", "postgres.partitionGroups", "1 to postgres.partitions")
+            }
+            Store::Hbase(_) => ("hbase.partitions", "hbase.partitionGroups", "1 to hbase.partitions"),
         };
         range(partitions_key, u64::from(partitions), 1..=64, "1 to 64")?;
         range(groups_key, u64::from(groups), 1..=u64::from(partitions), groups_allowed)
@@ -196,12 +193,6 @@ impl Config {
 
     fn check_embedded(&self) -> Result<(), ConfigError> {
         let Some(embedded) = &self.embedded else { return Ok(()) };
-        if self.kafka.is_some() {
-            return Err(conflict(
-                "embedded",
-                "cannot be combined with kafka; remove one of the two sections",
-            ));
-        }
         let Some(interval) = embedded.sync_interval_ms else { return Ok(()) };
         if embedded.durability != Durability::Interval {
             let reason = "requires embedded.durability: interval";
@@ -217,6 +208,10 @@ impl Config {
         if self.kafka.is_some() {
             let allowed = "128 to 103809024 with kafka, because Kafka rejects requests above 100 MiB";
             range("limits.maximumPacketBytes", packet, 128..=PACKET_BYTES_MAX_KAFKA, allowed)?;
+        }
+        if self.store().is_database() {
+            let allowed = "128 to 8388608 with valkey, postgres or hbase";
+            range("limits.maximumPacketBytes", packet, 128..=PACKET_BYTES_MAX_DATABASE, allowed)?;
         }
         for (key, value) in
             [("limits.receiveMaximum", limits.receive_maximum), ("limits.inFlight", limits.in_flight)]
@@ -306,7 +301,8 @@ impl Config {
             if !self.has_shared_store() {
                 return Err(ConfigError::Missing {
                     key: "kafka",
-                    reason: "coordination: kubernetes requires a message log that all brokers share",
+                    reason: "coordination: kubernetes requires a message log that all brokers share; \
+                             set one of kafka, postgres, valkey and hbase",
                 });
             }
             if self.peers.is_none() {
@@ -356,11 +352,14 @@ impl Config {
 
 /// 1 MiB below `socket.request.max.bytes`, which nobody changes: a record carries more than the packet.
 const PACKET_BYTES_MAX_KAFKA: u64 = 99 << 20;
+/// A record is stored as one value, and HBase limits a cell to 10 MiB.
+const PACKET_BYTES_MAX_DATABASE: u64 = 8 << 20;
 const RESPONSE_INFORMATION_BYTES_MAX: usize = 1_024;
-const PLAIN_NAME: &str = "1 to 253 letters, digits, '-', '_' or '.', starting with a letter or digit";
+pub(super) const PLAIN_NAME: &str =
+    "1 to 253 letters, digits, '-', '_' or '.', starting with a letter or digit";
 const DNS_NAME: &str = "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
 
-fn is_plain_name(name: &str) -> bool {
+pub(super) fn is_plain_name(name: &str) -> bool {
     name.len() <= 253
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))

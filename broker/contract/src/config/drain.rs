@@ -65,7 +65,7 @@ impl Drain {
     }
 }
 
-fn some_plain_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+pub(super) fn some_plain_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     plain_bool(deserializer).map(Some)
 }
 

@@ -238,7 +238,7 @@ impl Default for Mqtt {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Limits {
-    /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with `kafka`. Read it with
+    /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with a shared store. Read it with
     /// [`Config::maximum_packet_bytes`](super::Config::maximum_packet_bytes).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maximum_packet_bytes: Option<u32>,

@@ -1,0 +1,191 @@
+//! The sections `valkey`, `postgres` and `hbase` of the config file.
+//!
+//! Required keys parse as empty if they are absent, because `--set` adds one key at a time. The check rejects them.
+
+mod check;
+
+use super::drain::some_plain_bool;
+use crate::bridges::not_null;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// Valkey or Redis as the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Valkey {
+    /// `host:port` of the primary. In cluster mode, one or more nodes, separated by commas. Not with `sentinel`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// Finds the primary through Sentinel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<Sentinel>,
+    /// The user. Not with `usernameFile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    /// A file with the user. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username_file: Option<PathBuf>,
+    /// A file with the password. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
+    /// The hash tag of all keys. The default is derived from the namespace and the cluster name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// What confirms a write.
+    #[serde(default)]
+    pub durability: ValkeyDurability,
+    /// The fewest replicas that must have a write before it is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_replicas: Option<u16>,
+    /// Encrypts the connections.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Partitions of the message log, 1 to 64. Default: 32.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u16>,
+    /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_groups: Option<u16>,
+}
+
+impl Valkey {
+    /// `minReplicas` or its default.
+    #[must_use]
+    pub fn min_replicas(&self) -> u16 {
+        self.min_replicas.unwrap_or(u16::from(self.durability != ValkeyDurability::Server))
+    }
+}
+
+/// The Sentinels that monitor the primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Sentinel {
+    /// `host:port` of each Sentinel. A majority of them must name the same primary.
+    #[serde(default)]
+    pub addresses: Vec<String>,
+    /// The name in `sentinel monitor`.
+    #[serde(default)]
+    pub primary_name: String,
+    /// The user. Not with `usernameFile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    /// A file with the user. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username_file: Option<PathBuf>,
+    /// A file with the password. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
+}
+
+/// What confirms a write to Valkey.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "lowercase")]
+pub enum ValkeyDurability {
+    /// The primary and all online replicas have synced it to disk.
+    #[default]
+    Fsync,
+    /// All online replicas have it in memory.
+    Replicas,
+    /// The server has responded.
+    Server,
+}
+
+/// PostgreSQL as the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Postgres {
+    /// `host:port` of the primary, or of several servers, separated by commas. The broker uses the one that is no standby.
+    #[serde(default)]
+    pub address: String,
+    /// The database, which must exist.
+    #[serde(default)]
+    pub database: String,
+    /// The user. Not with `usernameFile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    /// A file with the user. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username_file: Option<PathBuf>,
+    /// A file with the password. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
+    /// The schema of all tables. The default is derived from the namespace and the cluster name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<String>,
+    /// The fewest replicas that must have a write before it is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_replicas: Option<u16>,
+    /// Encrypts the connections.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Partitions of the message log, 1 to 64. Default: 32.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u16>,
+    /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_groups: Option<u16>,
+}
+
+impl Postgres {
+    /// `minReplicas` or its default.
+    #[must_use]
+    pub fn min_replicas(&self) -> u16 {
+        self.min_replicas.unwrap_or(1)
+    }
+}
+
+/// HBase as the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Hbase {
+    /// `host:port` of masters or region servers, separated by commas.
+    #[serde(default)]
+    pub bootstrap_servers: String,
+    /// The user for simple authentication. Default: `tidemill`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// `table` or `namespace:table`. The default is derived from the namespace and the cluster name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// What confirms a write.
+    #[serde(default)]
+    pub durability: HbaseDurability,
+    /// Whether the broker creates a missing table. Default: true.
+    #[serde(default, deserialize_with = "some_plain_bool", skip_serializing_if = "Option::is_none")]
+    pub create_table: Option<bool>,
+    /// Encrypts the connections.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub tls: Option<StoreTls>,
+    /// Partitions of the message log, 1 to 64. Default: 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u16>,
+    /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_groups: Option<u16>,
+}
+
+/// What confirms a write to HBase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "lowercase")]
+pub enum HbaseDurability {
+    /// The data nodes have the write-ahead log entry in memory (`SYNC_WAL`).
+    #[default]
+    Replicas,
+    /// The data nodes have synced it to disk (`FSYNC_WAL`).
+    Fsync,
+}
+
+/// TLS to a database. The host name is always verified. The files are read for each new connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct StoreTls {
+    /// The trusted certificate authorities, PEM. Default: those of the system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// The client certificate with its chain, PEM. Requires `keyFile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_file: Option<PathBuf>,
+    /// The private key of the client certificate, PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<PathBuf>,
+}
