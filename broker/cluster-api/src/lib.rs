@@ -56,6 +56,8 @@ pub struct MemberInfo {
     pub leaving: bool,
     /// Whether the log's storage answers others and not it: it serves clients, and others own its partition groups.
     pub is_cut_off: bool,
+    /// See [`Coordination::set_store_status`].
+    pub store_status: String,
 }
 
 /// Who owns a partition group.
@@ -212,6 +214,11 @@ pub trait Coordination: Send + Sync + 'static {
     /// Sets the hash of the live settings that are in effect. The operator reads it in the member lease.
     fn set_settings_hash(&self, hash: u64) {
         let _ = hash;
+    }
+
+    /// Sets the status of this broker's database as JSON. Peers and the operator read it in the member lease.
+    fn set_store_status(&self, status: String) {
+        let _ = status;
     }
 
     /// Sets how the log's storage answers this broker and its peers. A broker that it alone does not answer gives its

@@ -41,6 +41,7 @@ impl LocalCoordination {
             serving: true,
             leaving: false,
             is_cut_off: false,
+            store_status: String::new(),
         };
         let owner = GroupOwner { member: own.clone(), epoch: OwnerEpoch(0) };
         let groups: Vec<_> = partitioning.groups().collect();
@@ -102,8 +103,8 @@ impl Coordination for LocalCoordination {
 
     fn group_lost(&self, group: PartitionGroup) {
         self.end(format!(
-            "partition group {} was taken over by another instance of this broker, or Kafka lost the state \
-             of the group",
+            "partition group {} was taken over by another instance of this broker, or the store lost the \
+             state of the group",
             group.0
         ));
     }
@@ -201,8 +202,8 @@ mod tests {
         assert!(!local.validity().is_valid());
         assert_eq!(
             ended.await,
-            "partition group 2 was taken over by another instance of this broker, or Kafka lost the state of \
-             the group"
+            "partition group 2 was taken over by another instance of this broker, or the store lost the \
+             state of the group"
         );
     }
 }

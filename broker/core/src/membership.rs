@@ -102,6 +102,7 @@ pub struct Membership {
     troubles: String,
     streams_revision: u64,
     settings_hash: Option<u64>,
+    store_status: String,
     /// Members that had stopped renewing at the last decision about [`MembershipEvent::MembersChanged`].
     unrenewed: BTreeSet<MemberId>,
     /// Number of boot ids used so far.
@@ -133,6 +134,7 @@ impl Membership {
             troubles: String::new(),
             streams_revision: 0,
             settings_hash: None,
+            store_status: String::new(),
             unrenewed: BTreeSet::new(),
             boots: 0,
             wake: BootTime::MAX,

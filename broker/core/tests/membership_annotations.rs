@@ -71,6 +71,7 @@ fn member_lease() -> MemberLease {
         troubles: "no answer".to_owned(),
         streams_revision: 5,
         settings_hash: Some(77),
+        store_status: "{}".to_owned(),
         formats: FormatStatus::at_start(false),
         declared_dead: None,
     }
@@ -100,6 +101,7 @@ fn a_member_lease_is_written_like_this() {
             ("troubles", "0000000000c0ffee no answer"),
             ("streams-revision", "0000000000c0ffee 5"),
             ("settings-hash", "0000000000c0ffee 77"),
+            ("store-status", "0000000000c0ffee {}"),
             ("storage-format", "0000000000c0ffee 1/2/2"),
         ],
     );
@@ -116,6 +118,16 @@ fn a_member_lease_without_the_store_annotation_reaches_the_store() {
     written.annotations.remove("tidemill.dev/store");
 
     let expected = LeaseContent::Member(MemberLease { reaches_store: true, ..member_lease() });
+    assert_eq!(decode(&member_key(), &written), Ok(expected));
+}
+
+#[test]
+fn the_store_status_of_a_previous_incarnation_is_ignored() {
+    let mut written = encode(&LeaseContent::Member(member_lease()));
+
+    written.annotations.insert("tidemill.dev/store-status".to_owned(), "0000000000000bad {}".to_owned());
+
+    let expected = LeaseContent::Member(MemberLease { store_status: String::new(), ..member_lease() });
     assert_eq!(decode(&member_key(), &written), Ok(expected));
 }
 

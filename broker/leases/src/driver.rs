@@ -369,6 +369,7 @@ impl LeaseDriver {
             troubles,
             streams_revision,
             settings_hash,
+            store_status,
         } = requests;
         if let Some(digest) = digest {
             self.membership.handle_route_digest(digest);
@@ -387,6 +388,9 @@ impl LeaseDriver {
         }
         if let Some(hash) = settings_hash {
             self.membership.handle_settings_hash(hash, now());
+        }
+        if let Some(status) = store_status {
+            self.membership.handle_store_status(status, now());
         }
         for (group, epoch) in raised {
             self.membership.handle_epoch_raised(group, epoch, now());
@@ -429,6 +433,7 @@ impl LeaseDriver {
                 serving: matches!(state, MemberState::Serving | MemberState::Draining),
                 leaving: matches!(state, MemberState::Draining | MemberState::Leaving),
                 is_cut_off: known.lease.log_access == Some(LogAccess::CutOff),
+                store_status: known.lease.store_status.clone(),
                 endpoint: known.lease.endpoint.clone(),
             };
             (id, info)

@@ -132,6 +132,7 @@ struct Requests {
     troubles: Option<String>,
     streams_revision: Option<u64>,
     settings_hash: Option<u64>,
+    store_status: Option<String>,
 }
 
 /// What the broker and the driver tell each other.
@@ -320,6 +321,10 @@ impl Coordination for LeaseCoordination {
 
     fn set_settings_hash(&self, hash: u64) {
         self.state.request(|requests| requests.settings_hash = Some(hash));
+    }
+
+    fn set_store_status(&self, status: String) {
+        self.state.request(|requests| requests.store_status = Some(status));
     }
 
     fn set_troubles(&self, troubles: String) {

@@ -141,6 +141,7 @@ pub(crate) fn info(node: &TestNode) -> MemberInfo {
         serving: true,
         leaving: false,
         is_cut_off: false,
+        store_status: String::new(),
     }
 }
 

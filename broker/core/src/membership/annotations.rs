@@ -32,12 +32,13 @@ const TIMINGS: &str = "tidemill.dev/timings-ms";
 /// `unreachable` after the incarnation that wrote it, or empty.
 const STORE: &str = "tidemill.dev/store";
 const STORE_UNREACHABLE: &str = "unreachable";
-/// This and the next three begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
+/// This and the next four begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
 /// over.
 const LOG: &str = "tidemill.dev/log";
 const TROUBLES: &str = "tidemill.dev/troubles";
 const STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
 const SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
+const STORE_STATUS: &str = "tidemill.dev/store-status";
 /// The active, the accepted and the supported storage format, with slashes between them.
 const STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 const EPOCH: &str = "tidemill.dev/epoch";
@@ -125,6 +126,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
         (TROUBLES, signed(lease, &lease.troubles)),
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
         (SETTINGS_HASH, signed(lease, &lease.settings_hash.map(|hash| hash.to_string()).unwrap_or_default())),
+        (STORE_STATUS, signed(lease, &lease.store_status)),
         (STORAGE_FORMAT, signed(lease, &format!("{active}/{accepted}/{supported}"))),
     ];
     LeaseFields {

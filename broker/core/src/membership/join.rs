@@ -157,6 +157,7 @@ impl Membership {
             troubles: self.troubles.clone(),
             streams_revision: self.streams_revision,
             settings_hash: self.settings_hash,
+            store_status: self.store_status.clone(),
             formats: self.config.formats,
             declared_dead: None,
         }

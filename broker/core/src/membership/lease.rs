@@ -98,6 +98,8 @@ pub struct MemberLease {
     pub streams_revision: u64,
     /// Of the live settings that the holder applies, for the operator.
     pub settings_hash: Option<u64>,
+    /// The status of the holder's database as JSON. Empty with Kafka.
+    pub store_status: String,
     pub formats: FormatStatus,
     /// UID of a pod that an administrator has declared dead. Brokers only read it.
     pub declared_dead: Option<String>,
@@ -124,6 +126,7 @@ impl MemberLease {
             troubles: String::new(),
             streams_revision: 0,
             settings_hash: None,
+            store_status: String::new(),
             formats: FormatStatus::default(),
             declared_dead: None,
         }

@@ -135,6 +135,12 @@ impl Membership {
         self.decide(now);
     }
 
+    /// Takes the status of this broker's database, for the next renewal.
+    pub fn handle_store_status(&mut self, status: String, now: BootTime) {
+        self.store_status = status;
+        self.decide(now);
+    }
+
     pub(super) fn decide_log_access(&mut self, now: BootTime) {
         let own = &self.config.member;
         let is_peer_better_off = self.serving(now).any(|(member, lease)| {

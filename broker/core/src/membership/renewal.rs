@@ -184,6 +184,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.troubles != wanted.troubles
         || said.streams_revision != wanted.streams_revision
         || said.settings_hash != wanted.settings_hash
+        || said.store_status != wanted.store_status
     {
         newest.started + SETTLES
     } else {

@@ -64,6 +64,7 @@ impl<'a> Reader<'a> {
         let troubles = self.signed(TROUBLES, holder.as_ref()).to_owned();
         let streams_revision = self.signed(STREAMS_REVISION, holder.as_ref()).parse().unwrap_or_default();
         let settings_hash = self.signed(super::SETTINGS_HASH, holder.as_ref()).parse().ok();
+        let store_status = self.signed(super::STORE_STATUS, holder.as_ref()).to_owned();
         let formats = formats_of(self.signed(STORAGE_FORMAT, holder.as_ref())).unwrap_or_default();
         Ok(MemberLease {
             holder,
@@ -82,6 +83,7 @@ impl<'a> Reader<'a> {
             troubles,
             streams_revision,
             settings_hash,
+            store_status,
             formats,
             declared_dead,
         })
