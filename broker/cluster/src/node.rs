@@ -9,7 +9,7 @@ use super::peer::handshake::LinkTerms;
 use super::peer::lane::Crowding;
 use super::peer::link::Link;
 use super::peer::mesh::{Mesh, MeshConfig};
-use super::peer::protocol::HOLD;
+use super::peer::protocol::{APPEND_HINTS, HOLD};
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
@@ -17,6 +17,7 @@ use super::peer::{ClientLoad, LinkHandler};
 use super::reachability::Reachability;
 use super::requests::Requests;
 use super::wire::deliver::Forward;
+use super::wire::link::AppendHint;
 use super::wire::{Body, WireError};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -58,6 +59,7 @@ pub struct ClusterNode {
     reaches_log: AtomicBool,
     client_load: Mutex<ClientLoad>,
     local: OnceLock<LocalParts>,
+    hint_handler: OnceLock<Box<dyn Fn(AppendHint) + Send + Sync>>,
 }
 
 impl ClusterNode {
@@ -86,6 +88,7 @@ impl ClusterNode {
             reaches_log: AtomicBool::new(false),
             client_load: Mutex::default(),
             local: OnceLock::new(),
+            hint_handler: OnceLock::new(),
         })
     }
 
@@ -146,6 +149,18 @@ impl ClusterNode {
     pub fn peers_that_reach_log(&self) -> BTreeSet<MemberId> {
         let links = self.links.all().into_iter().filter(|link| link.peer_reaches_log());
         links.map(|link| link.peer().id.clone()).collect()
+    }
+
+    /// Sends `hint` to all linked peers that support it. A congested link drops it.
+    pub fn send_append_hint(&self, hint: AppendHint) {
+        for link in self.links.all().iter().filter(|link| link.protocol().has(APPEND_HINTS)) {
+            let _ = link.send(Body::AppendHint(hint), Crowding::Shed);
+        }
+    }
+
+    /// Sets the handler for the hints of peers, once. It runs in the reader of a link and must not block.
+    pub fn on_append_hint(&self, handler: impl Fn(AppendHint) + Send + Sync + 'static) {
+        let _ = self.hint_handler.set(Box::new(handler));
     }
 
     /// Sets this broker's own parts. Must come before [`Self::run`] and before the owner announces routes.
@@ -267,6 +282,11 @@ impl LinkHandler for ClusterNode {
             Body::Response(response) => link.pending().handle_response(response),
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
             Body::Membership(frame) => self.coordination.handle_message(link.peer(), (&frame).try_into()?),
+            Body::AppendHint(hint) => {
+                if let Some(handler) = self.hint_handler.get() {
+                    handler(hint);
+                }
+            }
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),
             Body::Hello(_) => return Err(WireError::Value { field: "hello", value: 2 }),
             Body::Part(_) => return Err(WireError::Value { field: "part", value: 2 }),

@@ -89,7 +89,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 64, 65, 66, 67, 68, 69"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 61, 64, 65, 66, 67, 68, 69"
     )]
     pub body: Option<Body>,
 }
@@ -145,6 +145,9 @@ pub enum Body {
     /// Needs the capability `hold`.
     #[prost(message, tag = "60")]
     Membership(membership::Membership),
+    /// Needs the capability `append-hints`.
+    #[prost(message, tag = "61")]
+    AppendHint(link::AppendHint),
     #[prost(message, tag = "68")]
     Request(request::Request),
     /// On the lane that it names.
@@ -196,6 +199,7 @@ impl Body {
             | Self::Answer(_)
             | Self::Tell(_)
             | Self::Membership(_)
+            | Self::AppendHint(_)
             | Self::Inquiry(_)
             | Self::Report(_)
             | Self::StreamCall(_)

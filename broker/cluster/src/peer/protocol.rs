@@ -5,13 +5,16 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] = &[HOLD, BRIDGES];
+const CAPABILITIES: &[&str] = &[HOLD, BRIDGES, APPEND_HINTS];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
 
 /// The broker applies the routes of bridges, and runs the bridge tasks of its partition groups.
 pub const BRIDGES: &str = "bridges";
+
+/// The broker accepts [`AppendHint`](crate::wire::link::AppendHint) frames.
+pub const APPEND_HINTS: &str = "append-hints";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

@@ -135,3 +135,14 @@ pub struct Break {
     #[prost(bool, tag = "2")]
     pub gives_up_forwards: bool,
 }
+
+/// The sender has appended to a log in a database. Readers also poll, so the frame may be lost.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct AppendHint {
+    /// The key of the log in the store.
+    #[prost(uint64, tag = "1")]
+    pub log: u64,
+    /// Bit N is set if partition N has new records.
+    #[prost(uint64, tag = "2")]
+    pub partitions: u64,
+}

@@ -11,6 +11,7 @@ use tidemill_cluster::peer::lane::Crowding;
 use tidemill_cluster::peer::link::Link;
 use tidemill_cluster::peer::protocol::{LinkProtocol, ProtocolSupport};
 use tidemill_cluster::requests::call::Call;
+use tidemill_cluster::wire::link::AppendHint;
 use tidemill_cluster::wire::method::{Method, Service};
 use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
 use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
@@ -217,4 +218,22 @@ async fn a_request_fails_when_its_link_closes() {
     });
 
     assert_eq!(result.unwrap_err(), RequestError::Unreachable);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_append_hint_is_sent_only_to_a_peer_with_the_capability() {
+    let hint = AppendHint { log: 7, partitions: u64::MAX };
+    let without = ProtocolSupport { capabilities: &["hold", "bridges"], ..CURRENT };
+    for (accepting, expected) in [(CURRENT, Some(hint)), (without, None), (ONLY_3, None)] {
+        let [a, b] = pair(CURRENT, accepting).await;
+        let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+        let (hints, mut received) = tokio::sync::mpsc::channel(1);
+        b.node.on_append_hint(move |hint| hints.try_send(hint).unwrap());
+
+        a.node.send_append_hint(hint);
+
+        // The request follows the hint on the control lane.
+        Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap();
+        assert_eq!(received.try_recv().ok(), expected);
+    }
 }
