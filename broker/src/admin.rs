@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, Validity};
+use tidemill_contract::admin::store::StoreStatus;
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
@@ -102,6 +103,8 @@ pub struct ClusterSources {
     pub is_reachable: Arc<IsReachable>,
     /// Called for each request.
     pub troubles: Arc<ListTroubles>,
+    /// `None` unless the store is a database.
+    pub store: Option<watch::Receiver<StoreStatus>>,
     pub sessions: Arc<dyn SessionDirectory>,
     pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
@@ -294,6 +297,7 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
         connections: state.parts.metrics.connections(),
         troubles: (state.parts.cluster.troubles)(),
         storage_format: Some(state.parts.format.status()),
+        store: state.parts.cluster.store.as_ref().map(|status| status.borrow().clone()),
     })
 }
 

@@ -6,6 +6,7 @@ mod absent_owners;
 mod adapters;
 mod counts;
 mod data_path;
+mod database;
 mod descriptors;
 mod drain;
 mod gap_closer;
@@ -44,11 +45,13 @@ use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::Router;
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
+use tidemill_store_remote::adapter::CallError;
 use tidemill_streams::http::StreamApi;
 use tidemill_streams::service::Streams;
 
 use crate::admin::survey::Survey;
 use adapters::{BrokerContext, ClusterBridge};
+use database::Database;
 use futures::future::BoxFuture;
 use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
@@ -106,6 +109,9 @@ pub enum StartError {
     /// Certificates, users or rules cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
+    /// A credential or TLS file of the database cannot be used.
+    #[error(transparent)]
+    StoreFile(CallError),
     /// The stored retained messages cannot be read.
     #[error(transparent)]
     Retained(#[from] LoadError),
@@ -150,11 +156,14 @@ pub async fn start_on(config: &Config, storage: Storage, joined: Joined) -> Resu
 async fn start_joined(
     config: &Config,
     storage: Storage,
-    joined: Joined,
+    mut joined: Joined,
     startup_port: Option<StartupPort>,
 ) -> Result<Running, AssemblyError> {
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let coordination = Arc::clone(&joined.coordination);
+    if let Some(database) = &storage.database {
+        database.follow_membership(&coordination, &mut joined.tasks);
+    }
     let foundation = Foundation {
         own: coordination.view().borrow().own.clone(),
         partitioning,
@@ -256,19 +265,21 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format, topic_prefix } = storage;
+    let Storage { logs, log, state, retained, directory, format, topic_prefix, database } = storage;
     let registry = data_path.metrics.registry();
     logs.register_metrics(registry)?;
 
     let has_peers = peers.is_some();
     let node =
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
-    if !has_peers {
-        node.exchange().set_standalone();
+    match &database {
+        _ if !has_peers => node.exchange().set_standalone(),
+        Some(database) => database.exchange_hints(&node, &mut tasks),
+        None => {}
     }
     let view = coordination.view();
     let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));
-    let (reported, fencings) = (Arc::clone(&data_path.troubles), Arc::clone(&surroundings.fencings));
+    let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
         homes,
@@ -288,7 +299,7 @@ fn wire(
         validity: coordination.validity(),
         format,
         metrics: OwnerMetrics::register(registry)?,
-        troubles: Arc::clone(&reported),
+        troubles: Arc::clone(&data_path.troubles),
     };
     tasks.spawn(homes::serve(data_path, topic_prefix, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
@@ -299,17 +310,11 @@ fn wire(
     let stop = data_path.lifecycle.reached(Phase::Stopping);
     start_owner(&owner, &node, &*coordination, &mut tasks);
     tasks.spawn(Arc::clone(&node).run(peers, stop.clone()));
-    let observed = Observed {
-        logs,
-        reported,
-        fencings,
-        coordination: Arc::clone(&coordination),
-        node: Arc::clone(&node),
-    };
     let (health, troubles) = HealthWatch::new(observed, registry)?;
     tasks.spawn(health.run(stop));
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
-    tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node)));
+    let awaited = database.clone().filter(|_| has_peers);
+    tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
     let survey = Survey::new(data_path, &owner, &node, view);
     tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
@@ -318,7 +323,7 @@ fn wire(
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
-        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles),
+        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, database),
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
@@ -335,11 +340,13 @@ fn cluster_sources(
     owner: Arc<OwnerService>,
     survey: &Arc<Survey>,
     troubles: watch::Receiver<Vec<Trouble>>,
+    database: Option<Database>,
 ) -> ClusterSources {
     let links = Arc::clone(node.links());
     ClusterSources {
         view: coordination.view(),
-        waiting_for: waiting_for(coordination, node, Arc::clone(&data_path.streams)),
+        store: database.as_ref().map(|database| database.store.status()),
+        waiting_for: waiting_for(coordination, node, Arc::clone(&data_path.streams), database),
         is_reachable: Arc::new(move |member| links.to(member).is_some()),
         troubles: Arc::new(move || troubles.borrow().clone()),
         sessions: Arc::clone(survey) as _,
@@ -373,7 +380,16 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
 
 /// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known, and those members
 /// list this broker as reachable. Until they do, their SUBACKs do not wait for it.
-async fn serve_when_ready(coordination: Arc<dyn Coordination>, node: Arc<ClusterNode>) {
+///
+/// A broker that its database refuses stays `Joining`. It gets no partition groups, and peers move no clients to it.
+async fn serve_when_ready(
+    coordination: Arc<dyn Coordination>,
+    node: Arc<ClusterNode>,
+    database: Option<Database>,
+) {
+    if let Some(database) = database {
+        database.admitted().await;
+    }
     let view = coordination.view();
     let first = view.borrow().clone();
     node.clocks().known(&first).await;
@@ -393,12 +409,14 @@ fn waiting_for(
     coordination: &Arc<dyn Coordination>,
     node: &ClusterNode,
     streams: Arc<Streams>,
+    database: Option<Database>,
 ) -> Arc<crate::admin::WaitingFor> {
     let (has_all_routes, other_releases) =
         (node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
     let view = coordination.view();
     Arc::new(move || {
-        let mut waiting_for = Vec::new();
+        let mut waiting_for =
+            Vec::from_iter(database.as_ref().and_then(Database::waiting_for).map(str::to_owned));
         if !*has_all_routes.borrow() {
             waiting_for.push("routes of peers".to_owned());
         } else if !streams.is_informed() {
@@ -457,8 +475,9 @@ fn failed(
 ///
 /// # Errors
 ///
-/// [`StartError::File`] for the first that cannot be used.
+/// [`StartError::File`] or [`StartError::StoreFile`] for the first that cannot be used.
 pub fn check_files(config: &Config) -> Result<(), StartError> {
+    database::check(config.store()).map_err(StartError::StoreFile)?;
     let metrics = Metrics::new()?;
     let reloads = Reloads::new(metrics.clone(), Arc::default());
     AccessControl::open(config, &reloads, &metrics)?;

@@ -114,6 +114,14 @@ impl Environment {
                 [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
             }
         }
+        let databases = [
+            config.valkey.as_mut().and_then(|valkey| valkey.tls.as_mut()),
+            config.postgres.as_mut().and_then(|postgres| postgres.tls.as_mut()),
+            config.hbase.as_mut().and_then(|hbase| hbase.tls.as_mut()),
+        ];
+        for tls in databases.into_iter().flatten() {
+            [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
+        }
         for tls in config.bridges.iter_mut().filter_map(|bridge| bridge.kafka.as_mut()?.tls.as_mut()) {
             [&mut tls.certificate_file, &mut tls.key_file].into_iter().flatten().for_each(name_member);
         }
@@ -221,7 +229,7 @@ fn parse_listen(url: &str, earlier: &[Listener]) -> Option<Listener> {
 
 /// Sets one dotted key. The value is YAML, so that numbers, booleans, lists and maps can be given.
 fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileError> {
-    let wrong = |message: String| ConfigFileError::Setting { setting: setting.to_owned(), message };
+    let wrong = |message: String| ConfigFileError::Setting { setting: without_secret(setting), message };
     let (key, text) = setting.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".to_owned()))?;
     let value = parse_value(text);
     let mut document = serde_json::to_value(config).map_err(|error| wrong(error.to_string()))?;
@@ -252,6 +260,14 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
     }
     *place = value;
     parse_config(&document.to_string()).map_err(|fault| wrong(fault.message))
+}
+
+/// The setting for an error message. The value is omitted if it may be a password or a URL with one.
+fn without_secret(setting: &str) -> String {
+    if !setting.contains('@') && !setting.to_ascii_lowercase().contains("pass") {
+        return setting.to_owned();
+    }
+    format!("{}=(hidden)", setting.split(['=', ':', ' ']).next().unwrap_or_default())
 }
 
 fn host_name() -> Option<String> {
@@ -326,6 +342,35 @@ mod tests {
             let error = load_text("member: a\n", &overrides).unwrap_err();
             assert!(error.starts_with(&format!("--set {setting}: {told}")), "{error}");
         }
+    }
+
+    #[test]
+    fn a_database_can_be_configured_by_flags_in_any_order() {
+        let set = |settings: &str| {
+            let settings = settings.split(' ').map(str::to_owned).collect();
+            load_text("", &Overrides { settings, ..Overrides::default() })
+        };
+
+        let config = set("postgres.username=app postgres.database=2024 postgres.address=[::1]:5432").unwrap();
+        let postgres = config.postgres.unwrap();
+        assert_eq!((&*postgres.address, &*postgres.database), ("[::1]:5432", "2024"));
+        let config =
+            set("valkey.sentinel.primaryName=m valkey.sentinel.addresses=[a:1,b:1] sessions.queue.ageSecs=9");
+        assert_eq!(config.unwrap().valkey.unwrap().sentinel.unwrap().addresses, ["a:1", "b:1"]);
+        for setting in ["valkey.password=hunter2", "redis.url=redis://:hunter2@v", "postgres://u:hunter2@p"] {
+            let error = set(setting).unwrap_err();
+            assert!(error.contains("=(hidden): ") && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn each_member_can_have_its_own_certificate_for_the_database() {
+        let text = "member: a\nhbase: {bootstrapServers: 'h:1', tls: {certificateFile: '${TIDEMILL_MEMBER}.crt', \
+                    keyFile: '${TIDEMILL_MEMBER}.key'}}";
+
+        let tls = load_text(text, &Overrides::default()).unwrap().hbase.unwrap().tls.unwrap();
+
+        assert_eq!((tls.certificate_file, tls.key_file), (Some("a.crt".into()), Some("a.key".into())));
     }
 
     #[test]

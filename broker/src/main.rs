@@ -54,7 +54,7 @@ enum Command {
     /// Show how a bridge maps a message or a Kafka record. Exits with 1 if no route matches, if the result is a
     /// dead letter, or if --connect fails.
     CheckBridge(CheckBridge),
-    /// Validate a config file and the certificate, user and ACL files that it references.
+    /// Validate a config file and the certificate, password, user and ACL files that it references.
     CheckConfig {
         /// The config file.
         file: PathBuf,

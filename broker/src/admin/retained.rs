@@ -56,7 +56,7 @@ struct ListQuery {
 pub(super) fn routes() -> Vec<Route> {
     // The rest of the path, so that levels may be separated by `/` as well as by `%2F`.
     let path = "/v1/retained/{*topic}";
-    let unavailable = "The broker cannot read the retained messages from Kafka at the moment.";
+    let unavailable = "The broker cannot read the retained messages from the store at the moment.";
     let for_one_topic = |route: Route| {
         route
             .parameter(Parameter::path::<String>(
@@ -78,7 +78,7 @@ pub(super) fn routes() -> Vec<Route> {
         for_one_topic(Route::new(Method::DELETE, path, clear, "clearRetained", "Delete a retained message"))
             .empty(204, "The deletion is stored. Subscribers receive no message.")
             .problem(403, "The broker publishes this topic itself.")
-            .problem(503, "The deletion was not stored in time, or Kafka is unavailable."),
+            .problem(503, "The deletion was not stored in time, or the store is unavailable."),
     ]
 }
 
@@ -154,7 +154,7 @@ fn parse_topic(topic: Result<Path<String>, PathRejection>) -> Result<TopicName, 
 async fn catch_up(router: &Router) -> Result<(), Refusal> {
     let caught_up = tokio::time::timeout(CLEAR_DEADLINE, router.catch_up_retained()).await;
     caught_up.map_err(|_| {
-        Refusal::Unavailable("cannot read the retained messages from Kafka; retry later".to_owned())
+        Refusal::Unavailable("cannot read the retained messages from the store; retry later".to_owned())
     })
 }
 

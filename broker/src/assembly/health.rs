@@ -1,5 +1,6 @@
 //! Looks regularly for what keeps users from being served, and tells it to people and to the cluster.
 
+use super::DataPath;
 use super::absent_owners::AbsentOwners;
 use super::membership_health::{Fencings, membership_issue};
 use crate::admin::moment::rfc_3339;
@@ -37,12 +38,12 @@ const LEASE_REASON_MAX: usize = 240;
 
 /// What is looked at, and who is told.
 pub(super) struct Observed {
-    pub(super) logs: Arc<dyn Logs>,
+    logs: Arc<dyn Logs>,
     /// What the owner and the data path report.
-    pub(super) reported: Arc<Troubles>,
-    pub(super) fencings: Arc<Fencings>,
-    pub(super) coordination: Arc<dyn Coordination>,
-    pub(super) node: Arc<ClusterNode>,
+    reported: Arc<Troubles>,
+    fencings: Arc<Fencings>,
+    coordination: Arc<dyn Coordination>,
+    node: Arc<ClusterNode>,
 }
 
 pub(super) struct HealthWatch {
@@ -96,6 +97,22 @@ impl HealthWatch {
 }
 
 impl Observed {
+    pub(super) fn new(
+        logs: Arc<dyn Logs>,
+        data_path: &DataPath,
+        fencings: &Arc<Fencings>,
+        coordination: &Arc<dyn Coordination>,
+        node: &Arc<ClusterNode>,
+    ) -> Self {
+        Self {
+            logs,
+            reported: Arc::clone(&data_path.troubles),
+            fencings: Arc::clone(fencings),
+            coordination: Arc::clone(coordination),
+            node: Arc::clone(node),
+        }
+    }
+
     fn check_membership(&self, troubles: &Troubles, now: Instant) {
         match membership_issue(&self.coordination.hold_status(), &self.fencings, now) {
             Some(reason) => troubles.report(Trouble::new(Affected::Membership, reason)),
@@ -126,7 +143,7 @@ impl Observed {
             trouble.is_some_and(|trouble| now.saturating_duration_since(trouble.since) >= limit)
         };
         if is_cut_off && lasts(Affected::Storage, Duration::ZERO) && lasts(Affected::Appends, APPENDS_WAIT) {
-            self.logs.give_up_appends("only this broker cannot reach Kafka");
+            self.logs.give_up_appends("only this broker cannot reach the store");
         }
     }
 
@@ -172,7 +189,7 @@ fn for_lease(told: &[Told]) -> String {
 }
 
 /// Shortens a reason for the lease. It leaves the commands out, because a part of a command could be run.
-fn shorten(reason: &mut String) {
+pub(super) fn shorten(reason: &mut String) {
     const SEE_STATUS: &str = "... (see GET /v1/status)";
     if reason.len() > LEASE_REASON_MAX {
         let command = reason.find(".sh ").and_then(|end| reason[..end].rfind("kafka-"));

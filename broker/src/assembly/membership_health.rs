@@ -55,7 +55,7 @@ pub(super) fn membership_issue(status: &HoldStatus, fencings: &Fencings, now: In
     } else if fencings.are_repeated(now) {
         Some(
             "partition groups are fenced repeatedly while this broker holds their Leases; check whether another \
-             cluster uses the same Kafka topic prefix"
+             cluster uses the same Kafka topic prefix, Valkey prefix, PostgreSQL schema or HBase table"
                 .to_owned(),
         )
     } else {

@@ -1,10 +1,11 @@
-//! Opens the logs and the state: embedded, or in Kafka.
+//! Opens the logs and the state: embedded, in Kafka or in a database.
 
+use super::database::Database;
 use crate::config_file::Environment;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::{self, Config, Coordination, Embedded, Kafka};
-use tidemill_contract::names::{Topics, default_topic_prefix};
+use tidemill_contract::names::{Topics, default_topic_prefix, qualified_cluster};
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_kafka::{TopicCreation, TopicsError};
@@ -16,6 +17,11 @@ use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::State;
 use tidemill_store_embedded::{Durability, EmbeddedStorage, OpenStorageError};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+
+const _: () = assert!(
+    matches!(StorageFormat::LATEST, StorageFormat::V2),
+    "databases start in the latest format; with a new format, they must start at V2 and switch as Kafka does"
+);
 
 /// The logs or the state cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,17 +50,25 @@ pub struct Storage {
     /// accident.
     pub(super) directory: DataDirectory,
     pub(super) format: FormatGate,
-    /// The prefix of the Kafka topics.
+    /// The prefix of the cluster's names in Kafka: topics, and the consumer groups and transactional IDs of bridges.
     pub(super) topic_prefix: Option<String>,
+    pub(super) database: Option<Database>,
 }
 
-/// Opens the configured storage. Kafka may be away: a broker serves what needs no log without it.
+/// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
     directory: DataDirectory,
     partitioning: Partitioning,
 ) -> Result<Storage, StorageError> {
+    if let Some(database) = Database::start(config, &directory, partitioning) {
+        // No older release can use a database, so the store starts in the latest format.
+        let retained = RetainedStorage::Shared(database.store.retained());
+        let storage = Storage::new(Arc::clone(&database.store), retained, directory).await?;
+        let topic_prefix = Some(qualified_cluster(config.store_namespace(), &config.cluster.0));
+        return Ok(Storage { topic_prefix, database: Some(database), ..storage });
+    }
     // The members of a cluster switch together, by their leases.
     let switches = config.coordination == Coordination::Local && !config.allow_rollback;
     let wanted = if switches { StorageFormat::LATEST } else { StorageFormat::V1 };
@@ -91,7 +105,16 @@ impl Storage {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
         let format = FormatGate::at(StorageFormat::LATEST);
-        Ok(Self { logs, log, state: storage, retained, directory, format, topic_prefix: None })
+        Ok(Self {
+            logs,
+            log,
+            state: storage,
+            retained,
+            directory,
+            format,
+            topic_prefix: None,
+            database: None,
+        })
     }
 }
 

@@ -10,6 +10,7 @@ mod message;
 #[path = "../fixture/process.rs"]
 mod process;
 
+mod database_startup;
 mod listeners;
 mod log_process;
 mod released_data;
