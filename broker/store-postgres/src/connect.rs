@@ -5,11 +5,12 @@ use crate::server::{self, Role};
 use crate::session::Session;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tidemill_contract::config::Postgres;
 use tidemill_store_remote::adapter::{Adapter, CallError, Connection, Reply};
 use tidemill_store_remote::dial::{Dialer, Stream, addresses, read_secret};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Config, NoTls};
 
@@ -52,6 +53,8 @@ pub struct PostgresAdapter {
     dialer: Dialer,
     /// An index into the addresses.
     last_primary: AtomicUsize,
+    /// The start time of the last known primary. It identifies a server even if the address leads to several.
+    primary_started: watch::Sender<SystemTime>,
 }
 
 impl PostgresAdapter {
@@ -63,6 +66,7 @@ impl PostgresAdapter {
             schema: schema.to_owned(),
             dialer: Dialer::new("postgres", config.tls.clone()),
             last_primary: AtomicUsize::new(0),
+            primary_started: watch::Sender::new(SystemTime::UNIX_EPOCH),
         }
     }
 
@@ -112,10 +116,13 @@ impl PostgresAdapter {
         let connected =
             startup.connect_raw(stream, NoTls).await.map_err(|error| origin.at_startup(&error))?;
         let mut session = Session::new(connected, origin, &self.schema, self.config.min_replicas());
-        Ok(match server::check(&mut session).await? {
-            Role::Primary(_) => Some(session),
-            Role::Standby => None,
-        })
+        let Role::Primary { started, .. } = server::check(&mut session).await? else { return Ok(None) };
+        self.primary_started.send_if_modified(|known| std::mem::replace(known, started) != started);
+        let known = session.primary_started.insert(self.primary_started.subscribe());
+        if *known.borrow() != started {
+            known.mark_changed();
+        }
+        Ok(Some(session))
     }
 
     async fn open_primary(&self) -> Result<Box<dyn Connection>, CallError> {

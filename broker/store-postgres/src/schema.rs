@@ -46,7 +46,7 @@ fn routines() -> Vec<&'static str> {
 
 /// Recreates missing routines, which contain no data. It writes no row.
 pub(crate) async fn inspect(session: &mut Session, process: u64) -> Result<Inspection, CallError> {
-    let Role::Primary(mut inspection) = server::check(session).await? else {
+    let Role::Primary { mut inspection, .. } = server::check(session).await? else {
         return Err(server::standby(session.address()));
     };
     let (schema, routines) = (session.schema.clone(), routines());

@@ -1,6 +1,7 @@
 //! Checks the role, the settings and the standbys of a server. No check needs a privilege.
 
 use crate::session::Session;
+use std::time::SystemTime;
 use tidemill_store_remote::adapter::{CallError, Inspection};
 
 const QUERY: &str = "SELECT pg_is_in_recovery(),
@@ -8,7 +9,8 @@ const QUERY: &str = "SELECT pg_is_in_recovery(),
     current_setting('synchronous_standby_names'),
     ARRAY(SELECT coalesce(application_name, '') FROM pg_stat_replication),
     split_part(current_setting('server_version'), ' ', 1),
-    floor(date_part('epoch', clock_timestamp()) * 1000)::bigint";
+    floor(date_part('epoch', clock_timestamp()) * 1000)::bigint,
+    pg_postmaster_start_time()";
 
 struct Setting {
     name: &'static str,
@@ -31,8 +33,11 @@ const SETTINGS: [Setting; 4] = [
 ];
 
 pub(crate) enum Role {
-    /// Contains the fields that describe the server.
-    Primary(Box<Inspection>),
+    /// The inspection has only the fields that describe the server.
+    Primary {
+        inspection: Box<Inspection>,
+        started: SystemTime,
+    },
     Standby,
 }
 
@@ -68,13 +73,14 @@ pub(crate) async fn check(session: &mut Session) -> Result<Role, CallError> {
             standbys.awaited
         )));
     }
-    Ok(Role::Primary(Box::new(Inspection {
+    let inspection = Box::new(Inspection {
         version: format!("PostgreSQL {}", row.get::<&str>(4)?),
         now_ms: row.number(5)?,
         replicas: Some(standbys.awaited),
         warnings,
         ..Inspection::default()
-    })))
+    });
+    Ok(Role::Primary { inspection, started: row.get(6)? })
 }
 
 /// The value of `synchronous_standby_names`.

@@ -7,8 +7,10 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::SystemTime;
 use tidemill_store_remote::adapter::CallError;
 use tidemill_store_remote::dial::Stream;
+use tokio::sync::watch;
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::types::{FromSql, ToSql};
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Statement};
@@ -22,6 +24,8 @@ pub(crate) struct Session {
     statements: HashMap<&'static str, Statement>,
     pub(crate) schema: String,
     pub(crate) min_replicas: u16,
+    /// Changes when the adapter finds another primary. `None` until the role of this server is known.
+    pub(crate) primary_started: Option<watch::Receiver<SystemTime>>,
 }
 
 impl Session {
@@ -32,7 +36,14 @@ impl Session {
         min_replicas: u16,
     ) -> Self {
         let driver = Driver { socket: Some(socket), origin, warning: None };
-        Self { client, driver, statements: HashMap::new(), schema: schema.to_owned(), min_replicas }
+        Self {
+            client,
+            driver,
+            statements: HashMap::new(),
+            schema: schema.to_owned(),
+            min_replicas,
+            primary_started: None,
+        }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -61,7 +72,8 @@ impl Session {
         parameters: Parameters<'_>,
     ) -> Result<Response, CallError> {
         let statement = self.prepared(sql).await?;
-        self.driver.run(self.client.query_opt(&statement, parameters)).await.map(Response)
+        let row = self.driver.run(self.client.query_opt(&statement, parameters)).await?;
+        self.accept(row)
     }
 
     /// Runs a statement, and fails unless its commit has waited for the required standbys.
@@ -84,6 +96,17 @@ impl Session {
             )));
         }
         Standbys::parse(Response(setting).get(0)?).require(self.min_replicas)?;
+        self.accept(row)
+    }
+
+    /// A previous primary can have other records at offsets that the new primary has confirmed.
+    fn accept(&self, row: Option<Row>) -> Result<Response, CallError> {
+        if self.primary_started.as_ref().is_some_and(|started| started.borrow().has_changed()) {
+            return Err(CallError::Unknown(format!(
+                "PostgreSQL at {} is no longer the primary",
+                self.address()
+            )));
+        }
         Ok(Response(row))
     }
 }
