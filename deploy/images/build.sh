@@ -4,7 +4,10 @@
 #   build.sh broker | operator | all     compiles and packs      (root: images hold files of other owners)
 #   build.sh pause                       the sandbox image of the local cluster, with a shell for looking around
 #   build.sh kafka                       Kafka for pods of the local cluster, from what deploy/local/tools.sh has fetched
+#   build.sh valkey | postgres           a database for pods of the local cluster, from tools.sh or packages.sh
 #   build.sh released COMMIT             the broker of an earlier commit, with the commit as its tag, for upgrade tests
+#
+# With TIDEMILL_PROGRAMS=DIRECTORY, the broker and the operator are taken from there instead of being compiled.
 #
 # Results: tidemill-<name>.tar in $TIDEMILL_IMAGE_FOLDER (default $TIDEMILL_CACHE/images), to be imported by
 # `deploy/local/cluster.sh load`, `ctr images import`, `podman load` or `skopeo copy`.
@@ -87,6 +90,44 @@ build_kafka() {
   echo "$sources" > "$IMAGES/tidemill-kafka.sources"
 }
 
+# pack_database NAME: adds a shell, the user NAME and the system libraries to the programs in $work/NAME/root.
+pack_database() {
+  local name=$1 root=$work/$1/root applet
+  mkdir "$root"/{bin,etc}
+  mkdir -m 1777 "$root/tmp"
+  # The official images have dash as their shell.
+  cp /bin/dash "$root/bin/sh"
+  cp /bin/busybox /usr/bin/timeout "$root/bin/"
+  for applet in cat chmod cut grep ls mv rm sed seq sha1sum sleep sort uniq; do ln -s busybox "$root/bin/$applet"; done
+  ldd "$root"/usr/local/bin/* | grep -o '/[^ :]*\.so[^ :]*' | grep -v "^$root/" | sort -u |
+    xargs cp --dereference --parents --target-directory "$root"
+  echo 'hosts: files dns' > "$root/etc/nsswitch.conf"
+  echo "$name:x:999:999::/tmp:/bin/sh" > "$root/etc/passwd"
+  pack "$name" "localhost/tidemill-$name:local" "$work/$name"
+}
+
+build_valkey() {
+  local prefix=$work/valkey/root/usr/local tool
+  # shellcheck source=../local/versions.env
+  . "$here/../local/versions.env"
+  tool=$CACHE/tools/valkey-$VALKEY_VERSION
+  mkdir -p "$prefix"/{bin,lib}
+  cp "$tool"/bin/valkey-{server,cli} "$prefix/bin/"
+  ldd "$tool"/bin/valkey-{server,cli} | grep -o "$tool/[^ :]*\.so[^ :]*" | sort -u | xargs cp --target-directory "$prefix/lib"
+  pack_database valkey
+}
+
+build_postgres() {
+  local root=$work/postgres/root installed=(/usr/lib/postgresql/*/bin/initdb) prefix
+  prefix=${installed[-1]%/bin/initdb}
+  [ -d "$prefix" ] || die "PostgreSQL is missing; install it with deploy/local/packages.sh postgres"
+  mkdir -p "$root/usr/local"
+  cp -r --parents "$prefix"/bin/{initdb,pg_isready,postgres,psql} "$prefix"/lib/{dict_snowball,plpgsql}.so \
+    "/usr/share/postgresql/${prefix##*/}" /usr/share/zoneinfo/{UTC,Etc} "$root"
+  ln -s "../..$prefix/bin" "$root/usr/local/bin"
+  pack_database postgres
+}
+
 # build_program NAME DIRECTORY [ARCHIVE]: the compiled DIRECTORY/tidemill-NAME on the base.
 build_program() {
   local name=$1 binary context=$work/$1 base
@@ -101,10 +142,10 @@ build_program() {
 }
 
 case $#,${1:-} in
-  1,broker | 1,operator | 1,pause | 1,kafka) names=("$1") ;;
+  1,broker | 1,operator | 1,pause | 1,kafka | 1,valkey | 1,postgres) names=("$1") ;;
   1,all) names=(broker operator) ;;
   2,released) TAG=$2 ;;
-  *) die "takes one of: broker, operator, pause, kafka, all, released COMMIT" ;;
+  *) die "takes one of: broker, operator, pause, kafka, valkey, postgres, all, released COMMIT" ;;
 esac
 [ "$(id -u)" -eq 0 ] || die "packing images needs root: they hold files of other owners"
 command -v buildah >/dev/null || die "buildah is missing; install it with deploy/local/packages.sh images"
@@ -112,7 +153,7 @@ umask 022
 mkdir -p "$IMAGES"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-if [ "$1" = pause ] || [ "$1" = kafka ]; then
+if [[ $1 =~ ^(pause|kafka|valkey|postgres)$ ]]; then
   "build_$1"
 elif [ "$1" = released ]; then
   released=$("$here/../local/released.sh" "$2")
@@ -120,6 +161,6 @@ elif [ "$1" = released ]; then
   build_program broker "$work" "broker-$2"
 else
   cd "$repo"
-  compile "${names[@]}"
-  for name in "${names[@]}"; do build_program "$name" "$(binaries)"; done
+  [ -n "${TIDEMILL_PROGRAMS:-}" ] || compile "${names[@]}"
+  for name in "${names[@]}"; do build_program "$name" "${TIDEMILL_PROGRAMS:-$(binaries)}"; done
 fi
