@@ -8,6 +8,9 @@ metadata:
 spec:
   instances: 3
   postgresql:
+    parameters:
+      max_connections: "200"
+      wal_sender_timeout: 5s
     synchronous:
       # A commit waits for one of the two standbys, also if none is available.
       method: any
