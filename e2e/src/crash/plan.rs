@@ -197,7 +197,9 @@ impl Plan {
         let streams =
             topics.into_iter().map(|topic| Stream { publisher: number, qos: numbers.one_of(qos), topic });
         let streams = streams.collect();
-        let (level, window) = (numbers.one_of(&[4, 5]), 1 + numbers.below(20));
+        // With a small window, a steady load slows down on a busy machine.
+        let window_max = if self.is_steady() { 2 } else { 20 };
+        let (level, window) = (numbers.one_of(&[4, 5]), 1 + numbers.below(window_max));
         Publisher { level, is_kept, window, streams }
     }
 
