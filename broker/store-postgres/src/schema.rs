@@ -21,9 +21,7 @@ const OBJECTS: &str = "WITH own AS (SELECT oid FROM pg_namespace WHERE nspname =
         sum(pg_total_relation_size(oid))::bigint,
         (SELECT count(DISTINCT proname) FROM pg_proc WHERE proname = ANY ($3) AND pronamespace = (TABLE own))
     FROM pg_class WHERE relname = ANY ($2) AND relnamespace = (TABLE own)";
-const CONTENTS: &str = "SELECT (SELECT epoch FROM store), (SELECT document FROM store),
-        EXISTS (SELECT FROM heads), EXISTS (SELECT FROM groups), array_agg(lane), array_agg(number)
-    FROM lanes WHERE process = $1";
+const CONTENTS: &str = include_str!("sql/inspect.sql");
 
 /// The name as an element of `search_path`.
 pub(crate) fn quoted(name: &str) -> Result<String, CallError> {
@@ -72,13 +70,14 @@ pub(crate) async fn inspect(session: &mut Session, process: u64) -> Result<Inspe
     inspection.used_bytes = objects.get::<Option<i64>>(2)?.map(i64::cast_unsigned);
 
     let contents = session.query(CONTENTS, &[&bigint(process)]).await?;
-    inspection.record = match (contents.get::<Option<i64>>(0)?, contents.get(2)?, contents.get(3)?) {
-        (Some(epoch), true, true) => {
-            Some(StoreRecord { epoch: epoch.cast_unsigned(), document: contents.get(1)? })
-        }
-        (None, false, false) => return Ok(*inspection),
-        _ => return Err(incomplete("the rows of the table store, heads or groups")),
-    };
+    let has_rows: bool = contents.get(2)?;
+    if !has_rows {
+        return Ok(*inspection);
+    }
+    if let Some(table) = contents.get::<Option<&str>>(3)? {
+        return Err(incomplete(&format!("rows in the table {table}")));
+    }
+    inspection.record = Some(StoreRecord { epoch: contents.number(0)?, document: contents.get(1)? });
     for (lane, number) in contents.list::<i64>(4)?.into_iter().zip(contents.list::<i64>(5)?) {
         if let Some(stored) = usize::try_from(lane).ok().and_then(|lane| inspection.lanes.get_mut(lane)) {
             *stored = number.cast_unsigned();

@@ -44,6 +44,8 @@ BEGIN
     END LOOP;
     IF NOT EXISTS (SELECT FROM groups WHERE grp = p_group AND token = p_token) THEN
         RAISE 'another owner has opened the partition group' USING ERRCODE = 'TM002';
+    ELSIF NOT EXISTS (SELECT FROM state WHERE grp = p_group AND key_hash = '') THEN
+        RAISE 'the state of the partition group was deleted' USING ERRCODE = 'TM001';
     END IF;
     COMMIT;
 END $$;

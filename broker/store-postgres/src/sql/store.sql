@@ -53,6 +53,11 @@ BEGIN
     IF FOUND THEN
         INSERT INTO heads SELECT 0, generate_series(0, p_partitions - 1) UNION ALL SELECT 1, 0;
         INSERT INTO groups SELECT generate_series(0, p_groups - 1);
+        -- These rows show that no table was truncated. No call returns or deletes them.
+        INSERT INTO logs VALUES (0, NULL, p_partitions), (1, NULL, 1);
+        INSERT INTO state SELECT grp, '', '', '' FROM groups;
+        INSERT INTO batches VALUES (-1, 0, 0, 0, '');
+        INSERT INTO blocks VALUES (-1, 0, '');
     ELSE
         -- Only a transaction that writes waits for the standbys.
         UPDATE store SET epoch = epoch WHERE single;

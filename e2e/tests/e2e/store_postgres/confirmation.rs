@@ -38,7 +38,8 @@ async fn a_record_without_a_standby_is_not_acknowledged_or_read_and_is_stored_on
     assert!(inserting.await?.is_ok(), "a client that ignores warnings reports success");
 
     // A retry or a read without a write of its own would return these rows at once.
-    let visible = "ARRAY[(SELECT count(result) FROM cut.lanes), (SELECT count(*) FROM cut.batches), count(*)] FROM bare";
+    let visible = "ARRAY[(SELECT count(result) FROM cut.lanes),
+        (SELECT count(*) FROM cut.batches WHERE log = 0), count(*)] FROM bare";
     assert_eq!(servers.primary().value::<Vec<i64>>(visible).await?, [1, 1, 1]);
     let (mut retry, mut reader) = (Writer::open(&config, 1).await?, Writer::open(&config, 2).await?);
     let retrying = tokio::spawn(async move { retry.append_one().await });

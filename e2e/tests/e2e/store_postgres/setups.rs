@@ -63,7 +63,7 @@ async fn schema_names_are_quoted() -> Result<()> {
         let config = servers.config(name);
         Writer::create(&config).await?.append_one().await?;
         assert_eq!(inspect(&config).await?.record, Some(record(1)));
-        let rows = format!("count(*) FROM \"{}\".batches", name.replace('"', "\"\""));
+        let rows = format!("count(*) FROM \"{}\".batches WHERE log = 0", name.replace('"', "\"\""));
         assert_eq!(servers.primary().value::<i64>(&rows).await?, 1);
     }
     Ok(())
@@ -81,8 +81,12 @@ async fn a_missing_routine_is_recreated_and_missing_data_is_reported() -> Result
     inspect(&config).await?;
     assert_eq!(writer.append_one().await, Ok(1));
 
-    primary.execute(&format!("TRUNCATE {name}.groups")).await?;
-    assert_rejected(&config, "lacks the rows").await;
+    // In reverse order of the checks.
+    for table in ["state", "heads", "blocks", "batches", "groups", "logs", "store"] {
+        let rows = if table == "heads" { "part = 3" } else { "true" };
+        primary.execute(&format!("DELETE FROM {name}.{table} WHERE {rows}")).await?;
+        assert_rejected(&config, &format!("lacks rows in the table {table}; restore")).await;
+    }
 
     primary.execute(&format!("DROP TABLE {name}.batches")).await?;
     assert_eq!(writer.append_one().await, Err(CallError::Changed));
