@@ -10,7 +10,7 @@ use crate::layout::{
 use crate::{read, schema};
 use bytes::Bytes;
 use tidemill_core::partition::Partitioning;
-use tidemill_hbase::{Operation, Select, Table, Write};
+use tidemill_hbase::{Operation, Outcome, Select, Table, Write};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store_remote::adapter::{
     Call, CallError, Inspection, LANES, LogKey, LogPartition, NUMBER_MAX, StoreRecord,
@@ -20,32 +20,34 @@ pub(crate) async fn inspect(to: &mut HbaseConnection, process: u64) -> Result<In
     if to.table.regions().is_empty() {
         to.table.locate().await?;
     }
-    // This comes first, because a TTL hides the identity.
-    let (version, warnings) = schema::check(to).await?;
-    let (mut record, mut probe) = (None, 0);
+    let lane = lane_column(process, Call::PROBE_LANE);
+    let (mut row, mut is_complete) = (Outcome::default(), true);
     if !to.table.regions().is_empty() {
-        let lane = lane_column(process, Call::PROBE_LANE);
-        let row = to.table.get(Select::columns(IDENTITY_ROW, HEAD, vec![RECORD, lane.clone()])).await?;
-        [_, probe] = decode_or_zero(row.value(&lane))?;
-        if let Some(([epoch], document)) = row.value(&RECORD).map(split).transpose()? {
-            record = Some(StoreRecord { epoch, document: String::from_utf8_lossy(&document).into_owned() });
-        }
-        check_complete(to, record.is_some()).await?;
+        row = to.table.get(Select::columns(IDENTITY_ROW, HEAD, vec![RECORD, lane.clone()])).await?;
+        is_complete = partitions_match(to, row.value(&RECORD).is_some()).await?;
+    }
+    // This follows the read, because a TTL that was set at any earlier time can have hidden the identity.
+    let (version, warnings) = schema::check(to).await?;
+    let record = row.value(&RECORD).map(split).transpose()?.map(|([epoch], document)| StoreRecord {
+        epoch,
+        document: String::from_utf8_lossy(&document).into_owned(),
+    });
+    if !is_complete {
+        return Err(Failure::corrupt("contains only a part of a store"));
     }
     let mut lanes = [NUMBER_MAX; LANES];
-    lanes[usize::from(Call::PROBE_LANE)] = probe;
+    [_, lanes[usize::from(Call::PROBE_LANE)]] = decode_or_zero(row.value(&lane))?;
     Ok(Inspection { record, lanes, now_ms: unix_ms(), version, warnings, ..Inspection::default() })
 }
 
 /// The partitions are created before the identity, and are empty until it exists.
-async fn check_complete(to: &HbaseConnection, has_identity: bool) -> Result<()> {
+async fn partitions_match(to: &HbaseConnection, has_identity: bool) -> Result<bool> {
     let heads = read::heads(to, &[LogPartition { log: LogKey::MESSAGES, ..RETAINED }, RETAINED]).await?;
-    let is_complete = if has_identity {
+    Ok(if has_identity {
         heads.iter().all(Option::is_some)
     } else {
         heads.iter().flatten().all(|(bounds, _)| bounds.end == 0)
-    };
-    if is_complete { Ok(()) } else { Err(Failure::corrupt("contains only a part of a store")) }
+    })
 }
 
 pub(crate) async fn create(
