@@ -1,12 +1,12 @@
 //! The effects of delete markers. Each test includes a control that omits the rule of the adapter.
 
-use crate::store_hbase::direct::{AT, Direct, LOG_ROW};
+use crate::store_hbase::direct::{AT, Direct, GROUP_ROW, LOG_ROW};
 use anyhow::Result;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, PartitionGroup};
 use tidemill_e2e::environment::is_soak;
-use tidemill_hbase::{Select, Write};
+use tidemill_hbase::{Operation, Select, Write};
 use tidemill_store_remote::adapter::{Changes, Ownership};
 
 /// HBase replaces this timestamp with its own time.
@@ -18,28 +18,34 @@ async fn a_put_directly_after_a_delete_is_visible() -> Result<()> {
     let (Direct { mut connection, call }, table) = Direct::create("put").await?;
     let owner = Ownership { group: PartitionGroup(0), token: 1 };
     connection.fence(call, owner).await?;
-    let (mut rounds, mut hidden) = (0, 0);
 
-    while rounds < 300 || hidden < 10 && rounds < 10_000 {
-        let delete = Changes { number: 2 * rounds + 1, deletes: vec![KEY], ..Changes::default() };
+    for round in 0..300 {
+        let delete = Changes { number: 2 * round + 1, deletes: vec![KEY], ..Changes::default() };
         let put = Changes {
-            number: 2 * rounds + 2,
-            puts: vec![(KEY, rounds.to_string().into())],
+            number: 2 * round + 2,
+            puts: vec![(KEY, round.to_string().into())],
             ..Changes::default()
         };
         connection.commit(call, owner, &delete).await?;
         connection.commit(call, owner, &put).await?;
         assert_eq!(connection.load(call, owner, None).await?.entries, put.puts);
-
-        table.write(Write::new("control".into()).delete("s", KEY, SERVER_TIME)).await?;
-        table.write(Write::new("control".into()).put("s", KEY, SERVER_TIME, KEY)).await?;
-        hidden +=
-            u64::from(table.get(Select::columns("control".into(), "s", vec![KEY])).await?.cells.is_empty());
-        rounds += 1;
     }
+    let stored = table.get(Select::columns(GROUP_ROW, "s", vec![KEY])).await?;
+    assert_eq!(stored.cells[0].timestamp, 600);
 
-    println!("with the time of the server, {hidden} of {rounds} puts were hidden");
-    assert!(hidden > 0, "the control never wrote twice in one millisecond");
+    // The control sends both writes in one request, so that they arrive in the same millisecond on any machine.
+    for (row, deleted_at, put_at, visible) in
+        [("numbers", 1, 2, 1), ("server time", SERVER_TIME, SERVER_TIME, 0)]
+    {
+        let delete = Write::new(row.into()).delete("s", KEY, deleted_at);
+        let put = Write::new(row.into()).put("s", KEY, put_at, KEY);
+        table.execute(vec![Operation::Write(delete), Operation::Write(put)]).await?;
+        assert_eq!(
+            table.get(Select::columns(row.into(), "s", vec![KEY])).await?.cells.len(),
+            visible,
+            "{row}"
+        );
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Recovery from a snapshot, including one whose regions were captured at different times.
 
 use crate::client::{Client, connect};
-use crate::store_hbase::direct::{IDENTITY_ROW, LOG_ROW};
+use crate::store_hbase::direct::{GROUP_ROW, IDENTITY_ROW, LOG_ROW};
 use crate::store_hbase::shared;
 use anyhow::Result;
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use tidemill_hbase::{Select, Table, Write};
 
 const FAMILIES: [&str; 4] = ["h", "l", "s", "x"];
 const RETAINED_ROW: Bytes = Bytes::from_static(b"\x80l\0\0\0\0\0\0\0\x01\0\0");
-const GROUP_ROW: Bytes = Bytes::from_static(b"\0g\0\0");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_brokers_report_a_restored_snapshot() -> Result<()> {

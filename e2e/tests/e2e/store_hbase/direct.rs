@@ -14,6 +14,7 @@ use tidemill_store_remote::adapter::{
 pub(crate) const AT: LogPartition = LogPartition { log: LogKey::MESSAGES, partition: Partition(0) };
 /// The row of [`AT`].
 pub(crate) const LOG_ROW: Bytes = Bytes::from_static(b"\0l\0\0\0\0\0\0\0\0\0\0");
+pub(crate) const GROUP_ROW: Bytes = Bytes::from_static(b"\0g\0\0");
 pub(crate) const IDENTITY_ROW: Bytes = Bytes::from_static(b"\0identity");
 
 /// A process with its own adapter.
