@@ -53,22 +53,18 @@ impl Link {
     }
 
     /// Returns one response for each command. Errors of the server are among the responses.
-    pub(crate) async fn send_all(&mut self, pipeline: &Pipeline) -> Result<Vec<Value>, CallError> {
+    pub(crate) async fn send<const N: usize>(
+        &mut self,
+        pipeline: &Pipeline,
+    ) -> Result<[Value; N], CallError> {
         let request = self.connection.req_packed_commands(pipeline, 0, pipeline.len());
         let responses = match select(request, &mut self.driver).await {
             Either::Left((responses, _)) => responses,
             Either::Right(((), request)) => request.await,
         };
-        responses.map_err(|error| {
-            CallError::Unknown(format!("the connection to {} failed: {error}", self.address))
-        })
-    }
-
-    pub(crate) async fn send<const N: usize>(
-        &mut self,
-        pipeline: &Pipeline,
-    ) -> Result<[Value; N], CallError> {
-        self.send_all(pipeline).await?.try_into().map_err(|_| self.unexpected())
+        let failure =
+            |error| CallError::Unknown(format!("the connection to {} failed: {error}", self.address));
+        responses.map_err(failure)?.try_into().map_err(|_| self.unexpected())
     }
 
     pub(crate) fn parse<T: FromRedisValue>(&self, response: Value) -> Result<T, CallError> {

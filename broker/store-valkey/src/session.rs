@@ -6,7 +6,7 @@ use crate::lookup::Lookup;
 use crate::replicas::Replicas;
 use crate::script::Request;
 use parking_lot::Mutex;
-use redis::{FromRedisValue, Pipeline, Value};
+use redis::FromRedisValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::ValkeyDurability;
@@ -98,16 +98,25 @@ impl Session {
     /// Runs the request without a confirmation.
     pub(crate) async fn query<T: FromRedisValue>(&mut self, request: Request) -> Result<T, CallError> {
         self.with_replicas(|_| ())?;
-        Ok(self.run(&request, &redis::pipe()).await?.0)
+        let mut pipeline = redis::pipe();
+        pipeline.add_command(request.command(&self.shared.lookup.prefix));
+        let [mut response] = self.link.send(&pipeline).await?;
+        if error_details(&response, "NOSCRIPT").is_some() {
+            let [loaded] =
+                self.link.send(redis::pipe().cmd("SCRIPT").arg("LOAD").arg(&request.script.source)).await?;
+            self.link.parse::<()>(loaded)?;
+            [response] = self.link.send(&pipeline).await?;
+        }
+        self.link.parse(response)
     }
 
-    /// Runs a request that always writes. In the normal case, the same round trip confirms it.
+    /// Runs a request that always writes, and confirms it.
+    ///
+    /// The confirmation is sent separately, so that the server reads it in one piece. Valkey 9.1.0 does not run a command
+    /// that follows a blocking command if its read buffer ends inside that command.
     pub(crate) async fn write<T: FromRedisValue>(&mut self, request: Request) -> Result<T, CallError> {
-        let confirmation = self.confirmation()?;
-        let (result, responses) = self.run(&request, &confirmation).await?;
-        if !self.is_confirmed(responses)? {
-            self.confirm().await?;
-        }
+        let result = self.query(request).await?;
+        self.confirm().await?;
         Ok(result)
     }
 
@@ -120,9 +129,7 @@ impl Session {
         };
         let start = Instant::now();
         while start.elapsed() < CONFIRM_TIMEOUT {
-            let confirmation = self.confirmation()?;
-            let responses = self.link.send_all(&confirmation).await?;
-            if self.is_confirmed(responses)? {
+            if self.try_confirm().await? {
                 return Ok(());
             }
         }
@@ -132,56 +139,21 @@ impl Session {
         )))
     }
 
-    /// Returns the result of the request, and the responses to the commands of `tail`.
-    async fn run<T: FromRedisValue>(
-        &mut self,
-        request: &Request,
-        tail: &Pipeline,
-    ) -> Result<(T, Vec<Value>), CallError> {
-        let mut pipeline = redis::pipe();
-        pipeline.add_command(request.command(&self.shared.lookup.prefix));
-        for command in tail.cmd_iter() {
-            pipeline.add_command(command.clone());
-        }
-        let mut responses = self.link.send_all(&pipeline).await?;
-        if responses.first().and_then(|first| error_details(first, "NOSCRIPT")).is_some() {
-            let [loaded] =
-                self.link.send(redis::pipe().cmd("SCRIPT").arg("LOAD").arg(&request.script.source)).await?;
-            self.link.parse::<()>(loaded)?;
-            responses = self.link.send_all(&pipeline).await?;
-        }
-        let mut responses = responses.into_iter();
-        let result = responses.next().ok_or_else(|| self.link.unexpected())?;
-        Ok((self.link.parse(result)?, responses.collect()))
-    }
-
-    fn confirmation(&self) -> Result<Pipeline, CallError> {
+    async fn try_confirm(&mut self) -> Result<bool, CallError> {
         let (mut pipeline, required) = (redis::pipe(), self.required_replicas()?);
-        if self.durability != ValkeyDurability::Server {
-            // Without WAIT, the replicas respond to WAITAOF before they sync, and report the sync up to 1 s later.
-            pipeline.cmd("WAIT").arg(required).arg(WAIT_MS);
-            if self.durability == ValkeyDurability::Fsync {
-                pipeline.cmd("WAITAOF").arg(1).arg(required).arg(WAIT_MS);
-            }
-            // It comes last, so that it includes a replica that came online during the wait.
-            pipeline.cmd("INFO").arg("replication");
-        }
-        Ok(pipeline)
-    }
-
-    /// Evaluates the responses to [`Self::confirmation`].
-    fn is_confirmed(&self, responses: Vec<Value>) -> Result<bool, CallError> {
-        let mut responses = responses.into_iter();
-        let mut next = || responses.next().ok_or_else(|| self.link.unexpected());
-        let (is_on_primary, replicas): (bool, u16) = match self.durability {
-            ValkeyDurability::Server => return Ok(true),
-            ValkeyDurability::Replicas => (true, self.link.parse(next()?)?),
-            ValkeyDurability::Fsync => {
-                self.link.parse::<u16>(next()?)?;
-                self.link.parse(next()?)?
-            }
+        // Without WAIT, the replicas of an idle server can report their sync up to 1 s late.
+        pipeline.cmd("WAIT").arg(required).arg(WAIT_MS);
+        // INFO comes last, so that it includes a replica that came online during the wait.
+        let ((is_on_primary, replicas), info) = if self.durability == ValkeyDurability::Fsync {
+            pipeline.cmd("WAITAOF").arg(1).arg(required).arg(WAIT_MS);
+            let [received, synced, info] = self.link.send(pipeline.cmd("INFO").arg("replication")).await?;
+            self.link.parse::<u16>(received)?;
+            (self.link.parse::<(bool, u16)>(synced)?, info)
+        } else {
+            let [received, info] = self.link.send(pipeline.cmd("INFO").arg("replication")).await?;
+            ((true, self.link.parse(received)?), info)
         };
-        let required = self.observe(&Info(self.link.parse(next()?)?))?;
+        let required = self.observe(&Info(self.link.parse(info)?))?;
         Ok(is_on_primary && replicas >= required)
     }
 }

@@ -11,7 +11,8 @@ function operations.append()
   for i = 1, next_number() do
     local key, partition = next_key(), next_text()
     local head = get_head(partition)
-    if head and head.time > 0 then require_key(key) end
+    -- Readers detect a deleted stream by its missing offsets. In the retained log, missing offsets are normal.
+    if partition == RETAINED then require_key(key) end
     targets[i] = { key = key, partition = partition, head = head }
   end
 

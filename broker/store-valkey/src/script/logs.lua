@@ -15,7 +15,7 @@ function operations.read()
       if head.start <= from and from < head.stop then
         local range = partition == RETAINED and set_range or stream_range
         entries, bytes, is_partial = read_page(range, key, from, head.stop, math.min(bytes_max, bytes_left), entries_max)
-        if #entries == 0 and head.time > 0 then require_key(key) end
+        if #entries == 0 and partition == RETAINED then require_key(key) end
       end
       bytes_left = bytes_left - bytes
       must_confirm = must_confirm or head.stop > confirmed_end
