@@ -58,6 +58,12 @@ impl Group {
                 return;
             }
             Ok(ReadEvent::End(end)) => served.owned.queues.handle_end(end),
+            // The reader was still below the head when this owner trimmed the log. No queue needs those records.
+            Err(ReadError::OutOfRange { offset, start, .. })
+                if offset < start && start <= served.owned.stored().trim_floor =>
+            {
+                return self.read_head(partition);
+            }
             Err(error) => match self.parts.log.capabilities().classify(&error) {
                 ReadFault::Deleted { start } => {
                     served.lose_below(start);

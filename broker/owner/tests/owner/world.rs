@@ -96,6 +96,17 @@ impl World {
         log: Arc<MemoryLog>,
         around: Arc<Around>,
         routes: Arc<Routes>,
+        rules: (QueueRules, Offset),
+    ) -> Self {
+        Self::through(log.clone(), log, around, routes, rules)
+    }
+
+    /// An owner that accesses the records of `log` through `wrapper`.
+    pub(crate) fn through(
+        wrapper: Arc<dyn Log>,
+        log: Arc<MemoryLog>,
+        around: Arc<Around>,
+        routes: Arc<Routes>,
         (rules, index_block): (QueueRules, Offset),
     ) -> Self {
         let partitioning = Partitioning::new(2, 1).unwrap();
@@ -116,7 +127,7 @@ impl World {
             trim_interval: around.trim_interval,
             queues: tokio::sync::watch::channel(QueueRules { subscriptions_max: 100, ..rules.clone() }).1,
             index_block_offsets: index_block,
-            log: log.clone(),
+            log: wrapper,
             state: log.clone(),
             hosts: hosts.clone(),
             dead_letters: dead.clone(),
