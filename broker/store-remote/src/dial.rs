@@ -126,16 +126,17 @@ pub fn addresses(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|address| !address.is_empty())
 }
 
-/// Reads a user name or a password, without the line breaks around it.
+/// Reads a user name or a password, without line breaks and blank lines.
 ///
 /// # Errors
 ///
 /// [`CallError::Unusable`] names `key` and the file, but not the content.
 pub fn read_secret(key: &str, file: &Path) -> Result<String, CallError> {
-    match read_text(key, file)?.trim_matches(['\r', '\n']) {
-        "" => Err(unusable(key, file, "is empty")),
-        text if text.contains(['\r', '\n']) => Err(unusable(key, file, "has more than one line")),
-        text => Ok(text.to_owned()),
+    let text = read_text(key, file)?;
+    match text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
+        [] => Err(unusable(key, file, "is empty")),
+        [line] => Ok(line.to_owned()),
+        _ => Err(unusable(key, file, "has more than one line")),
     }
 }
 
@@ -161,4 +162,26 @@ fn read_text(key: &str, file: &Path) -> Result<String, CallError> {
 
 fn unusable(key: &str, file: &Path, reason: impl Display) -> CallError {
     CallError::Unusable(format!("{key}: {} {reason}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_untidy_secret_is_read_and_an_invalid_one_is_not_shown() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            read_secret("passwordFile", file.path()).map_err(|error| error.to_string())
+        };
+        for text in ["se cret ", "\u{feff}se cret \r\n", "\nse cret \n  \n"] {
+            assert_eq!(read(text).as_deref(), Ok("se cret "));
+        }
+        for (text, reason) in
+            [(" \n", "is empty"), ("a\nb", "has more than one line"), ("a\0", "is not UTF-8 text")]
+        {
+            assert_eq!(read(text), Err(format!("passwordFile: {} {reason}", file.path().display())));
+        }
+    }
 }

@@ -6,17 +6,21 @@ use crate::metrics::Metrics;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
+use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
 
 /// A probe that has had no response for this long is a health issue before it times out.
 const SLOW_PROBE: Duration = Duration::from_secs(2);
+/// The database assigns the append times, and brokers compare them with their own clocks.
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+const CLOCK_SKEW: &str = "the clocks of the database and the broker differ by over a minute, so streams can delete messages too early; synchronize the clocks";
 
 pub(crate) struct Health {
     pub(crate) status: watch::Sender<StoreStatus>,
     pub(crate) metrics: Metrics,
-    /// The start of the first probe after the last successful one.
-    probing_since: Mutex<Option<Instant>>,
+    /// The start of the first probe after the last successful one, and the last error since then.
+    probing: Mutex<Option<(Instant, Option<String>)>>,
 }
 
 impl Health {
@@ -32,25 +36,26 @@ impl Health {
             warnings: Vec::new(),
             last_loss: None,
         });
-        Self {
-            status,
-            metrics: Metrics::new().expect("the names are valid"),
-            probing_since: Mutex::default(),
-        }
+        Self { status, metrics: Metrics::new().expect("the names are valid"), probing: Mutex::default() }
     }
 
     pub(crate) fn start_probe(&self) {
-        self.probing_since.lock().get_or_insert_with(Instant::now);
+        self.probing.lock().get_or_insert_with(|| (Instant::now(), None));
     }
 
-    pub(crate) fn finish_probe(&self, error: Option<&CallError>) {
+    /// Only an `outage` is a health issue of the whole store. The status shows both errors.
+    pub(crate) fn finish_probe(&self, outage: Option<&CallError>, failing_write: Option<&CallError>) {
+        let error = outage.or(failing_write);
         let state = match error {
             None => StoreState::Reached,
             Some(CallError::Unusable(_) | CallError::Full(_)) => StoreState::Refused,
             Some(CallError::TooFewReplicas(_)) => StoreState::TooFewReplicas,
             Some(CallError::Unknown(_) | CallError::Changed | CallError::Fenced) => StoreState::Unreachable,
         };
-        self.probing_since.lock().take_if(|_| error.is_none());
+        {
+            let mut probing = self.probing.lock();
+            *probing = probing.take().zip(outage).map(|((since, _), error)| (since, Some(error.to_string())));
+        }
         self.update(|status| {
             match error {
                 _ if status.state == state => {}
@@ -67,6 +72,9 @@ impl Health {
         self.metrics.used_bytes.set(used as f64);
         self.metrics.limit_bytes.set(limit as f64);
         let mut warnings = server.warnings.clone();
+        if server.now_ms.abs_diff(unix_ms()) > CLOCK_SKEW_MS_MAX {
+            warnings.push(CLOCK_SKEW.to_owned());
+        }
         if limit > 0 && used > limit / 5 * 4 {
             warnings.push(
                 "the store is over 80 % full; raise its limit, or lower sessions.queue.ageSecs".to_owned(),
@@ -94,10 +102,10 @@ impl Health {
     }
 
     pub(crate) fn trouble(&self) -> Option<Trouble> {
-        let since = (*self.probing_since.lock())?;
+        let (since, error) = self.probing.lock().clone()?;
         let status = self.status.borrow();
         let slow = (since.elapsed() >= SLOW_PROBE).then_some("the database does not confirm writes");
-        let reason = format!("{}: {}", status.kind, status.reason.as_deref().or(slow)?);
+        let reason = format!("{}: {}", status.kind, error.as_deref().or(slow)?);
         Some(Trouble { affected: Affected::Storage, since, reason })
     }
 
@@ -107,5 +115,28 @@ impl Health {
             change(status);
             *status != before
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_and_a_nearly_full_store_are_warnings() {
+        let health = Health::new("valkey");
+        let warnings = |now_ms, used| {
+            health.set_server(&Inspection {
+                now_ms,
+                used_bytes: Some(used),
+                limit_bytes: Some(100),
+                ..Inspection::default()
+            });
+            health.status.borrow().warnings.concat()
+        };
+        assert_eq!(warnings(unix_ms() - 7_200_000, 0), CLOCK_SKEW);
+        assert_eq!(warnings(unix_ms() + 7_200_000, 0), CLOCK_SKEW);
+        assert!(warnings(unix_ms(), 81).contains("over 80 % full"));
+        assert_eq!(warnings(unix_ms(), 80), "");
     }
 }

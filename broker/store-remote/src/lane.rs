@@ -1,7 +1,7 @@
 //! Numbered calls on one connection, and the pool of the lanes that have no fixed purpose.
 
 use crate::adapter::{Call, CallError, Connection, LANES, Reply};
-use crate::session::{CALL_TIMEOUT, Session};
+use crate::session::Session;
 use parking_lot::Mutex;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -14,8 +14,6 @@ use tokio::time::Instant;
 pub(crate) const APPEND_LANE: u8 = 1;
 pub(crate) const TAIL_LANE: u8 = 2;
 const POOLED_LANES: std::ops::Range<u8> = 3..LANES as u8;
-/// The timeout of a lane doubles up to this limit, so that a large call can complete on a slow link.
-const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(40);
 /// How long a call is retried before its caller gets the error.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 
@@ -32,12 +30,11 @@ pub(crate) struct Lane {
     number: u64,
     /// With the value of [`Session::resets`] before it was opened. A call takes it, so a cancelled call closes it.
     connection: Option<(Box<dyn Connection>, u64)>,
-    timeout: Duration,
 }
 
 impl Lane {
     pub(crate) fn new(session: &Arc<Session>, index: u8) -> Self {
-        Self { session: Arc::clone(session), index, number: 0, connection: None, timeout: CALL_TIMEOUT }
+        Self { session: Arc::clone(session), index, number: 0, connection: None }
     }
 
     /// Starts a new call. Once it arrives, the store ignores all earlier calls of this lane.
@@ -53,11 +50,22 @@ impl Lane {
     /// Sends the current call once.
     pub(crate) async fn attempt<A, T>(
         &mut self,
-        name: &str,
+        name: &'static str,
         args: &A,
         method: Method<A, T>,
     ) -> Result<T, CallError> {
-        let session = &*self.session;
+        let result = self.send(name, args, method).await;
+        self.session.history.add_result(name, result.as_ref().err());
+        result
+    }
+
+    async fn send<A, T>(
+        &mut self,
+        name: &'static str,
+        args: &A,
+        method: Method<A, T>,
+    ) -> Result<T, CallError> {
+        let (session, timeout) = (&*self.session, self.session.history.start(name));
         let epoch = session.epoch().await?;
         let resets = session.resets.load(Ordering::Relaxed);
         let mut connection = match self.connection.take().filter(|(_, opened)| *opened == resets) {
@@ -67,10 +75,8 @@ impl Lane {
         let confirmed = session.confirmed[usize::from(self.index)].load(Ordering::Acquire);
         let call = Call { epoch, process: session.process, lane: self.index, number: self.number, confirmed };
         let started = Instant::now();
-        let result = session.timed(name, self.timeout, method(&mut *connection, call, args)).await;
-        if self.index != Call::PROBE_LANE {
-            self.timeout = (started.elapsed() * 2).clamp(CALL_TIMEOUT, CALL_TIMEOUT_MAX);
-        }
+        let result = session.timed(name, timeout, method(&mut *connection, call, args)).await;
+        session.history.add_duration(name, started.elapsed());
         if let Ok(_) | Err(CallError::Fenced | CallError::Full(_)) = result {
             self.connection = Some((connection, resets));
         } else {
@@ -82,7 +88,7 @@ impl Lane {
     /// Makes an idempotent call, with retries for [`RETRY_FOR`].
     pub(crate) async fn call<A, T>(
         &mut self,
-        name: &str,
+        name: &'static str,
         args: &A,
         method: Method<A, T>,
     ) -> Result<T, CallError> {
@@ -100,7 +106,7 @@ impl Lane {
     /// Like [`Self::call`], for a method that always writes the lane.
     pub(crate) async fn write<A, T>(
         &mut self,
-        name: &str,
+        name: &'static str,
         args: &A,
         method: Method<A, T>,
     ) -> Result<T, CallError> {

@@ -12,6 +12,7 @@ mod entry;
 mod fetcher;
 mod health;
 mod hints;
+mod history;
 mod identity;
 mod lane;
 mod log;

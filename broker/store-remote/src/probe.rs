@@ -17,6 +17,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_hours(6 * 24);
 pub(crate) async fn run(session: Arc<Session>) {
     drop(session.peers.subscribe().wait_for(Option::is_some).await);
     let (mut lane, mut reached) = (Lane::new(&session, Call::PROBE_LANE), None);
+    let (history, mut was_failing) = (&session.history, false);
     let mut ticks = tidemill_runtime::tick::every(PROBE_EVERY);
     for round in (0..PROBES_PER_INSPECTION).cycle() {
         ticks.tick().await;
@@ -25,7 +26,13 @@ pub(crate) async fn run(session: Arc<Session>) {
             lane.verify().await;
         }
         let error = probe(&mut lane).await.err();
-        session.health.finish_probe(error.as_ref());
+        if std::mem::replace(&mut was_failing, error.is_some()) || error.is_some() {
+            history.clear();
+        }
+        let outage = error.clone().or_else(|| history.lasting_failure("read"));
+        // A broker whose writes fail keeps its partition groups. A full store needs them to deliver its backlog.
+        let failing_write = ["append", "commit"].into_iter().find_map(|name| history.lasting_failure(name));
+        session.health.finish_probe(outage.as_ref(), failing_write.as_ref());
         if error.is_none() {
             reached = Some(Instant::now());
         } else if reached.is_some_and(|reached| reached.elapsed() > UNREACHABLE_MAX) {

@@ -3,6 +3,7 @@
 use crate::Settings;
 use crate::adapter::{Adapter, CallError, Connection, Inspection, LANES, Reply};
 use crate::health::Health;
+use crate::history::History;
 use crate::identity::{Identity, random_number};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ pub(crate) struct Session {
     pub(crate) adapter: Arc<dyn Adapter>,
     pub(crate) settings: Settings,
     pub(crate) health: Health,
+    pub(crate) history: History,
     pub(crate) process: u64,
     /// The number of the last confirmed call of each lane.
     pub(crate) confirmed: [AtomicU64; LANES],
@@ -41,6 +43,7 @@ impl Session {
     pub(crate) fn new(adapter: Arc<dyn Adapter>, settings: Settings) -> Self {
         Self {
             health: Health::new(adapter.kind()),
+            history: History::default(),
             adapter,
             settings,
             process: random_number(),

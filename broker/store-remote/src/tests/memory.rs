@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning};
 use tidemill_store::queue_index::BLOCKS_BYTES_MAX;
 use tidemill_store::{Bounds, LEAP};
@@ -23,6 +24,9 @@ pub(super) struct Data {
     pub(super) is_frozen: bool,
     /// Calls take effect, but no write is confirmed.
     pub(super) has_no_replica: bool,
+    pub(super) is_full: bool,
+    /// The transfer time of a response that contains entries.
+    pub(super) read_time: Duration,
     pub(super) refusal: Option<String>,
     pub(super) calls: usize,
     pub(super) record: Option<StoreRecord>,
@@ -181,6 +185,9 @@ impl Connection for Memory {
 
     fn append<'a>(&'a mut self, call: Call, appends: &'a [Append]) -> Reply<'a, Vec<Option<Offset>>> {
         self.write(call, |data| {
+            if data.is_full {
+                return Err(CallError::Full("no space".to_owned()));
+            }
             if data.last_appends.get(&call.process).is_none_or(|(number, _)| *number != call.number) {
                 let firsts = appends.iter().map(|append| data.append(append)).collect();
                 data.last_appends.insert(call.process, (call.number, firsts));
@@ -190,7 +197,7 @@ impl Connection for Memory {
     }
 
     fn read<'a>(&'a mut self, call: Call, reads: &'a [Read]) -> Reply<'a, Vec<Option<Page>>> {
-        self.run(|data| {
+        let pages = self.run(|data| {
             data.check(call)?;
             let pages: Vec<_> = reads.iter().map(|read| data.page(read)).collect();
             if reads
@@ -199,6 +206,13 @@ impl Connection for Memory {
                 .any(|(read, page)| page.iter().any(|page| read.needs_confirmation(page.bounds.end)))
             {
                 data.confirm(call)?;
+            }
+            Ok((pages, data.read_time))
+        });
+        Box::pin(async {
+            let (pages, time) = pages.await?;
+            if !time.is_zero() && pages.iter().flatten().any(|page| !page.entries.is_empty()) {
+                tokio::time::sleep(time).await;
             }
             Ok(pages)
         })

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::admin::store::StoreState;
+use tidemill_runtime::health::Affected;
 use tidemill_store::conformance::{
     append, committed, numbers, read_to_end, start_append, start_built, within,
 };
@@ -105,4 +106,40 @@ async fn a_stream_with_other_partitions_is_reported_and_blocks_no_other_log() {
     assert!(timeout(MINUTE, start_append(&*stream, PARTITION, "1")).await.is_err());
     assert!(reports(&*second, "stream chat: its log has 2 partitions"));
     assert_eq!(append(&*log, PARTITION, "2").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_a_full_store_although_the_probe_succeeds() {
+    let database = Memory::default();
+    let (store, log) = broker(&database).await;
+    database.0.lock().is_full = true;
+
+    let appended = start_append(&*log, PARTITION, "0");
+
+    assert_eq!(wait_for_state(&store, StoreState::Refused).await.reason.unwrap(), "no space");
+    let troubles: Vec<_> = store.troubles().into_iter().map(|trouble| trouble.affected).collect();
+    assert_eq!(troubles, [Affected::Appends]);
+    database.0.lock().is_full = false;
+    committed(appended).await;
+    wait_for_state(&store, StoreState::Reached).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_reads_get_a_longer_timeout_and_failing_reads_are_reported() {
+    let database = Memory::default();
+    let (store, log) = broker(&database).await;
+    append(&*log, PARTITION, "0").await;
+    database.0.lock().read_time = Duration::from_secs(8);
+
+    for succeeds in [false, true, true] {
+        assert_eq!(log.reader(PARTITION, 0).next().await.is_ok(), succeeds);
+        // A fast call on the same lane
+        read_to_end(&mut *log.reader(PARTITION, 1)).await;
+    }
+
+    database.0.lock().read_time = MINUTE;
+    for _ in 0..2 {
+        assert!(log.reader(PARTITION, 0).next().await.is_err());
+    }
+    assert!(reports(&*store, "read timed out"));
 }
