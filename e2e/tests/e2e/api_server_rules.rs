@@ -110,8 +110,14 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
     let timings = json!({"renewIntervalSecs": 5, "stopAfterSecs": 10, "leaseDurationSecs": 20});
     let twice = json!([{"name": "a", "port": 1883}, {"name": "b", "port": 1883}]);
     let refused = [
-        (kafka(&[("kafka", Value::Null)]), "exactly one of kafka, postgres, valkey, hbase and embedded must be set"),
-        (kafka(&[("embedded", json!({}))]), "exactly one of kafka, postgres, valkey, hbase and embedded must be set"),
+        (
+            kafka(&[("kafka", Value::Null)]),
+            "exactly one of kafka, postgres, valkey, hbase and embedded must be set",
+        ),
+        (
+            kafka(&[("embedded", json!({}))]),
+            "exactly one of kafka, postgres, valkey, hbase and embedded must be set",
+        ),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
         (kafka(&[("replicas", json!(-1))]), "spec.replicas"),
         (kafka(&[("replicas", json!(65))]), "spec.replicas"),
