@@ -25,7 +25,7 @@ macro_rules! adapter_conformance {
     ($open:expr) => {
         $crate::conformance::log_conformance!($crate::conformance::Fixture::new($open));
         $crate::conformance::index_conformance!($crate::conformance::Fixture::new($open));
-        $crate::adapter_conformance!(@tests $open;
+        $crate::adapter_conformance!(@tests $open, tokio::test(flavor = "multi_thread", worker_threads = 2);
             calls: a_repeated_or_delayed_append_is_stored_once
             calls: a_repeated_or_delayed_commit_is_applied_once
             calls: a_lane_detects_a_rollback_and_another_epoch
@@ -38,10 +38,13 @@ macro_rules! adapter_conformance {
             cleaning: one_record_remains_of_a_retained_topic_that_was_set_10_000_times
             cleaning: a_lagging_broker_can_append_to_a_deleted_stream_until_it_is_cleaned
         );
+        $crate::adapter_conformance!(@tests $open, tokio::test;
+            calls: a_delayed_fence_does_not_replace_a_later_owner
+        );
     };
-    (@tests $open:expr; $($part:ident: $test:ident)*) => {
+    (@tests $open:expr, $runtime:meta; $($part:ident: $test:ident)*) => {
         $(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$runtime]
             async fn $test() {
                 let fixture = $crate::conformance::Fixture::new($open);
                 $crate::conformance::$part::$test(&fixture).await;

@@ -3,9 +3,11 @@
 use super::{Fixture, settings};
 use crate::adapter::{
     Append, Call, CallError, Changes, Connection, LogKey, LogPartition, NUMBER_MAX, NewEntry, Ownership,
-    Page, Read, StoreRecord,
+    Page, Read, Reply, StoreRecord,
 };
 use bytes::Bytes;
+use futures::FutureExt;
+use std::task::Poll;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_store::{Bounds, LEAP};
 
@@ -86,6 +88,39 @@ pub async fn a_repeated_or_delayed_commit_is_applied_once(fixture: &Fixture) {
     assert_eq!(commit(call(3, 5), 3).await, Err(CallError::Fenced));
     assert_eq!(load(call(3, 6), NUMBER_MAX).await, Err(CallError::Fenced));
     assert_eq!(load(call(3, 7), NUMBER_MAX - 1).await.map(|page| page.entries), Ok(entry(2)));
+}
+
+pub async fn a_delayed_fence_does_not_replace_a_later_owner(fixture: &Fixture) {
+    fixture.create(EPOCH).await;
+    let owner = |token| Ownership { group: PartitionGroup(1), token };
+    let mut slow = fixture.connect().await;
+    // This call opens the sockets and prepares the statements, so the next call starts with the read of the token.
+    slow.fence(call(3, 1), owner(1)).await.expect("the group has no other owner");
+    let mut delayed = slow.fence(call(3, 2), owner(2));
+    wait_for_first_response(&mut delayed).await;
+
+    let mut later = fixture.connect().await;
+    later.fence(call(4, 1), owner(3)).await.expect("the token is unchanged");
+    let result = delayed.await;
+
+    assert!(matches!(result, Err(CallError::Unknown(_))), "{result:?}");
+    let changes = Changes { number: 1, ..Changes::default() };
+    assert_eq!(later.commit(call(4, 2), owner(3), &changes).await, Ok(()));
+}
+
+/// Sends the first request of a call, and returns when its response wakes the task. The second request is not sent.
+///
+/// It needs a runtime with one thread, which reports no response until this task yields.
+async fn wait_for_first_response<T>(reply: &mut Reply<'_, T>) {
+    // A client library can need several polls to pass a request to its socket.
+    assert!((0..4).all(|_| reply.now_or_never().is_none()), "the call needs a response");
+    let mut reply = Some(reply);
+    std::future::poll_fn(|context| {
+        let Some(reply) = reply.take() else { return Poll::Ready(()) };
+        assert!(reply.as_mut().poll(context).is_pending(), "the call needs a response");
+        Poll::Pending
+    })
+    .await;
 }
 
 pub async fn a_lane_detects_a_rollback_and_another_epoch(fixture: &Fixture) {

@@ -261,9 +261,19 @@ impl Connection for Memory {
     }
 
     fn fence(&mut self, call: Call, owner: Ownership) -> Reply<'_, LastCommit> {
-        self.write(call, |data| {
-            data.groups.entry(owner.group).or_default().token = owner.token;
-            Ok(data.owned(owner)?.last)
+        Box::pin(async move {
+            let previous = self.run(|data| Ok(data.groups.entry(owner.group).or_default().token)).await?;
+            // Simulates the round trip.
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            let fenced = self.write(call, |data| {
+                let group = data.groups.entry(owner.group).or_default();
+                if group.token != previous {
+                    return Err(CallError::Unknown("the token has changed".to_owned()));
+                }
+                group.token = owner.token;
+                Ok(group.last)
+            });
+            fenced.await
         })
     }
 
