@@ -67,10 +67,13 @@ pub(crate) fn check_store_secrets(cluster: &ValidatedCluster, observed: &Observe
         reader.check_tls(Some(&secret.path(CA)), &secret.path(CERTIFICATE), &secret.path(KEY));
         for key in [USERNAME, PASSWORD] {
             reader.read(&secret.path(key), |_, bytes| {
-                match std::str::from_utf8(bytes).map(|text| text.trim_matches(['\r', '\n'])) {
-                    Ok(line) if !line.is_empty() && !line.contains(['\r', '\n']) => Ok(()),
-                    Ok(_) | Err(_) => Err("must be one line of UTF-8 text that is not empty".into()),
+                // The broker also ignores a byte order mark and blank lines.
+                let text =
+                    std::str::from_utf8(bytes).unwrap_or_default().trim_start_matches('\u{feff}').trim();
+                if text.is_empty() || text.contains(['\r', '\n', '\0']) {
+                    return Err("must be one line of UTF-8 text that is not empty".into());
                 }
+                Ok(())
             });
         }
     }

@@ -134,7 +134,10 @@ fn an_unusable_secret_holds_the_brokers() {
     for (password, ca, expected) in [
         (("Password", "secret"), None, "Secret login has no key password"),
         (("password", "\n"), None, not_a_line),
+        (("password", "\u{feff} "), None, not_a_line),
+        (("password", "a\0"), None, not_a_line),
         (("password", "a\nb"), None, not_a_line),
+        (("password", "\nsecret\r\n  \n"), Some("ca"), "Secret ca does not exist"),
         (("password", "secret"), Some("ca"), "Secret ca does not exist"),
         (("password", "secret"), Some("login"), "ca.crt of Secret login: no certificate in PEM format found"),
     ] {
