@@ -12,6 +12,7 @@ use kube::{Api, Client, Config, Resource};
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
+use tidemill_contract::error_chain;
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::names::LABEL_CLUSTER;
 use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
@@ -90,7 +91,7 @@ impl LeaseApi {
         match timeout(CALL_TIMEOUT, self.leases.list(&parameters)).await {
             Ok(Ok(list)) => Some(list.items),
             Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot list leases");
+                tracing::warn!(error = error_chain::with_causes(&error), "cannot list leases");
                 None
             }
             Err(_) => {
@@ -118,7 +119,11 @@ impl LeaseApi {
             Ok(Err(error)) => {
                 let result = result_of(&error);
                 if result != WriteResult::Conflict {
-                    tracing::warn!(lease = name, %error, "cannot write a lease");
+                    tracing::warn!(
+                        lease = name,
+                        error = error_chain::with_causes(&error),
+                        "cannot write a lease"
+                    );
                 }
                 (result, None)
             }

@@ -16,6 +16,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, GroupCommand, GroupOwner, MemberInfo};
+use tidemill_contract::error_chain;
 use tidemill_core::member::{Member, MemberEpoch};
 use tidemill_core::membership::Membership;
 use tidemill_core::membership::event::{InvalidReason, MembershipEvent};
@@ -317,7 +318,9 @@ impl LeaseDriver {
                     .collect();
                 gone.into_iter().for_each(|(key, version)| self.forget(key, version));
             }
-            Err(error) => tracing::warn!(%error, "lease watch failed; restarting it"),
+            Err(error) => {
+                tracing::warn!(error = error_chain::with_causes(&error), "lease watch failed; restarting it")
+            }
         }
     }
 
@@ -351,7 +354,9 @@ impl LeaseDriver {
             }
             // A deleted pod does not prove that its process has ended.
             Ok(Event::Delete(_) | Event::Init | Event::InitDone) => {}
-            Err(error) => tracing::warn!(%error, "pod watch failed; restarting it"),
+            Err(error) => {
+                tracing::warn!(error = error_chain::with_causes(&error), "pod watch failed; restarting it")
+            }
         }
     }
 
