@@ -232,17 +232,27 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
     let wrong = |message: String| ConfigFileError::Setting { setting: without_secret(setting), message };
     let (key, text) = setting.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".to_owned()))?;
     let value = parse_value(text);
-    let mut document = serde_json::to_value(config).map_err(|error| wrong(error.to_string()))?;
     // The names of these settings have dots themselves.
-    let levels = match key.strip_prefix(KAFKA_CLIENT) {
-        Some(name) => vec!["kafka", "client", name],
-        None => key.split('.').collect(),
-    };
-    if levels.len() > KEY_LEVELS_MAX || levels.iter().any(|level| level.is_empty()) {
-        return Err(wrong("the key has an empty level or too many levels".to_owned()));
+    if let Some(name) = key.strip_prefix(KAFKA_CLIENT) {
+        return with_value(config, &["kafka", "client", name], value).map_err(wrong);
     }
+    let (levels, normalized): (Vec<_>, _) = (key.split('.').collect(), Value::String(value.to_string()));
+    let changed = with_value(config, &levels, value).map_err(wrong)?;
+    // YAML reads `no` as `false` and `1.10` as `1.1`. A key of the type string needs the original text.
+    let document = serde_json::to_value(&changed).map_err(|error| wrong(error.to_string()))?;
+    if document.pointer(&format!("/{}", levels.join("/"))) == Some(&normalized) {
+        return Ok(with_value(config, &levels, text.into()).unwrap_or(changed));
+    }
+    Ok(changed)
+}
+
+fn with_value(config: &Config, levels: &[&str], value: Value) -> Result<Config, String> {
+    if levels.len() > KEY_LEVELS_MAX || levels.iter().any(|level| level.is_empty()) {
+        return Err("the key has an empty level or too many levels".to_owned());
+    }
+    let mut document = serde_json::to_value(config).map_err(|error| error.to_string())?;
     let mut place = &mut document;
-    for level in levels {
+    for &level in levels {
         if place.is_null() {
             *place = Value::Object(serde_json::Map::new());
         }
@@ -252,14 +262,14 @@ fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileErr
                 .parse::<usize>()
                 .ok()
                 .and_then(|index| items.get_mut(index))
-                .ok_or_else(|| wrong(format!("'{level}' is not a valid index for the list")))?,
+                .ok_or_else(|| format!("'{level}' is not a valid index for the list"))?,
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                return Err(wrong(format!("cannot set key '{level}' inside a scalar value")));
+                return Err(format!("cannot set key '{level}' inside a scalar value"));
             }
         };
     }
     *place = value;
-    parse_config(&document.to_string()).map_err(|fault| wrong(fault.message))
+    parse_config(&document.to_string()).map_err(|fault| fault.message)
 }
 
 /// The setting for an error message. The value is omitted if it may be a password or a URL with one.
@@ -326,6 +336,15 @@ mod tests {
         let interval = set(&["embedded.durability=interval", "embedded.syncIntervalMs=20"]).unwrap();
         assert_eq!((interval.durability, interval.sync_interval_ms), (Durability::Interval, Some(20)));
         assert!(set(&["embedded.syncIntervalMs=20"]).unwrap_err().contains("embedded.syncIntervalMs"));
+    }
+
+    #[test]
+    fn a_string_keeps_a_spelling_that_yaml_reads_as_a_boolean_or_a_number() {
+        for text in ["no", "On", "0x10", "1.10", "1e3", "7"] {
+            let config = apply_setting(&Config::default(), &format!("postgres.database={text}")).unwrap();
+            assert_eq!(config.postgres.unwrap().database, text);
+        }
+        assert!(apply_setting(&Config::default(), "auth.anonymous=yes").unwrap().auth.anonymous);
     }
 
     #[test]
