@@ -1,14 +1,22 @@
 //! Appends with a compare-and-set on the head of each partition.
 
+use crate::clock;
 use crate::connection::{HbaseConnection, Shared};
+use crate::contention::{Contention, Step};
 use crate::failure::{Failure, Result};
 use crate::head::Head;
-use crate::layout::{END, ENTRIES, HEAD, decode_or_zero, encode, encode_with, lane_column, partition_row};
+use crate::layout::{
+    END, ENTRIES, HEAD, OVERWRITE, RESERVATION, decode_or_zero, encode, encode_with, lane_column,
+    partition_row,
+};
 use std::cmp::Ordering;
+use std::time::{Duration, Instant};
 use tidemill_core::partition::Offset;
 use tidemill_hbase::{Operation, Select, Write};
-use tidemill_runtime::clock::unix_ms;
 use tidemill_store_remote::adapter::{Append, Call};
+
+/// Between two reads while all remaining partitions are reserved by other processes.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Each round writes to the partitions with a known head, and then reads the head and the lane in the same request.
 /// The lane shows whether another attempt of this call was stored. The head is the condition of the next round.
@@ -23,27 +31,40 @@ pub(crate) async fn append(
     let mut pending: Vec<_> =
         appends.iter().map(|append| heads.get(append.at).filter(|_| is_first)).enumerate().collect();
     let mut firsts = vec![None; appends.len()];
+    let mut contention = Contention::new(call.process, Instant::now());
     while !pending.is_empty() {
-        let (mut operations, mut reads) = (Vec::new(), Vec::new());
+        let (mut operations, mut reads, mut steps, now) =
+            (Vec::new(), Vec::new(), Vec::new(), Instant::now());
         for (index, head) in &pending {
-            let append = &appends[*index];
-            operations.extend(head.as_ref().map(|head| Operation::Write(write(call, append, head))));
-            reads.push(Operation::Get(Select::columns(
-                partition_row(append.at),
-                HEAD,
-                vec![END, lane.clone()],
-            )));
+            let (append, row) = (&appends[*index], partition_row(appends[*index].at));
+            let step = head.as_ref().map(|head| contention.next_step(head.reserved_by, now));
+            let change = step.zip(head.as_ref()).and_then(|(step, head)| match step {
+                Step::Write => Some(write(call, append, head)),
+                Step::Reserve => Some(set_reservation(Write::new(row.clone()), call.process)),
+                Step::Wait => None,
+            });
+            steps.push((step, operations.len()));
+            operations.extend(change.map(Operation::Write));
+            reads.push(Operation::Get(Select::columns(row, HEAD, vec![END, RESERVATION, lane.clone()])));
+        }
+        if steps.iter().all(|(step, _)| *step == Some(Step::Wait)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let writes = operations.len();
         operations.append(&mut reads);
         let outcomes = to.table.execute(operations).await?;
-        let mut results = outcomes[..writes].iter();
-        for ((index, expected), row) in std::mem::take(&mut pending).into_iter().zip(&outcomes[writes..]) {
-            let applied = expected.filter(|_| results.next().is_some_and(|result| !result.is_conflict));
+        if outcomes.iter().any(|outcome| outcome.is_conflict) {
+            contention.add_conflict(now.elapsed());
+        }
+        let round = std::mem::take(&mut pending).into_iter().zip(steps).zip(&outcomes[writes..]);
+        for (((index, expected), (step, operation)), row) in round {
+            let applied = expected.filter(|_| step == Some(Step::Write) && !outcomes[operation].is_conflict);
             firsts[index] = applied.map(|head| head.end);
             let (None, Some(head)) = (firsts[index], heads.update(appends[index].at, row)?) else { continue };
             let [_, number, first] = decode_or_zero(row.value(&lane))?;
             match number.cmp(&call.number) {
+                // The head can change until the other processes have read the reservation.
+                Ordering::Less if step == Some(Step::Reserve) => pending.push((index, None)),
                 Ordering::Less => pending.push((index, Some(head))),
                 Ordering::Equal => firsts[index] = Some(first),
                 Ordering::Greater => return Err(Failure::delayed()),
@@ -63,7 +84,7 @@ fn is_first_attempt(shared: &Shared, call: Call) -> Result<bool> {
 }
 
 fn write(call: Call, append: &Append, head: &Head) -> Write {
-    let next = head.after(&append.entries, unix_ms());
+    let next = head.after(&append.entries, clock::now_ms());
     let mut write = Write::new(partition_row(append.at))
         .only_if(HEAD, END, head.encode())
         .put(HEAD, END, next.end, next.encode())
@@ -79,5 +100,9 @@ fn write(call: Call, append: &Append, head: &Head) -> Write {
         write = write.put(ENTRIES, encode(&[end]), end, encode_with(&[first, next.time_ms], &entry.bytes));
         first = end;
     }
-    write
+    if head.reserved_by.is_some() { set_reservation(write, 0) } else { write }
+}
+
+fn set_reservation(write: Write, process: u64) -> Write {
+    write.put(HEAD, RESERVATION, OVERWRITE, encode(&[process]))
 }

@@ -1,7 +1,7 @@
 //! The cell that contains the end of a partition. Every append compares and replaces it.
 
 use crate::failure::Result;
-use crate::layout::{END, encode_with, split};
+use crate::layout::{END, RESERVATION, decode_or_zero, encode_with, split};
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -20,6 +20,8 @@ pub(crate) struct Head {
     pub(crate) time_ms: u64,
     /// The record counts and sizes of the last appends, newest first.
     recent: Vec<u8>,
+    /// The process in the cell [`RESERVATION`], which is read together with the head.
+    pub(crate) reserved_by: Option<u64>,
 }
 
 impl Head {
@@ -32,7 +34,12 @@ impl Head {
         let bytes: u32 = entries.iter().map(|entry| entry.bytes.len() as u32).sum();
         let mut recent = [&count.to_be_bytes()[..], &bytes.to_be_bytes(), &self.recent].concat();
         recent.truncate(RECENT_APPENDS * APPEND_BYTES);
-        Self { end: self.end + Offset::from(count), time_ms: self.time_ms.max(now_ms), recent }
+        Self {
+            end: self.end + Offset::from(count),
+            time_ms: self.time_ms.max(now_ms),
+            recent,
+            reserved_by: None,
+        }
     }
 
     /// An upper limit for the size of the entries that end above `from`, if they belong to recent appends.
@@ -59,7 +66,10 @@ impl HeadCache {
     pub(crate) fn update(&self, at: LogPartition, row: &Outcome) -> Result<Option<Head>> {
         let Some(value) = row.value(&END) else { return Ok(None) };
         let ([end, time_ms], recent) = split(value)?;
-        let (head, mut heads) = (Head { end, time_ms, recent: recent.to_vec() }, self.0.lock());
+        let [process] = decode_or_zero(row.value(&RESERVATION))?;
+        let head =
+            Head { end, time_ms, recent: recent.to_vec(), reserved_by: (process != 0).then_some(process) };
+        let mut heads = self.0.lock();
         if heads.len() >= CACHED_MAX {
             heads.clear();
         }

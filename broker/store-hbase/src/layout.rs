@@ -19,6 +19,7 @@ pub(crate) const RECORD: Bytes = Bytes::from_static(b"i");
 pub(crate) const VERSION: Bytes = Bytes::from_static(b"v");
 pub(crate) const END: Bytes = Bytes::from_static(b"e");
 pub(crate) const START: Bytes = Bytes::from_static(b"b");
+pub(crate) const RESERVATION: Bytes = Bytes::from_static(b"w");
 pub(crate) const GUARD: Bytes = Bytes::from_static(b"g");
 pub(crate) const LAST_COMMIT: Bytes = Bytes::from_static(b"c");
 pub(crate) const TOKEN: Bytes = Bytes::from_static(b"t");
@@ -31,6 +32,8 @@ pub(crate) const DELETED_PREFIX: u8 = b'd';
 pub(crate) const ANCHOR: Bytes = Bytes::from_static(&[0]);
 /// Above every offset, so that no trim deletes the anchor.
 pub(crate) const ANCHOR_TIMESTAMP: u64 = 1 << 62;
+/// Of several cells with the same timestamp, HBase returns the one that was written last.
+pub(crate) const OVERWRITE: u64 = 1;
 
 pub(crate) const RETAINED: LogPartition = LogPartition { log: LogKey::RETAINED, partition: Partition(0) };
 

@@ -5,7 +5,9 @@
 mod append;
 mod catalog;
 mod clean;
+mod clock;
 mod connection;
+mod contention;
 mod failure;
 mod head;
 mod identity;

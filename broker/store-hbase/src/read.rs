@@ -5,7 +5,9 @@
 use crate::connection::HbaseConnection;
 use crate::failure::Result;
 use crate::head::Head;
-use crate::layout::{END, ENTRIES, HEAD, START, decode, decode_or_zero, encode, partition_row, split};
+use crate::layout::{
+    END, ENTRIES, HEAD, RESERVATION, START, decode, decode_or_zero, encode, partition_row, split,
+};
 use tidemill_hbase::{Limit, Operation, Scanned, Select};
 use tidemill_store::Bounds;
 use tidemill_store_remote::adapter::{Entry, LogPartition, PAGE_ENTRIES, Page, READ_CALL_BYTES, Read};
@@ -50,7 +52,9 @@ pub(crate) async fn heads(
     from: &HbaseConnection,
     partitions: &[LogPartition],
 ) -> Result<Vec<Option<(Bounds, Head)>>> {
-    let get = |at: &LogPartition| Operation::Get(Select::columns(partition_row(*at), HEAD, vec![START, END]));
+    let get = |at: &LogPartition| {
+        Operation::Get(Select::columns(partition_row(*at), HEAD, vec![START, END, RESERVATION]))
+    };
     let gets = partitions.iter().map(get).collect();
     let mut heads = Vec::new();
     for (row, at) in from.table.execute(gets).await?.iter().zip(partitions) {

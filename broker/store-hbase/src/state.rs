@@ -2,24 +2,22 @@
 //!
 //! The commit number is the timestamp. With the time of the server, a delete would hide a put in the same millisecond.
 
+use crate::clock;
 use crate::connection::HbaseConnection;
 use crate::failure::Result;
 use crate::layout::{
-    ANCHOR, ANCHOR_TIMESTAMP, GUARD, HEAD, INDEX, LAST_COMMIT, STATE, TOKEN, decode, decode_or_zero, encode,
-    group_row,
+    ANCHOR, ANCHOR_TIMESTAMP, GUARD, HEAD, INDEX, LAST_COMMIT, OVERWRITE, STATE, TOKEN, decode,
+    decode_or_zero, encode, group_row,
 };
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_hbase::{Limit, Operation, Select, Table, Write};
-use tidemill_runtime::clock::unix_ms;
 use tidemill_store::queue_index::BLOCKS_BYTES_MAX;
 use tidemill_store_remote::adapter::{
     CallError, Changes, LastCommit, Ownership, PAGE_ENTRIES, StatePage, StoredBlock,
 };
 
-/// Of several cells with the same timestamp, HBase returns the one that was written last.
-const OVERWRITE: u64 = 1;
 const STATE_PAGE: Limit = Limit { cells: 8_192, bytes: 2 << 20 };
 /// The qualifiers of a page of blocks count towards the limit of a scan.
 const BLOCKS_PAGE: Limit =
@@ -68,7 +66,7 @@ pub(crate) async fn commit(to: &HbaseConnection, owner: Ownership, changes: &Cha
     let mut write = Write::new(group_row(owner.group))
         .only_if(HEAD, GUARD, encode(&[owner.token, number.wrapping_sub(1)]))
         .put(HEAD, GUARD, OVERWRITE, encode(&[owner.token, number]))
-        .put(HEAD, LAST_COMMIT, number, encode(&[number, unix_ms()]));
+        .put(HEAD, LAST_COMMIT, number, encode(&[number, clock::now_ms()]));
     for (key, value) in &changes.puts {
         write = write.put(STATE, key.clone(), number, value.clone());
     }

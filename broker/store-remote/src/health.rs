@@ -6,7 +6,7 @@ use crate::metrics::Metrics;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
-use tidemill_runtime::clock::unix_ms;
+use tidemill_runtime::clock::{calendar_ms, unix_ms};
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
 
@@ -72,7 +72,9 @@ impl Health {
         self.metrics.used_bytes.set(used as f64);
         self.metrics.limit_bytes.set(limit as f64);
         let mut warnings = server.warnings.clone();
-        if server.now_ms.abs_diff(unix_ms()) > CLOCK_SKEW_MS_MAX {
+        // The two clocks differ after a step of the system clock. Append times may follow the later one.
+        let clocks = [calendar_ms(), calendar_ms().max(unix_ms())];
+        if clocks.iter().all(|now_ms| server.now_ms.abs_diff(*now_ms) > CLOCK_SKEW_MS_MAX) {
             warnings.push(CLOCK_SKEW.to_owned());
         }
         if limit > 0 && used > limit / 5 * 4 {

@@ -1,6 +1,7 @@
 //! The HBase adapter on a single-process server: conformance, rejected setups and the stored rows.
 
 pub(crate) mod direct;
+mod reservations;
 mod rows;
 mod setups;
 
