@@ -295,12 +295,13 @@ async fn publishes_resume_after_a_script_flush_and_after_maxmemory() -> Result<(
     servers.run_on_all("CONFIG SET maxmemory 1").await?;
     servers.nodes[0].wait_for("INFO errorstats", "errorstat_OOM").await?;
     until("the memory warning", PATIENCE, || async {
-        let status = run.wait_for_state(0, StoreState::Reached).await?;
+        let status = run.wait_for_state(0, StoreState::Refused).await?;
         Ok(status.warnings.into_iter().find(|warning| warning.contains("80 %")))
     })
     .await?;
     servers.run_on_all("CONFIG SET maxmemory 2gb").await?;
     run.expect_flow("maxmemory raised").await?;
+    run.wait_for_state(0, StoreState::Reached).await?;
     run.finish().await
 }
 

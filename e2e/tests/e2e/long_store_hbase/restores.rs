@@ -51,7 +51,10 @@ async fn a_log_that_is_older_than_its_state_is_served_after_the_loss_is_accepted
     restored.create(&FAMILIES, Vec::new()).await?;
     deliver(&broker, "before").await;
     copy(&original.table, &restored.table, LOG_ROW).await?;
+    // These messages span over 6 s, because the recovery redelivers messages that are up to 5 s older than the state.
+    let mut ticks = tokio::time::interval(Duration::from_millis(350));
     for _ in 0..20 {
+        ticks.tick().await;
         deliver(&broker, "lost").await;
     }
     broker.terminate().await?;
