@@ -4,9 +4,8 @@ mod brokers;
 mod logs;
 
 use super::table::Figure;
-use crate::stores::{Database, Kind, Section, Topology};
+use crate::stores::{Kind, Section, Topology};
 use anyhow::{Context, Result};
-use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::Partitioning;
 
@@ -31,15 +30,15 @@ impl Row {
     ///
     /// When a server does not start, or a message is missing, duplicated or out of order.
     pub async fn measure(&self, runs: u32, duration: Duration) -> Result<Vec<Vec<Figure>>> {
-        let database: Arc<dyn Database> = self.kind.start(Topology::Replicated).await?.into();
+        let database = self.kind.start(Topology::Replicated).await?;
+        // The brokers run first, because the servers rewrite or flush the data of the append runs in the background.
+        let brokers = Box::pin(brokers::measure(&*database, runs, duration)).await.context("brokers")?;
         // On one thread, the store cannot send a call before a writer has submitted all records of its round.
-        let shared = Arc::clone(&database);
         let logs = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(logs::measure(&*shared, runs, duration))
+            runtime.block_on(logs::measure(&*database, runs, duration))
         });
         let logs = logs.await?.context("appends and reads")?;
-        let brokers = Box::pin(brokers::measure(&*database, runs, duration)).await.context("brokers")?;
         Ok(logs.into_iter().zip(brokers).map(|(logs, brokers)| [logs, brokers].concat()).collect())
     }
 }
