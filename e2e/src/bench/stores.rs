@@ -31,7 +31,7 @@ impl Row {
     /// When a server does not start, or a message is missing, duplicated or out of order.
     pub async fn measure(&self, runs: u32, duration: Duration) -> Result<Vec<Vec<Figure>>> {
         let database = self.kind.start(Topology::Replicated).await?;
-        // The brokers run first, because the servers rewrite or flush the data of the append runs in the background.
+        // The brokers run first, because the servers flush the data of the append runs in the background.
         let brokers = Box::pin(brokers::measure(&*database, runs, duration)).await.context("brokers")?;
         // On one thread, the store cannot send a call before a writer has submitted all records of its round.
         let logs = tokio::task::spawn_blocking(move || {

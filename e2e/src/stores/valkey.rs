@@ -268,6 +268,8 @@ impl Database for ValkeyServers {
 
     fn bare_client<'a>(&'a self, name: &'a str) -> Task<'a, Box<dyn BareClient>> {
         Box::pin(async move {
+            // A rewrite would compete for the CPU with the side of the benchmark that runs at that time.
+            self.run_on_all("CONFIG SET auto-aof-rewrite-percentage 0").await?;
             let primary = &self.nodes[self.settled().await?];
             let client = Bare::connect(primary, name, primary.online_replicas().await?).await?;
             Ok(Box::new(client) as Box<dyn BareClient>)

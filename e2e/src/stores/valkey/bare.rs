@@ -35,12 +35,14 @@ impl BareClient for Bare {
     fn write<'a>(&'a mut self, batches: &'a [(u16, Bytes)]) -> Task<'a, ()> {
         Box::pin(async move {
             let mut pipeline = redis::pipe();
+            // Without a transaction, the server syncs after each part of the pipeline that it has read.
+            pipeline.atomic();
             for (partition, batch) in batches {
                 pipeline.cmd("XADD").arg(self.key(*partition)).arg("*").arg("b").arg(&batch[..]).ignore();
             }
             // Valkey 9.1.0 can stall if the confirmation is part of a large pipeline.
             pipeline.exec_async(&mut self.connection).await?;
-            pipeline.clear();
+            let mut pipeline = redis::pipe();
             pipeline.cmd("WAIT").arg(self.replicas).arg(WAIT_MS);
             pipeline.cmd("WAITAOF").arg(1).arg(self.replicas).arg(WAIT_MS);
             let (_, (local, replicas)): (u16, (u16, u16)) =
