@@ -15,7 +15,6 @@ use crate::certificates::Authority;
 use anyhow::{Context, Result, ensure};
 use files::Files;
 use gate::Gates;
-use listener::BROKERS;
 use process::Process;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -111,13 +110,14 @@ impl KafkaCluster {
     pub async fn start(settings: Settings) -> Result<Self> {
         let files = Files::create()?;
         let authority = Authority::create(files.folder())?;
-        let mut listeners = vec![BROKERS, PLAIN];
+        let mut listeners = vec![PLAIN];
         listeners.extend(&settings.listeners);
         let ports = listener::Ports::choose(settings.brokers, listeners.len())?;
         let gates = Gates::open(&listeners, &ports, settings.reach)?;
         let security = listener::security(&settings, &listeners, &authority)?;
-        for (id, ports) in (1..).zip(&ports) {
-            let own = listener::properties(id, &listeners, ports, &gates);
+        for id in 1..=settings.brokers {
+            files.write_hosts(id, settings.reach)?;
+            let own = listener::properties(id, &listeners, &ports, &gates);
             files.write_properties(id, &[&own, &security, &settings.properties])?;
         }
         files.format(&settings).await?;
@@ -306,8 +306,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker.
     pub fn isolate(&self, id: u16) -> Result<()> {
-        self.gates.set_quorum_open(id, false);
-        self.cut(BROKERS, id)
+        self.gates.set_peers_open(id, false)
     }
 
     /// Ends what [`Self::isolate`] began.
@@ -316,8 +315,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker.
     pub fn reunite(&self, id: u16) -> Result<()> {
-        self.gates.set_quorum_open(id, true);
-        self.heal(BROKERS, id)
+        self.gates.set_peers_open(id, true)
     }
 
     /// Runs one of Kafka's own tools, such as `org.apache.kafka.tools.AclCommand`, against [`PLAIN`] and returns what

@@ -1,7 +1,8 @@
 //! The folder of a cluster, and the shell that removes it, and ends the brokers, once the test is gone.
 
-use super::Settings;
+use super::gate::{PEERS_HOST, peers_address};
 use super::process::java;
+use super::{Reach, Settings};
 use anyhow::{Context, Result, ensure};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -45,6 +46,16 @@ impl Files {
 
     pub(super) fn data(&self, id: u16) -> PathBuf {
         self.folder.join(format!("data{id}"))
+    }
+
+    pub(super) fn hosts(&self, id: u16) -> PathBuf {
+        self.folder.join(format!("{id}.hosts"))
+    }
+
+    /// The JVM of broker `id` resolves host names only from this file.
+    pub(super) fn write_hosts(&self, id: u16, reach: Reach) -> Result<()> {
+        let hosts = format!("127.0.0.1 localhost\n{} {PEERS_HOST}\n", peers_address(id, reach));
+        Ok(std::fs::write(self.hosts(id), hosts)?)
     }
 
     /// Of two lines with the same key the later one counts.

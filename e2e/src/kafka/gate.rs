@@ -5,8 +5,7 @@ use super::listener::{Listener, Ports};
 use anyhow::{Context, Result};
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -56,12 +55,22 @@ fn requests(key: ApiKey, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     all.filter(move |request| request.starts_with(&[0, key as u8]))
 }
 
+/// The host name that brokers advertise to each other. Each broker resolves it to its own [`peers_address`].
+/// Separate ports in `controller.quorum.voters` would not suffice: a follower also uses the leader's advertised endpoint.
+pub(super) const PEERS_HOST: &str = "kafka-peers";
+
+/// The address of the gates from broker `from` to all brokers. Each gate has the same port as its target.
+pub(super) fn peers_address(from: u16, reach: Reach) -> Ipv4Addr {
+    let [high, low] = from.to_be_bytes();
+    if reach == Reach::Direct { Ipv4Addr::LOCALHOST } else { Ipv4Addr::new(127, 1, high, low) }
+}
+
 /// All ways from a client to a broker, and from one broker to another.
 pub(super) struct Gates {
     /// For each listener, those of the brokers 1, 2, …
     by_listener: Vec<(Listener, Vec<Gate>)>,
-    /// Between the controllers, by the brokers that they lead from and to.
-    quorum: BTreeMap<(u16, u16), Gate>,
+    /// For replication and the controller quorum, with the brokers that they lead from and to.
+    peers: Vec<(u16, u16, Gate)>,
     /// Of its own, because the cluster may outlive the test that started it. `None` only while it is dropped.
     runtime: Option<Runtime>,
 }
@@ -83,24 +92,23 @@ impl Gates {
             .thread_name("kafka-gates")
             .enable_all()
             .build()?;
+        let any_port = SocketAddr::new(reach.host().parse()?, 0);
         let mut by_listener = Vec::new();
         for (index, listener) in listeners.iter().enumerate() {
-            let gates = ports.iter().map(|ports| Gate::open(&runtime, ports.listeners[index], reach));
+            let gates =
+                ports.iter().map(|ports| Gate::open(&runtime, any_port, ports.listeners[index], reach));
             by_listener.push((*listener, gates.collect::<Result<_>>()?));
         }
-        let brokers = u16::try_from(ports.len())?;
-        let mut quorum = BTreeMap::new();
-        for (to, ports) in (1..).zip(ports) {
-            for from in (1..=brokers).filter(|from| *from != to) {
-                quorum.insert((from, to), Gate::open(&runtime, ports.controller, reach)?);
+        let mut peers = Vec::new();
+        for from in 1..=u16::try_from(ports.len())? {
+            for (to, ports) in (1..).zip(ports) {
+                for port in [ports.controller, ports.replication] {
+                    let address = (peers_address(from, reach), port).into();
+                    peers.push((from, to, Gate::open(&runtime, address, port, reach)?));
+                }
             }
         }
-        Ok(Self { by_listener, quorum, runtime: Some(runtime) })
-    }
-
-    pub(super) fn brokers(&self) -> u16 {
-        let counts = self.by_listener.iter().map(|(_, gates)| gates.len());
-        counts.max().and_then(|count| u16::try_from(count).ok()).unwrap_or(0)
+        Ok(Self { by_listener, peers, runtime: Some(runtime) })
     }
 
     pub(super) fn bootstrap_servers(&self, listener: Listener) -> String {
@@ -115,17 +123,8 @@ impl Gates {
         self.of(listener)[usize::from(id) - 1].address
     }
 
-    /// Where broker `from` reaches the controller of another one.
-    ///
-    /// # Panics
-    ///
-    /// When there is no such broker.
-    pub(super) fn quorum_address(&self, from: u16, to: u16) -> SocketAddr {
-        self.quorum[&(from, to)].address
-    }
-
     pub(super) fn set_open(&self, listener: Listener, id: u16, is_open: bool) -> Result<()> {
-        self.gate(listener, id)?.is_open.send(is_open).context("this Kafka is reached without gates")
+        self.gate(listener, id)?.set_open(is_open)
     }
 
     /// The receiver tells whether the gate is open.
@@ -155,12 +154,11 @@ impl Gates {
         gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))
     }
 
-    pub(super) fn set_quorum_open(&self, id: u16, is_open: bool) {
-        for ((from, to), gate) in &self.quorum {
-            if *from == id || *to == id {
-                gate.is_open.send_replace(is_open);
-            }
-        }
+    /// Opens or closes the gates between broker `id` and the other brokers, in both directions.
+    pub(super) fn set_peers_open(&self, id: u16, is_open: bool) -> Result<()> {
+        let mut gates = self.peers.iter().filter(|(from, to, _)| (*from == id) != (*to == id)).peekable();
+        gates.peek().with_context(|| format!("broker {id} has no gate to another broker"))?;
+        gates.try_for_each(|(_, _, gate)| gate.set_open(is_open))
     }
 
     fn of(&self, wanted: Listener) -> &[Gate] {
@@ -178,19 +176,23 @@ impl Drop for Gates {
 }
 
 impl Gate {
-    fn open(runtime: &Runtime, port: u16, reach: Reach) -> Result<Self> {
+    fn open(runtime: &Runtime, address: SocketAddr, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
         let (cut_point, blocked_topic, bytes_per_second) = Default::default();
         let at = |address| Self { address, is_open, cut_point, blocked_topic, bytes_per_second };
         if reach == Reach::Direct {
-            return Ok(at(SocketAddr::new(reach.host().parse()?, port)));
+            return Ok(at(SocketAddr::new(address.ip(), port)));
         }
-        let listener = std::net::TcpListener::bind((reach.host(), 0))?;
+        let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let gate = at(listener.local_addr()?);
         let _context = runtime.enter();
         runtime.spawn(serve(TcpListener::from_std(listener)?, port, gate.clone(), open));
         Ok(gate)
+    }
+
+    fn set_open(&self, is_open: bool) -> Result<()> {
+        self.is_open.send(is_open).context("this Kafka is reached without gates")
     }
 
     fn is_blocked(&self, bytes: &[u8]) -> bool {

@@ -1,6 +1,6 @@
 //! What `server.properties` says of listeners, and who may use them.
 
-use super::gate::Gates;
+use super::gate::{Gates, PEERS_HOST};
 use super::{Access, Settings};
 use crate::broker::free_port;
 use crate::certificates::Authority;
@@ -24,8 +24,6 @@ pub struct Listener {
     pub protocol: Protocol,
 }
 
-/// For the brokers themselves.
-pub(super) const BROKERS: Listener = Listener { name: "BROKERS", protocol: Protocol::Plaintext };
 /// Neither encrypted nor authenticated.
 pub const PLAIN: Listener = Listener { name: "PLAIN", protocol: Protocol::Plaintext };
 
@@ -60,6 +58,7 @@ impl Protocol {
 /// The ports of one broker, behind the gates.
 pub(super) struct Ports {
     pub(super) controller: u16,
+    pub(super) replication: u16,
     /// One for each listener.
     pub(super) listeners: Vec<u16>,
 }
@@ -69,25 +68,23 @@ impl Ports {
     pub(super) fn choose(brokers: u16, listeners: usize) -> Result<Vec<Self>> {
         let of_broker = || {
             let listeners = (0..listeners).map(|_| free_port()).collect::<Result<_>>()?;
-            Ok(Self { controller: free_port()?, listeners })
+            Ok(Self { controller: free_port()?, replication: free_port()?, listeners })
         };
         (0..brokers).map(|_| of_broker()).collect()
     }
 }
 
 /// The properties that make broker `id` part of the cluster and let clients in.
-pub(super) fn properties(id: u16, listeners: &[Listener], ports: &Ports, gates: &Gates) -> Vec<String> {
-    let brokers = gates.brokers();
-    let copies = brokers.min(3);
-    let voter = |other| {
-        let direct = format!("127.0.0.1:{}", ports.controller);
-        let address = if other == id { direct } else { gates.quorum_address(id, other).to_string() };
-        format!("{other}@{address}")
-    };
-    let voters: Vec<_> = (1..=brokers).map(voter).collect();
-    let mut bound = vec![format!("CONTROLLER://127.0.0.1:{}", ports.controller)];
-    let mut advertised = Vec::new();
-    let mut protocols = vec!["CONTROLLER:PLAINTEXT".to_owned()];
+pub(super) fn properties(id: u16, listeners: &[Listener], all: &[Ports], gates: &Gates) -> Vec<String> {
+    let ports = &all[usize::from(id) - 1];
+    let copies = all.len().min(3);
+    let voters: Vec<_> =
+        (1..).zip(all).map(|(id, ports)| format!("{id}@{PEERS_HOST}:{}", ports.controller)).collect();
+    let internal =
+        |host| format!("CONTROLLER://{host}:{},BROKERS://{host}:{}", ports.controller, ports.replication);
+    let mut bound = vec![internal("127.0.0.1")];
+    let mut advertised = vec![internal(PEERS_HOST)];
+    let mut protocols = vec!["CONTROLLER:PLAINTEXT,BROKERS:PLAINTEXT".to_owned()];
     for (listener, port) in listeners.iter().zip(&ports.listeners) {
         let Listener { name, protocol } = listener;
         bound.push(format!("{name}://127.0.0.1:{port}"));
@@ -99,7 +96,7 @@ pub(super) fn properties(id: u16, listeners: &[Listener], ports: &Ports, gates: 
         format!("node.id={id}"),
         format!("broker.rack=zone{id}"),
         "controller.listener.names=CONTROLLER".to_owned(),
-        format!("inter.broker.listener.name={}", BROKERS.name),
+        "inter.broker.listener.name=BROKERS".to_owned(),
         format!("controller.quorum.voters={}", voters.join(",")),
         format!("listeners={}", bound.join(",")),
         format!("advertised.listeners={}", advertised.join(",")),

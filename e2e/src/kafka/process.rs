@@ -62,6 +62,7 @@ impl Process {
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let log_from = usize::try_from(log.metadata()?.len())?;
         let mut command = java()?;
+        command.arg(format!("-Djdk.net.hosts.file={}", files.hosts(self.id).display()));
         command.arg("kafka.Kafka").arg(files.properties(self.id));
         command
             .stdin(Stdio::null())

@@ -1,5 +1,6 @@
 //! What other tests rely on: the faults of the Kafka that a test starts for itself are what they are called.
 
+use anyhow::{Context, ensure};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -19,40 +20,53 @@ fn leader(servers: &str, topic: &str) -> Option<(i32, usize)> {
     Some((partition.leader(), partition.isr().len()))
 }
 
+/// Waits until a broker other than `former` leads the topic `t` with at least `replicas` in sync. Returns that broker.
+async fn leader_after(kafka: &KafkaCluster, former: u16, replicas: usize) -> u16 {
+    // The former leader can be unreachable, or answer with stale metadata.
+    let all = kafka.bootstrap_servers();
+    let others: Vec<_> =
+        (1..).zip(all.split(',')).filter_map(|(id, at)| (id != former).then_some(at)).collect();
+    let found = until("another leader", PATIENCE, || async {
+        let (id, in_sync) = leader(&others.join(","), "t").context("no metadata")?;
+        ensure!(id > 0 && id != i32::from(former) && in_sync >= replicas, "{id} leads, {in_sync} in sync");
+        Ok(Some(u16::try_from(id)?))
+    });
+    found.await.unwrap()
+}
+
+async fn active_controller(kafka: &KafkaCluster) -> u16 {
+    let tool = "org.apache.kafka.tools.MetadataQuorumCommand";
+    let status = kafka.tool(tool, &["describe", "--status"]).await.unwrap();
+    status.lines().find_map(|line| line.strip_prefix("LeaderId:")).unwrap().trim().parse().unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_three_brokers_can_be_frozen_killed_isolated_and_cut_off_and_comes_back() {
-    let kafka = KafkaCluster::start(Settings { brokers: 3, ..Settings::default() }).await.unwrap();
-    let servers = kafka.bootstrap_servers();
-    let topic = ["--create", "--topic", "t", "--partitions", "1"];
+    // With this timeout, a follower tries the controller's advertised endpoint before it starts an election.
+    let properties = ["controller.quorum.fetch.timeout.ms=6000", "auto.leader.rebalance.enable=false"];
+    let properties = properties.map(str::to_owned).into();
+    let kafka =
+        KafkaCluster::start(Settings { brokers: 3, properties, ..Settings::default() }).await.unwrap();
+    // The active controller is the second leader, so it is the broker that is isolated.
+    let controller = active_controller(&kafka).await;
+    let replicas = format!("{}:{controller}:{}", controller % 3 + 1, (controller + 1) % 3 + 1);
+    let topic = ["--create", "--topic", "t", "--replica-assignment", &replicas];
     kafka.tool("org.apache.kafka.tools.TopicCommand", &topic).await.unwrap();
-    // Only a broker that is in sync can lead next, so each fault waits until the one before it has passed.
-    let first = async || {
-        let whole = |(id, in_sync): &(i32, usize)| *id > 0 && *in_sync == 3;
-        let found =
-            until("a leader of all", PATIENCE, || async { Ok(leader(&servers, "t").filter(whole)) }).await;
-        u16::try_from(found.unwrap().0).unwrap()
-    };
-    let moved_from = |id: u16| {
-        let servers = servers.clone();
-        async move {
-            let is_other = |(leader, _): &(i32, usize)| *leader > 0 && *leader != i32::from(id);
-            until("another leader", PATIENCE, || async { Ok(leader(&servers, "t").filter(is_other)) }).await
-        }
-    };
 
-    let frozen = first().await;
+    // Only a broker that is in sync can lead next, so each fault waits for all three replicas.
+    let frozen = leader_after(&kafka, 0, 3).await;
     kafka.freeze(frozen).unwrap();
-    moved_from(frozen).await.unwrap();
+    leader_after(&kafka, frozen, 1).await;
     kafka.thaw(frozen).unwrap();
 
-    let isolated = first().await;
+    let isolated = leader_after(&kafka, frozen, 3).await;
     kafka.isolate(isolated).unwrap();
-    moved_from(isolated).await.unwrap();
+    leader_after(&kafka, isolated, 1).await;
     kafka.reunite(isolated).unwrap();
 
-    let killed = first().await;
+    let killed = leader_after(&kafka, isolated, 3).await;
     kafka.kill(killed).unwrap();
-    moved_from(killed).await.unwrap();
+    leader_after(&kafka, killed, 1).await;
     kafka.restart(killed).await.unwrap();
 }
 
