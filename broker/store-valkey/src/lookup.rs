@@ -134,7 +134,10 @@ impl Lookup {
 
 async fn limited<T>(address: &str, call: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
     let result = tokio::time::timeout(SERVER_TIMEOUT, call).await;
-    result.map_err(|_| CallError::Unknown(format!("{address} did not respond within {SERVER_TIMEOUT:?}; check that it runs, and that valkey.tls matches its port")))?
+    let remedy = "check that it runs, and that valkey.tls matches its port";
+    result.map_err(|_| {
+        CallError::Unknown(format!("{address} did not respond within {SERVER_TIMEOUT:?}; {remedy}"))
+    })?
 }
 
 /// Returns as soon as more than half of all voters agree.
