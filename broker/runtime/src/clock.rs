@@ -38,6 +38,12 @@ pub fn calendar_ms() -> u64 {
     since(&ORIGIN_MS).unwrap_or_else(system_ms)
 }
 
+/// The later of [`calendar_ms`] and [`unix_ms`], for a database that provides no time. Retention then deletes no message
+/// early after a step of the system clock.
+pub fn storage_ms() -> u64 {
+    calendar_ms().max(unix_ms())
+}
+
 /// Converts a time of [`unix_ms`] to a date for another system. A step of the system clock applies within a second.
 pub fn to_calendar_ms(unix_ms: u64) -> u64 {
     unix_ms.saturating_add_signed(CALENDAR_AHEAD_MS.load(Ordering::Relaxed))
@@ -175,6 +181,16 @@ fn write_step(path: &Path, step: Step) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_times_follow_a_forward_step_of_the_system_clock() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join(STEP_FILE), r#"{"systemMs":0,"aheadMs":7200000}"#).unwrap();
+        let _clock = ExpiryClock::start(data.path());
+
+        let an_hour_ago = system_ms() - 3_600_000;
+        assert!(unix_ms() < an_hour_ago && storage_ms() > an_hour_ago);
+    }
 
     #[test]
     fn a_stored_step_applies_only_if_it_was_forward_and_the_system_clock_still_has_it() {

@@ -1,6 +1,5 @@
 //! Appends with a compare-and-set on the head of each partition.
 
-use crate::clock;
 use crate::connection::{HbaseConnection, Shared};
 use crate::contention::{Contention, Step};
 use crate::failure::{Failure, Result};
@@ -9,10 +8,12 @@ use crate::layout::{
     END, ENTRIES, HEAD, OVERWRITE, RESERVATION, decode_or_zero, encode, encode_with, lane_column,
     partition_row,
 };
+use bytes::Bytes;
 use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Offset;
 use tidemill_hbase::{Operation, Select, Write};
+use tidemill_runtime::clock;
 use tidemill_store_remote::adapter::{Append, Call};
 
 /// Between two reads while all remaining partitions are reserved by other processes.
@@ -37,10 +38,11 @@ pub(crate) async fn append(
             (Vec::new(), Vec::new(), Vec::new(), Instant::now());
         for (index, head) in &pending {
             let (append, row) = (&appends[*index], partition_row(appends[*index].at));
-            let step = head.as_ref().map(|head| contention.next_step(head.reserved_by, now));
+            let step = head.as_ref().map(|head| contention.next_step(*index, head, now));
             let change = step.zip(head.as_ref()).and_then(|(step, head)| match step {
                 Step::Write => Some(write(call, append, head)),
-                Step::Reserve => Some(set_reservation(Write::new(row.clone()), call.process)),
+                Step::Reserve => Some(reserve(append, call.process)),
+                Step::Invalidate => Some(replace_head(append, head, &head.with_later_time())),
                 Step::Wait => None,
             });
             steps.push((step, operations.len()));
@@ -53,7 +55,9 @@ pub(crate) async fn append(
         let writes = operations.len();
         operations.append(&mut reads);
         let outcomes = to.table.execute(operations).await?;
-        if outcomes.iter().any(|outcome| outcome.is_conflict) {
+        if steps.iter().all(|(step, _)| *step != Some(Step::Write)) {
+            contention.add_round_trip(now.elapsed());
+        } else if outcomes.iter().any(|outcome| outcome.is_conflict) {
             contention.add_conflict(now.elapsed());
         }
         let round = std::mem::take(&mut pending).into_iter().zip(steps).zip(&outcomes[writes..]);
@@ -63,8 +67,6 @@ pub(crate) async fn append(
             let (None, Some(head)) = (firsts[index], heads.update(appends[index].at, row)?) else { continue };
             let [_, number, first] = decode_or_zero(row.value(&lane))?;
             match number.cmp(&call.number) {
-                // The head can change until the other processes have read the reservation.
-                Ordering::Less if step == Some(Step::Reserve) => pending.push((index, None)),
                 Ordering::Less => pending.push((index, Some(head))),
                 Ordering::Equal => firsts[index] = Some(first),
                 Ordering::Greater => return Err(Failure::delayed()),
@@ -84,25 +86,32 @@ fn is_first_attempt(shared: &Shared, call: Call) -> Result<bool> {
 }
 
 fn write(call: Call, append: &Append, head: &Head) -> Write {
-    let next = head.after(&append.entries, clock::now_ms());
-    let mut write = Write::new(partition_row(append.at))
-        .only_if(HEAD, END, head.encode())
-        .put(HEAD, END, next.end, next.encode())
-        .put(
-            HEAD,
-            lane_column(call.process, call.lane),
-            next.end,
-            encode(&[next.time_ms, call.number, head.end]),
-        );
+    let next = head.after(&append.entries, clock::storage_ms());
+    let mut write = replace_head(append, head, &next).put(
+        HEAD,
+        lane_column(call.process, call.lane),
+        next.end,
+        encode(&[next.time_ms, call.number, head.end]),
+    );
     let mut first = head.end;
     for entry in &append.entries {
         let end = first + Offset::from(entry.count);
         write = write.put(ENTRIES, encode(&[end]), end, encode_with(&[first, next.time_ms], &entry.bytes));
         first = end;
     }
-    if head.reserved_by.is_some() { set_reservation(write, 0) } else { write }
+    if head.reserved_by.is_some() { write.put(HEAD, RESERVATION, OVERWRITE, Bytes::new()) } else { write }
 }
 
-fn set_reservation(write: Write, process: u64) -> Write {
-    write.put(HEAD, RESERVATION, OVERWRITE, encode(&[process]))
+fn replace_head(append: &Append, head: &Head, next: &Head) -> Write {
+    Write::new(partition_row(append.at)).only_if(HEAD, END, head.encode()).put(
+        HEAD,
+        END,
+        next.end,
+        next.encode(),
+    )
+}
+
+fn reserve(append: &Append, process: u64) -> Write {
+    let if_free = Write::new(partition_row(append.at)).only_if(HEAD, RESERVATION, Bytes::new());
+    if_free.put(HEAD, RESERVATION, OVERWRITE, encode(&[process]))
 }

@@ -2,7 +2,6 @@
 //!
 //! Each change increments the version of the catalog and uses it as its timestamp, so a deleted name can be used again.
 
-use crate::clock;
 use crate::failure::Result;
 use crate::head::Head;
 use crate::layout::{
@@ -11,6 +10,7 @@ use crate::layout::{
 };
 use bytes::Bytes;
 use tidemill_hbase::{Operation, Select, Table, Write};
+use tidemill_runtime::clock;
 use tidemill_store_remote::adapter::{LogInfo, LogKey};
 
 pub(crate) async fn open_log(table: &Table, name: &str, proposed: LogInfo) -> Result<LogInfo> {
@@ -60,7 +60,7 @@ pub(crate) fn decode_log(value: &Bytes) -> Result<LogInfo> {
 }
 
 fn encode_log(log: LogInfo) -> Bytes {
-    encode(&[clock::now_ms(), log.key.0, log.partitions.into()])
+    encode(&[clock::storage_ms(), log.key.0, log.partitions.into()])
 }
 
 /// Returns the log in `column`, a write that applies only if the catalog is unchanged, and the version of that write.

@@ -1,7 +1,6 @@
 //! Deletes log entries, the rows of deleted logs, and the lanes of previous processes.
 
 use crate::catalog::decode_log;
-use crate::clock;
 use crate::connection::HbaseConnection;
 use crate::failure::Result;
 use crate::layout::{
@@ -12,6 +11,7 @@ use crate::read::bounds;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, PARTITIONS_MAX};
 use tidemill_hbase::{Cell, Operation, Select, Table, Write};
+use tidemill_runtime::clock;
 use tidemill_store::Bounds;
 use tidemill_store_remote::adapter::{Expiry, LogPartition, Progress};
 
@@ -83,7 +83,7 @@ async fn clean_lanes(to: &HbaseConnection, age: Duration) -> Result<Progress> {
 /// Returns the selected cells whose value starts with a time that is at least `age` ago.
 async fn expired(table: &Table, selects: Vec<Select>, age: Duration) -> Result<Vec<Cell>> {
     let rows = table.execute(selects.into_iter().map(Operation::Get).collect()).await?;
-    let (mut cells, now_ms) = (Vec::new(), clock::now_ms());
+    let (mut cells, now_ms) = (Vec::new(), clock::storage_ms());
     for cell in rows.into_iter().flat_map(|row| row.cells) {
         let [time_ms] = decode(&cell.value)?;
         if Duration::from_millis(now_ms.saturating_sub(time_ms)) >= age {

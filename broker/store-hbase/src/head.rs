@@ -1,7 +1,7 @@
 //! The cell that contains the end of a partition. Every append compares and replaces it.
 
 use crate::failure::Result;
-use crate::layout::{END, RESERVATION, decode_or_zero, encode_with, split};
+use crate::layout::{END, RESERVATION, decode, encode_with, split};
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -42,6 +42,11 @@ impl Head {
         }
     }
 
+    /// A different value for the same records.
+    pub(crate) fn with_later_time(&self) -> Self {
+        Self { time_ms: self.time_ms + 1, ..self.clone() }
+    }
+
     /// An upper limit for the size of the entries that end above `from`, if they belong to recent appends.
     pub(crate) fn bytes_above(&self, from: Offset) -> Option<usize> {
         let (mut recent, mut first, mut bytes) = (&self.recent[..], self.end, 0);
@@ -66,9 +71,9 @@ impl HeadCache {
     pub(crate) fn update(&self, at: LogPartition, row: &Outcome) -> Result<Option<Head>> {
         let Some(value) = row.value(&END) else { return Ok(None) };
         let ([end, time_ms], recent) = split(value)?;
-        let [process] = decode_or_zero(row.value(&RESERVATION))?;
-        let head =
-            Head { end, time_ms, recent: recent.to_vec(), reserved_by: (process != 0).then_some(process) };
+        let reservation = row.value(&RESERVATION).filter(|value| !value.is_empty());
+        let reserved_by = reservation.map(|value| decode(value).map(|[process]| process)).transpose()?;
+        let head = Head { end, time_ms, recent: recent.to_vec(), reserved_by };
         let mut heads = self.0.lock();
         if heads.len() >= CACHED_MAX {
             heads.clear();

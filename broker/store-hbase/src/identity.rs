@@ -1,7 +1,6 @@
 //! The row with the identity of the store and the probe lane of each process.
 
 use crate::catalog::create_partitions;
-use crate::clock;
 use crate::connection::HbaseConnection;
 use crate::failure::{Failure, Result};
 use crate::layout::{
@@ -12,6 +11,7 @@ use crate::{read, schema};
 use bytes::Bytes;
 use tidemill_core::partition::Partitioning;
 use tidemill_hbase::{Operation, Outcome, Select, Table, Write};
+use tidemill_runtime::clock;
 use tidemill_store_remote::adapter::{
     Call, CallError, Inspection, LANES, LogKey, LogPartition, NUMBER_MAX, StoreRecord,
 };
@@ -37,7 +37,7 @@ pub(crate) async fn inspect(to: &mut HbaseConnection, process: u64) -> Result<In
     }
     let mut lanes = [NUMBER_MAX; LANES];
     [_, lanes[usize::from(Call::PROBE_LANE)]] = decode_or_zero(row.value(&lane))?;
-    Ok(Inspection { record, lanes, now_ms: clock::now_ms(), version, warnings, ..Inspection::default() })
+    Ok(Inspection { record, lanes, now_ms: clock::storage_ms(), version, warnings, ..Inspection::default() })
 }
 
 /// The partitions are created before the identity, and are empty until it exists.
@@ -95,7 +95,7 @@ pub(crate) async fn ping(table: &Table, call: Call) -> Result<()> {
     // Without the condition, this write could hide a restore that happened after the read.
     let write = Write::new(IDENTITY_ROW)
         .only_if(HEAD, lane.clone(), row.value(&lane).cloned().unwrap_or_default())
-        .put(HEAD, lane, call.number, encode(&[clock::now_ms(), call.number]));
+        .put(HEAD, lane, call.number, encode(&[clock::storage_ms(), call.number]));
     if number <= call.number && table.write(write).await? { Ok(()) } else { Err(Failure::delayed()) }
 }
 

@@ -5,7 +5,6 @@
 mod append;
 mod catalog;
 mod clean;
-mod clock;
 mod connection;
 mod contention;
 mod failure;

@@ -2,7 +2,6 @@
 //!
 //! The commit number is the timestamp. With the time of the server, a delete would hide a put in the same millisecond.
 
-use crate::clock;
 use crate::connection::HbaseConnection;
 use crate::failure::Result;
 use crate::layout::{
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_hbase::{Limit, Operation, Select, Table, Write};
+use tidemill_runtime::clock;
 use tidemill_store::queue_index::BLOCKS_BYTES_MAX;
 use tidemill_store_remote::adapter::{
     CallError, Changes, LastCommit, Ownership, PAGE_ENTRIES, StatePage, StoredBlock,
@@ -66,7 +66,7 @@ pub(crate) async fn commit(to: &HbaseConnection, owner: Ownership, changes: &Cha
     let mut write = Write::new(group_row(owner.group))
         .only_if(HEAD, GUARD, encode(&[owner.token, number.wrapping_sub(1)]))
         .put(HEAD, GUARD, OVERWRITE, encode(&[owner.token, number]))
-        .put(HEAD, LAST_COMMIT, number, encode(&[number, clock::now_ms()]));
+        .put(HEAD, LAST_COMMIT, number, encode(&[number, clock::storage_ms()]));
     for (key, value) in &changes.puts {
         write = write.put(STATE, key.clone(), number, value.clone());
     }

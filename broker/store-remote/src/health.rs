@@ -6,7 +6,7 @@ use crate::metrics::Metrics;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
-use tidemill_runtime::clock::{calendar_ms, unix_ms};
+use tidemill_runtime::clock::{calendar_ms, storage_ms};
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
 
@@ -73,7 +73,7 @@ impl Health {
         self.metrics.limit_bytes.set(limit as f64);
         let mut warnings = server.warnings.clone();
         // The two clocks differ after a step of the system clock. Append times may follow the later one.
-        let clocks = [calendar_ms(), calendar_ms().max(unix_ms())];
+        let clocks = [calendar_ms(), storage_ms()];
         if clocks.iter().all(|now_ms| server.now_ms.abs_diff(*now_ms) > CLOCK_SKEW_MS_MAX) {
             warnings.push(CLOCK_SKEW.to_owned());
         }
@@ -136,9 +136,9 @@ mod tests {
             });
             health.status.borrow().warnings.concat()
         };
-        assert_eq!(warnings(unix_ms() - 7_200_000, 0), CLOCK_SKEW);
-        assert_eq!(warnings(unix_ms() + 7_200_000, 0), CLOCK_SKEW);
-        assert!(warnings(unix_ms(), 81).contains("over 80 % full"));
-        assert_eq!(warnings(unix_ms(), 80), "");
+        assert_eq!(warnings(calendar_ms() - 7_200_000, 0), CLOCK_SKEW);
+        assert_eq!(warnings(calendar_ms() + 7_200_000, 0), CLOCK_SKEW);
+        assert!(warnings(calendar_ms(), 81).contains("over 80 % full"));
+        assert_eq!(warnings(calendar_ms(), 80), "");
     }
 }

@@ -14,7 +14,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 async fn assert_reservation_is_cleared(table: &Table) -> Result<()> {
     let row = table.get(Select::columns(LOG_ROW, "h", vec!["w".into()])).await?;
-    assert!(row.value(b"w").is_none_or(|process| process[..] == [0; 8]), "{row:?}");
+    assert!(row.value(b"w").is_none_or(bytes::Bytes::is_empty), "{row:?}");
     Ok(())
 }
 
