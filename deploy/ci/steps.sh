@@ -87,7 +87,7 @@ bound_target() {
 # --- services ---
 
 # All system packages in one call, before anything else runs, because apt can replace libraries that are in use.
-step_packages() { deploy/local/packages.sh build check mosquitto doors hdfs postgres clocks cluster; }
+step_packages() { deploy/local/packages.sh build check mosquitto doors devices ldap hdfs postgres clocks cluster; }
 step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
@@ -219,7 +219,7 @@ needs_clients() {
 }
 needs_interop() {
   needs_clients
-  deploy/local/packages.sh doors
+  deploy/local/packages.sh doors devices ldap
 }
 needs_archives() {
   deploy/local/packages.sh hdfs

@@ -8,6 +8,8 @@
 #   check       linters of scripts
 #   mosquitto   clients and a broker to test and to compare with
 #   doors       a browser, a proxy and a TLS client to test listeners with
+#   devices     the TLS libraries of small devices
+#   ldap        an LDAP server
 #   kafka       what the local Kafka is fetched and run with
 #   hdfs        what the HDFS of tests is fetched and run with
 #   postgres    the PostgreSQL server for the store tests
@@ -31,6 +33,8 @@ for set in "$@"; do
     check) required+=(git python3 shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     doors) required+=(chromium curl haproxy openssl) ;;
+    devices) required+=(libbearssl-dev libmbedtls-dev libwolfssl-dev) ;;
+    ldap) required+=(ldap-utils slapd) ;;
     kafka) required+=(java) ;;
     hdfs)
       required+=(java)
@@ -43,7 +47,7 @@ for set in "$@"; do
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, kafka, hdfs, postgres, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, kafka, hdfs, postgres, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 
