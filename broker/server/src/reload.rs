@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tidemill_contract::input_file;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -20,8 +21,6 @@ use tokio::time::sleep;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A file that cannot be used is tried again after so many looks: the cause may be elsewhere.
 const RETRY_LOOKS: u32 = 30;
-/// Two million users.
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// A file cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,11 +39,7 @@ impl FileError {
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let hint = if path.starts_with("~") { "; ~ is not expanded, so use an absolute path" } else { "" };
     let failed = |error| FileError::new(path, format_args!("cannot read the file: {error}{hint}"));
-    let file = std::fs::metadata(path).map_err(failed)?;
-    if !file.is_file() || file.len() > FILE_BYTES_MAX {
-        return Err(FileError::new(path, "expected a file of at most 256 MiB"));
-    }
-    std::fs::read(path).map_err(failed)
+    input_file::read(path, input_file::LARGE).map_err(failed)
 }
 
 /// # Errors
@@ -101,6 +96,8 @@ pub struct Reloads {
     watched: Mutex<Vec<Watched>>,
     generation: AtomicU64,
     asked: Notify,
+    /// Notified by [`Self::ask`], for the JWT keys that are fetched over HTTP.
+    pub(crate) refetch: Notify,
     added: Notify,
     /// By config key.
     complaints: Mutex<BTreeMap<String, String>>,
@@ -125,8 +122,8 @@ struct Watched {
 impl Reloads {
     #[must_use]
     pub fn new(metrics: Metrics, troubles: Arc<Troubles>) -> Arc<Self> {
-        let (watched, generation, asked, added, complaints) = Default::default();
-        Arc::new(Self { watched, generation, asked, added, complaints, troubles, metrics })
+        let (watched, generation, asked, refetch, added, complaints) = Default::default();
+        Arc::new(Self { watched, generation, asked, refetch, added, complaints, troubles, metrics })
     }
 
     /// Calls `load` now, and with the former value whenever one of `paths` has changed. `key` is where the config names them.
@@ -181,6 +178,7 @@ impl Reloads {
     /// Has all files read at once, changed or not.
     pub fn ask(&self) {
         self.asked.notify_one();
+        self.refetch.notify_one();
     }
 
     /// Tells in the broker's status what is wrong with `key`, or that nothing is.

@@ -9,11 +9,10 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use tidemill_contract::config::StoreTls;
+use tidemill_contract::input_file;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
     LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
@@ -150,11 +149,7 @@ fn read_pem<T: PemObject>(key: &str, file: &Path, what: &str) -> Result<Vec<T>, 
 
 fn read_text(key: &str, file: &Path) -> Result<String, CallError> {
     let unreadable = |error| unusable(key, file, format!("cannot be read: {error}"));
-    let metadata = std::fs::metadata(file).map_err(unreadable)?;
-    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
-        return Err(unusable(key, file, "is not a regular file of at most 4 MiB"));
-    }
-    let text = String::from_utf8(std::fs::read(file).map_err(unreadable)?).ok();
+    let text = String::from_utf8(input_file::read(file, input_file::SMALL).map_err(unreadable)?).ok();
     let text =
         text.filter(|text| !text.contains('\0')).ok_or_else(|| unusable(key, file, "is not UTF-8 text"))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())

@@ -9,6 +9,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::PeerTls as PeerTlsFiles;
+use tidemill_contract::input_file;
 use tidemill_core::member::MemberId;
 
 /// The files are no usable TLS identity, or a peer's certificate does not match.
@@ -139,7 +140,8 @@ pub fn names_member(certificate: &CertificateDer<'_>, member: &MemberId) -> bool
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| TlsError::Read { path: path.to_owned(), error })
+    input_file::read_once(path, input_file::SMALL)
+        .map_err(|error| TlsError::Read { path: path.to_owned(), error })
 }
 
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
