@@ -3,6 +3,7 @@
 use crate::rules::RuleSet;
 use bytestring::ByteString;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The placeholders of rules and of wanted claims.
 pub(crate) const NAMES: &[&str] = &["username", "clientid"];
@@ -11,13 +12,36 @@ pub(crate) const NAMES: &[&str] = &["username", "clientid"];
 pub struct Client {
     /// `None` for an anonymous client.
     pub user: Option<ByteString>,
+    /// Another spelling of `user`. Conditions on the username match either; placeholders use `user`.
+    pub alias: Option<ByteString>,
     pub client_id: ByteString,
     /// `None` only in questions about rules that name none.
     pub address: Option<IpAddr>,
     pub listener: ByteString,
+    /// Present only if an HTTP service needs it.
+    pub peer: Option<Arc<Peer>>,
+}
+
+/// Details of a connection that are sent to an HTTP service. ACL rules do not use them.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub port: u16,
+    pub protocol: &'static str,
+    /// Empty without a client certificate, as is `subject`.
+    pub common_name: String,
+    pub subject: String,
 }
 
 impl Client {
+    /// The number of `/` in the username and in the client ID.
+    pub(crate) fn slashes(&self) -> [usize; 2] {
+        [self.user.as_deref().unwrap_or_default(), &*self.client_id].map(|name| name.matches('/').count())
+    }
+
+    pub(crate) fn user_names(&self) -> impl Iterator<Item = &str> {
+        self.user.iter().chain(&self.alias).map(|name| &**name)
+    }
+
     /// The value of one of [`NAMES`].
     pub(crate) fn value_of(&self, name: &str) -> Option<&str> {
         if name == "username" { self.user.as_deref() } else { Some(&self.client_id) }

@@ -2,6 +2,7 @@
 
 use crate::client::{Client, Grant};
 use crate::policy::{Act, Policy, Request, Rights, Verdict};
+use crate::reach::{Reach, stream_topic};
 use std::collections::BTreeSet;
 use tidemill_contract::streams::Stream;
 use tidemill_core::filter::overlap;
@@ -21,10 +22,9 @@ pub(crate) struct Expectation {
     pub(crate) names_client_id: bool,
     pub(crate) may: bool,
     acts: &'static [Act],
-    /// The filter that the broker checks: without `$share/GROUP/`, and only `$stream/NAME` of a stream.
+    /// The filter that the broker checks: see [`Reach::of`].
     pub(crate) topic: String,
-    /// A shared subscription or a stream, which needs the permission to receive all of `topic`.
-    needs_all: bool,
+    reach: Reach,
 }
 
 /// The rules do not do what one of their tests says.
@@ -78,14 +78,11 @@ impl Expectation {
         let topic = topic.trim().strip_prefix("to ").unwrap_or(topic).trim();
         let acts = acts_of(action).ok_or(FORM)?;
         let mut topic = TopicFilter::parse(topic).map_err(|error| error.to_string())?.as_str().to_owned();
-        let mut needs_all = false;
+        let mut reach = Reach::Part;
         if acts != [Act::Publish] {
             let target =
                 SubscriptionTarget::parse(&topic.as_str().into()).map_err(|error| error.to_string())?;
-            let name = stream_of(target.filter().as_str()).filter(|name| !name.contains(['+', '#']));
-            needs_all = name.is_some() || matches!(target, SubscriptionTarget::Shared(_));
-            topic = name
-                .map_or_else(|| target.filter().as_str().to_owned(), |name| format!("{STREAM_PREFIX}{name}"));
+            (reach, topic) = Reach::of(&target);
         }
         let (client, names_client_id) = parse_client(who.trim())?;
         Ok(Self {
@@ -95,7 +92,7 @@ impl Expectation {
             may: negated.is_none(),
             acts,
             topic,
-            needs_all,
+            reach,
         })
     }
 
@@ -115,7 +112,7 @@ impl Expectation {
         self.variants(policy, client, &streams).into_iter().find_map(|variant| {
             let rights = policy.rights_of(&variant, &Grant::default());
             let by_stream = |stream: &String| {
-                let verdict = subscriptions(&rights, stream, true).find(|verdict| verdict.is_allowed)?;
+                let verdict = stream_grant(&rights, &format!("{stream}/{}", self.topic))?;
                 Some(format!("{verdict} through {stream}"))
             };
             let mut text = self
@@ -137,22 +134,26 @@ impl Expectation {
     pub(crate) fn is_left_to_service(&self, policy: &Policy) -> bool {
         let rights = policy.rights_of(&self.client, &Grant::default());
         let mut requests = self.acts.last().into_iter().flat_map(|act| Request::all(*act, &self.topic));
-        policy.has_service && requests.any(|request| rights.decide_any(request).rule.is_none())
+        policy.has_service && requests.any(|request| self.reach.decide_any(&rights, request).rule.is_none())
     }
 
     /// `client` with each address and listener that the sentence leaves open and that the rules distinguish.
     fn variants(&self, policy: &Policy, client: &Client, streams: &[String]) -> Vec<Client> {
         let (mut addresses, mut listeners) =
             (BTreeSet::from([client.address]), BTreeSet::from([&*client.listener]));
-        let rules = policy.files.iter().flat_map(|file| file.of_user(client.user.as_deref()));
-        for rule in
-            rules.filter(|rule| streams.iter().chain([&self.topic]).any(|topic| rule.may_overlap(topic)))
-        {
+        let sections = policy.files.iter().flat_map(|file| file.index().possible_sections_of(client));
+        let named = stream_of(&self.topic)
+            .filter(|_| self.reach == Reach::Stream)
+            .map(|name| stream_topic(name, None));
+        let streams: Vec<_> = streams.iter().chain(&named).map(|stream| format!("{stream}/#")).collect();
+        let topics = || streams.iter().chain([&self.topic]);
+        for section in sections.filter(|section| topics().any(|topic| section.may_overlap(topic, client))) {
+            let who = &section.audience.who;
             if client.address.is_none() {
-                addresses.extend(rule.who.addresses.iter().flat_map(|network| network.edges().map(Some)));
+                addresses.extend(who.addresses.iter().flat_map(|network| network.edges().map(Some)));
             }
             if client.listener.is_empty() {
-                listeners.extend(rule.who.listeners.iter().map(String::as_str));
+                listeners.extend(who.listeners.iter().map(String::as_str));
             }
         }
         let pairs =
@@ -166,10 +167,10 @@ impl Expectation {
     fn denial<'a>(&self, rights: &'a Rights) -> Option<Verdict<'a>> {
         let best = |act: &Act| match act {
             Act::Subscribe => {
-                subscriptions(rights, &self.topic, self.needs_all).min_by_key(|one| !one.is_allowed)
+                subscriptions(rights, &self.topic, self.reach).min_by_key(|one| !one.is_allowed)
             }
             Act::Publish | Act::Receive => Request::all(*act, &self.topic)
-                .map(|request| rights.decide(request))
+                .map(|request| self.reach.decide(rights, request))
                 .min_by_key(|one| !one.is_allowed),
         };
         self.acts.iter().filter_map(best).find(|verdict| !verdict.is_allowed)
@@ -178,21 +179,27 @@ impl Expectation {
     /// `may not` holds if no topic is allowed at any QoS.
     fn grant<'a>(&self, rights: &'a Rights) -> Option<Verdict<'a>> {
         if self.acts == [Act::Subscribe] {
-            return subscriptions(rights, &self.topic, self.needs_all).find(|verdict| verdict.is_allowed);
+            return subscriptions(rights, &self.topic, self.reach).find(|verdict| verdict.is_allowed);
         }
-        let mut verdicts =
-            Request::all(*self.acts.last()?, &self.topic).map(|request| rights.decide_any(request));
+        let mut verdicts = Request::all(*self.acts.last()?, &self.topic)
+            .map(|request| self.reach.decide_any(rights, request));
         verdicts.find(|verdict| verdict.is_allowed)
     }
 }
 
 /// The verdict on a SUBSCRIBE at each QoS.
-fn subscriptions<'a>(rights: &'a Rights, filter: &str, needs_all: bool) -> impl Iterator<Item = Verdict<'a>> {
-    Request::all(Act::Subscribe, filter).filter(|request| !request.retain).map(move |request| {
-        let verdict = rights.decide(request);
-        let gap = (verdict.is_allowed && needs_all).then(|| rights.gaps(request.topic, request.qos).next());
-        gap.flatten().unwrap_or(verdict)
-    })
+fn subscriptions<'a>(rights: &'a Rights, filter: &str, reach: Reach) -> impl Iterator<Item = Verdict<'a>> {
+    let requests = Request::all(Act::Subscribe, filter).filter(|request| !request.retain);
+    requests.map(move |request| reach.decide_subscription(rights, request))
+}
+
+/// The verdict that allows reading some of `$stream/NAME/FILTER`.
+fn stream_grant<'a>(rights: &'a Rights, part: &str) -> Option<Verdict<'a>> {
+    let decide = |request| Reach::Stream.decide_any(rights, request);
+    let may_receive =
+        |qos| Request::all(Act::Receive, part).filter(|one| one.qos <= qos).all(|one| decide(one).is_allowed);
+    let requests = Request::all(Act::Subscribe, part).filter(|one| !one.retain && may_receive(one.qos));
+    requests.map(decide).find(|verdict| verdict.is_allowed)
 }
 
 /// From the end, because a user name may have spaces. Also returns whether a client id is named.

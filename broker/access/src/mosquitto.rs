@@ -47,6 +47,7 @@ pub fn parse(text: &str, source: &str) -> Result<RuleSet, LineError> {
         &[],
         Rule::general(format!("{source}, because no line allows it"), Permission::Deny, Cases::ALL),
     );
+    set.index();
     Ok(set)
 }
 
@@ -71,5 +72,12 @@ fn rule(origin: String, who: Who, rest: &str, marks: &[(&str, &'static str)]) ->
         _ => return Err(format!("unknown access type {access:?}; expected read, write, readwrite or deny")),
     };
     let topics = vec![Pattern::new(Template::with_marks(filter, marks), false)?];
-    Ok(Rule { origin, permission, cases: Cases { publish, subscribe: 0, receive }, who, topics })
+    Ok(Rule {
+        origin,
+        permission,
+        cases: Cases { publish, subscribe: 0, receive },
+        users: Vec::new(),
+        who,
+        topics,
+    })
 }

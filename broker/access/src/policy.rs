@@ -1,7 +1,11 @@
 //! Decides what a client may do: the first rule that applies, of its login and then of the files.
 
 use crate::client::{Client, Grant};
+use crate::index::Section;
+use crate::index::topics::{Entry, Query, Relation};
 use crate::rules::{Cases, Pattern, Rule, RuleSet};
+use bytestring::ByteString;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::config::Permission;
@@ -61,6 +65,8 @@ pub struct Verdict<'a> {
     pub is_allowed: bool,
     /// Where the rule stands that decides; `None` if none applies.
     pub rule: Option<&'a str>,
+    /// The position of that rule in the evaluation order; `usize::MAX` if none applies.
+    pub position: usize,
 }
 
 impl fmt::Display for Verdict<'_> {
@@ -70,19 +76,23 @@ impl fmt::Display for Verdict<'_> {
     }
 }
 
-/// The rules that are about one client, with its names put in.
+/// The rules that apply to one client.
 #[derive(Debug)]
 pub struct Rights {
-    rules: Box<[Bound]>,
+    sets: Box<[Bound]>,
     otherwise: Permission,
-    has_unfit_name: bool,
 }
 
+/// The sections of one rule set that apply to the client, and the values of their placeholders.
 #[derive(Debug)]
 struct Bound {
-    rule: Arc<Rule>,
-    /// Its filters that have placeholders, and whether each is literal.
-    filled: Box<[(Box<str>, bool)]>,
+    sections: Box<[Arc<Section>]>,
+    /// The number of rules in earlier sets.
+    offset: usize,
+    user: Option<ByteString>,
+    client_id: ByteString,
+    /// See [`Query::slashes`].
+    slashes: [usize; 2],
 }
 
 impl Policy {
@@ -101,28 +111,24 @@ impl Policy {
             .iter()
             .map(|set| (&**set, &claimed))
             .chain(self.files.iter().map(|set| (set, client)));
-        let (mut rules, mut has_unfit_name) = (Vec::new(), false);
+        let (mut bound, mut offset) = (Vec::new(), 0);
         for (set, client) in sets {
-            for rule in set.about(client) {
-                let open = rule.topics.iter().filter(|pattern| pattern.filter.plain().is_none());
-                let filled = open.filter_map(|pattern| {
-                    let filter = pattern.filter.fill(|name| client.value_of(name))?;
-                    let is_fit = fits(pattern, rule.permission, client, &filter);
-                    has_unfit_name |= !is_fit;
-                    is_fit.then(|| (filter.into(), pattern.is_literal))
-                });
-                rules.push(Bound { rule: Arc::clone(rule), filled: filled.collect() });
+            let sections: Box<[_]> = set.index().sections_of(client).cloned().collect();
+            if !sections.is_empty() {
+                let (user, client_id) = (client.user.clone(), client.client_id.clone());
+                bound.push(Bound { sections, offset, user, client_id, slashes: client.slashes() });
             }
+            offset += set.rules.len();
         }
         let default =
             if self.is_open() && grant.rules.is_none() { Permission::Allow } else { Permission::Deny };
-        Rights { rules: rules.into(), otherwise: self.otherwise.unwrap_or(default), has_unfit_name }
+        Rights { sets: bound.into(), otherwise: self.otherwise.unwrap_or(default) }
     }
 }
 
 /// Clients choose their names. None may turn an `allow` into one for other topics, or get around a `deny`.
-fn fits(pattern: &Pattern, permission: Permission, client: &Client, filter: &str) -> bool {
-    let mut values = pattern.filter.names().filter_map(|name| client.value_of(name));
+fn fits(pattern: &Pattern, permission: Permission, set: &Bound, filter: &str) -> bool {
+    let mut values = pattern.filter.names().filter_map(|name| set.value_of(name));
     match permission {
         Permission::Deny => values.all(|value| !value.contains(['+', '#'])),
         Permission::Allow => {
@@ -136,7 +142,13 @@ impl Rights {
     /// Whether a filter was left out because a name of the client cannot stand in it.
     #[must_use]
     pub fn has_unfit_name(&self) -> bool {
-        self.has_unfit_name
+        self.sets.iter().any(|set| {
+            set.sections.iter().flat_map(|section| &section.placeholder_samples).any(|entry| {
+                let Some(pattern) = entry.pattern() else { return false };
+                pattern.filter.names().all(|name| set.value_of(name).is_some())
+                    && set.fill(pattern, entry.rule.permission).is_none()
+            })
+        })
     }
 
     /// Allowed means: for every topic of the request.
@@ -151,58 +163,102 @@ impl Rights {
         self.search(request, Permission::Allow)
     }
 
-    /// What keeps the client from receiving all that a subscription brings. A member of a group must: else it would take
-    /// messages away from the others.
-    pub fn gaps(&self, filter: &str, qos: QoS) -> impl Iterator<Item = Verdict<'_>> {
-        let requests = Request::all(Act::Receive, filter).filter(move |request| request.qos <= qos);
-        requests.map(|request| self.decide(request)).filter(|verdict| !verdict.is_allowed)
-    }
-
     /// The first rule that covers the request, or that says `sought` about a part of it that no earlier rule has.
     fn search(&self, request: Request<'_>, sought: Permission) -> Verdict<'_> {
-        let has_parts = request.topic.contains(['+', '#']);
-        let mut earlier = Vec::new();
-        let found = self.rules.iter().filter(|bound| bound.is_about(request)).find(|bound| {
-            let permission = bound.rule.permission;
-            bound.rule.topics.is_empty()
-                || bound.filters().any(|(filter, is_literal)| {
-                    if is_literal && request.act != Act::Receive {
-                        return filter == request.topic;
-                    }
-                    // Refusing one filter says nothing about the messages that others bring.
-                    if is_literal && permission == Permission::Deny && filter.contains(['+', '#']) {
-                        return false;
-                    }
-                    if has_parts && permission == sought {
-                        let part = overlap(filter, request.topic);
-                        return part
-                            .is_some_and(|part| !earlier.iter().any(|wide: &&str| covers(wide, &part)));
-                    }
-                    earlier.extend(has_parts.then_some(filter));
-                    covers(filter, request.topic)
-                })
-        });
-        Verdict {
-            is_allowed: found.map_or(self.otherwise, |bound| bound.rule.permission) == Permission::Allow,
-            rule: found.map(|bound| &*bound.rule.origin),
+        let other = if sought == Permission::Allow { Permission::Deny } else { Permission::Allow };
+        let position = |found: Option<(usize, &Rule)>| found.map_or(usize::MAX, |(position, _)| position);
+        let mut found = None;
+        for permission in [Permission::Allow, Permission::Deny] {
+            let decides = |_, scope: Scope<'_>| match scope {
+                Scope::All => true,
+                Scope::Exactly(filter) => filter == request.topic,
+                Scope::Filter(filter) => filter == request.topic || covers(filter, request.topic),
+            };
+            found = self.first(request, permission, Relation::Covers, position(found), decides).or(found);
         }
+        if request.topic.contains(['+', '#']) {
+            let decides_part = |before, scope: Scope<'_>| {
+                let Scope::Filter(filter) = scope else { return false };
+                let Some(part) = overlap(filter, request.topic) else { return false };
+                let hides = |_, scope: Scope<'_>| matches!(scope, Scope::Filter(wide) if covers(wide, &part));
+                self.first(Request { topic: &part, ..request }, other, Relation::Covers, before, hides)
+                    .is_none()
+            };
+            found = self.first(request, sought, Relation::Overlaps, position(found), decides_part).or(found);
+        }
+        Verdict {
+            is_allowed: found.map_or(self.otherwise, |(_, rule)| rule.permission) == Permission::Allow,
+            rule: found.map(|(_, rule)| &*rule.origin),
+            position: position(found),
+        }
+    }
+
+    /// The first rule with `permission` before the position `before` whose position and scope satisfy `accepts`.
+    fn first(
+        &self,
+        request: Request<'_>,
+        permission: Permission,
+        relation: Relation,
+        before: usize,
+        accepts: impl Fn(usize, Scope<'_>) -> bool,
+    ) -> Option<(usize, &Rule)> {
+        self.sets.iter().find_map(|set| {
+            let applies = |entry: &Entry| {
+                set.applies(entry, request, |scope| accepts(set.offset + entry.position, scope))
+            };
+            let before = before.checked_sub(set.offset)?;
+            let mut query = Query { topic: request.topic, relation, before, slashes: set.slashes };
+            let mut found = None;
+            for section in &set.sections {
+                if let Some(entry) = section.tree(permission).first(query, &applies) {
+                    (query.before, found) =
+                        (entry.position, Some((set.offset + entry.position, &*entry.rule)));
+                }
+            }
+            found
+        })
     }
 }
 
+/// The topics of an [`Entry`] for one client.
+#[derive(Clone, Copy)]
+enum Scope<'a> {
+    All,
+    /// `eq FILTER`.
+    Exactly(&'a str),
+    Filter(&'a str),
+}
+
 impl Bound {
-    fn is_about(&self, request: Request<'_>) -> bool {
-        let Cases { publish, subscribe, receive } = self.rule.cases;
+    fn applies(&self, entry: &Entry, request: Request<'_>, accepts: impl Fn(Scope<'_>) -> bool) -> bool {
+        let Rule { cases, permission, .. } = *entry.rule;
         let bits = match request.act {
-            Act::Publish => publish,
-            Act::Subscribe => subscribe,
-            Act::Receive => receive,
+            Act::Publish => cases.publish,
+            Act::Subscribe => cases.subscribe,
+            Act::Receive => cases.receive,
         };
-        bits & Cases::bit(request.qos as u8, request.retain) != 0
+        if bits & Cases::bit(request.qos as u8, request.retain) == 0 {
+            return false;
+        }
+        let Some(pattern) = entry.pattern() else { return accepts(Scope::All) };
+        let Some(filter) = self.fill(pattern, permission) else { return false };
+        if pattern.is_literal && request.act != Act::Receive {
+            return accepts(Scope::Exactly(&filter));
+        }
+        // Denying one wildcard subscription does not deny the messages of other subscriptions.
+        let is_ignored = pattern.is_literal && permission == Permission::Deny && filter.contains(['+', '#']);
+        !is_ignored && accepts(Scope::Filter(&filter))
     }
 
-    fn filters(&self) -> impl Iterator<Item = (&str, bool)> {
-        let plain =
-            self.rule.topics.iter().filter_map(|pattern| Some((pattern.filter.plain()?, pattern.is_literal)));
-        plain.chain(self.filled.iter().map(|(filter, is_literal)| (&**filter, *is_literal)))
+    /// `None` if a placeholder has no value or an unsafe value.
+    fn fill<'a>(&self, pattern: &'a Pattern, permission: Permission) -> Option<Cow<'a, str>> {
+        pattern.filter.plain().map(Cow::Borrowed).or_else(|| {
+            let filter = pattern.filter.fill(|name| self.value_of(name))?;
+            fits(pattern, permission, self, &filter).then_some(Cow::Owned(filter))
+        })
+    }
+
+    fn value_of(&self, name: &str) -> Option<&str> {
+        if name == "username" { self.user.as_deref() } else { Some(&self.client_id) }
     }
 }

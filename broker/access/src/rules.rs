@@ -1,28 +1,27 @@
 //! Rules in the form that is evaluated, whichever file or token they come from.
 
-use crate::client::{Client, NAMES};
+use crate::client::NAMES;
 use crate::expectation::Expectation;
+use crate::index::Index;
+use crate::name_regex::{NameRegex, RegexCompiler};
 use crate::template::Template;
-use regex::{Regex, RegexBuilder};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use tidemill_contract::config::Permission;
 use tidemill_contract::network::Network;
 use tidemill_contract::rules::{self, Action, RulesFile};
 use tidemill_core::filter::overlap;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
 
-/// Memory of one compiled regular expression.
-const REGEX_BYTES_MAX: usize = 4 << 20;
-
 /// The rules of one file, token or answer, and their tests.
 #[derive(Debug, Clone, Default)]
 pub struct RuleSet {
     pub(crate) rules: Vec<Arc<Rule>>,
-    /// Positions of the rules that name users, so that a login does not look at those of all others.
+    /// Positions of the rules that name users. Only warnings use them.
     pub(crate) by_user: BTreeMap<String, Vec<usize>>,
     /// Positions of the other rules.
     general: Vec<usize>,
+    index: OnceLock<Arc<Index>>,
     pub(crate) expectations: Vec<Expectation>,
 }
 
@@ -41,13 +40,15 @@ pub(crate) struct Rule {
     pub(crate) origin: String,
     pub(crate) permission: Permission,
     pub(crate) cases: Cases,
+    /// Sorted; empty for all clients.
+    pub(crate) users: Vec<String>,
     pub(crate) who: Who,
     /// Empty for all topics.
     pub(crate) topics: Vec<Pattern>,
 }
 
 /// For each action, one bit for each pair of QoS and retain flag that a rule is about.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Cases {
     pub(crate) publish: u8,
     pub(crate) subscribe: u8,
@@ -64,19 +65,20 @@ impl Cases {
 }
 
 /// Conditions on the client, beside the names of users.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Who {
     pub(crate) anonymous: Option<bool>,
     /// mosquitto's patterns are not for clients with a wildcard in a name.
     pub(crate) needs_plain_names: bool,
-    pub(crate) user_regex: Option<Regex>,
-    pub(crate) client_ids: BTreeSet<String>,
-    pub(crate) client_id_regex: Option<Regex>,
+    pub(crate) user_regex: Option<Arc<NameRegex>>,
+    /// Sorted.
+    pub(crate) client_ids: Vec<String>,
+    pub(crate) client_id_regex: Option<Arc<NameRegex>>,
     pub(crate) addresses: Vec<Network>,
     pub(crate) listeners: Vec<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pattern {
     pub(crate) filter: Template,
     /// It is about subscriptions to this very filter.
@@ -90,17 +92,18 @@ impl RuleSet {
     ///
     /// [`RuleError`]: use nothing of the file.
     pub fn compile(file: &RulesFile, source: &str) -> Result<Self, RuleError> {
-        let mut set = Self::default();
+        let (mut set, mut regexes) = (Self::default(), RegexCompiler::for_file());
         for (rule, number) in file.rules.iter().zip(1..) {
             let name = rule.name.as_ref().map(|name| format!(" ({name})"));
             let place = format!("rule {number}{}", name.unwrap_or_default());
-            let compiled = Rule::compile(rule, format!("{source}, {place}"));
+            let compiled = Rule::compile_with(rule, format!("{source}, {place}"), &mut regexes);
             set.push(&rule.users, compiled.map_err(|reason| RuleError { place, reason })?);
         }
         for sentence in &file.expect {
             let wrong = |reason| RuleError { place: format!("expect {sentence:?}"), reason };
             set.expectations.push(Expectation::parse(sentence).map_err(wrong)?);
         }
+        set.index();
         Ok(set)
     }
 
@@ -112,7 +115,8 @@ impl RuleSet {
         for user in users {
             self.by_user.entry(user.clone()).or_default().push(self.rules.len());
         }
-        self.rules.push(Arc::new(rule));
+        self.rules.push(Arc::new(Rule { users: sorted(users), ..rule }));
+        self.index.take();
     }
 
     /// The names of listeners in the rules and their tests.
@@ -122,9 +126,9 @@ impl RuleSet {
         self.rules.iter().flat_map(|rule| &rule.who.listeners).map(String::as_str).chain(of_tests)
     }
 
-    /// The rules that are about `client`, in their order.
-    pub(crate) fn about(&self, client: &Client) -> impl Iterator<Item = &Arc<Rule>> {
-        self.of_user(client.user.as_deref()).filter(|rule| rule.who.includes(client))
+    /// The first call builds the index. The parsers of files make that call, so no login waits for it.
+    pub(crate) fn index(&self) -> &Index {
+        self.index.get_or_init(|| Arc::new(Index::new(&self.rules)))
     }
 
     /// The rules that name `user` or no user, in their order. Their other conditions are not checked.
@@ -139,7 +143,7 @@ impl RuleSet {
 impl Rule {
     /// A rule about every client and topic.
     pub(crate) fn general(origin: String, permission: Permission, cases: Cases) -> Self {
-        Self { origin, permission, cases, who: Who::default(), topics: Vec::new() }
+        Self { origin, permission, cases, users: Vec::new(), who: Who::default(), topics: Vec::new() }
     }
 
     /// Whether the rule can apply to a topic of `filter`, for some client.
@@ -150,6 +154,10 @@ impl Rule {
     }
 
     pub(crate) fn compile(rule: &rules::Rule, origin: String) -> Result<Self, String> {
+        Self::compile_with(rule, origin, &mut RegexCompiler::default())
+    }
+
+    fn compile_with(rule: &rules::Rule, origin: String, regexes: &mut RegexCompiler) -> Result<Self, String> {
         let (permission, actions) = match (rule.allow.is_empty(), rule.deny.is_empty()) {
             (false, true) => (Permission::Allow, &rule.allow),
             (true, false) => (Permission::Deny, &rule.deny),
@@ -158,14 +166,14 @@ impl Rule {
         let who = Who {
             anonymous: rule.anonymous,
             needs_plain_names: false,
-            user_regex: rule.user_regex.as_deref().map(regex).transpose()?,
-            client_ids: rule.client_ids.iter().cloned().collect(),
-            client_id_regex: rule.client_id_regex.as_deref().map(regex).transpose()?,
+            user_regex: rule.user_regex.as_deref().map(|text| regexes.compile(text)).transpose()?,
+            client_ids: sorted(&rule.client_ids),
+            client_id_regex: rule.client_id_regex.as_deref().map(|text| regexes.compile(text)).transpose()?,
             addresses: rule.addresses.clone(),
             listeners: rule.listeners.clone(),
         };
         let topics = rule.topics.iter().map(|text| Pattern::parse(text)).collect::<Result<_, _>>()?;
-        Ok(Self { origin, permission, cases: cases(rule, actions)?, who, topics })
+        Ok(Self { origin, permission, cases: cases(rule, actions)?, users: Vec::new(), who, topics })
     }
 }
 
@@ -190,11 +198,11 @@ fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {
     Ok(Cases { publish: of(&[Action::Publish, Action::All]), subscribe, receive })
 }
 
-fn regex(text: &str) -> Result<Regex, String> {
-    RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
-        let error = error.to_string();
-        format!("{text:?} is not a valid regular expression ({})", error.lines().last().unwrap_or_default())
-    })
+fn sorted(names: &[String]) -> Vec<String> {
+    let mut names = names.to_vec();
+    names.sort_unstable();
+    names.dedup();
+    names
 }
 
 impl Who {
@@ -203,27 +211,9 @@ impl Who {
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let is_same = |one: &Option<Regex>, other: &Option<Regex>| {
-            one.as_ref().map(Regex::as_str) == other.as_ref().map(Regex::as_str)
-        };
         (self.anonymous, &self.client_ids, &self.addresses, &self.listeners)
             == (other.anonymous, &other.client_ids, &other.addresses, &other.listeners)
-            && is_same(&self.user_regex, &other.user_regex)
-            && is_same(&self.client_id_regex, &other.client_id_regex)
-    }
-
-    fn includes(&self, client: &Client) -> bool {
-        let (user, client_id) = (client.user.as_deref(), &*client.client_id);
-        let has_wildcard =
-            || client_id.contains(['+', '#']) || user.is_some_and(|user| user.contains(['+', '#']));
-        let is_in = |network: &Network| client.address.is_some_and(|address| network.contains(address));
-        self.anonymous.is_none_or(|anonymous| anonymous == user.is_none())
-            && !(self.needs_plain_names && has_wildcard())
-            && (self.client_ids.is_empty() || self.client_ids.contains(client_id))
-            && (self.addresses.is_empty() || self.addresses.iter().any(is_in))
-            && (self.listeners.is_empty() || self.listeners.iter().any(|name| **name == *client.listener))
-            && self.user_regex.as_ref().is_none_or(|regex| user.is_some_and(|user| regex.is_match(user)))
-            && self.client_id_regex.as_ref().is_none_or(|regex| regex.is_match(client_id))
+            && (&self.user_regex, &self.client_id_regex) == (&other.user_regex, &other.client_id_regex)
     }
 }
 

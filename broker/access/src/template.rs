@@ -1,7 +1,7 @@
 //! Texts with placeholders. A value that is put in is never looked at again, so it cannot bring placeholders of its own.
 
 /// Texts and the names that follow them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Template {
     parts: Vec<(Box<str>, &'static str)>,
     end: Box<str>,

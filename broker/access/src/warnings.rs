@@ -2,8 +2,10 @@
 
 use crate::client::Client;
 use crate::expectation::{ANONYMOUS, Expectation};
+use crate::index::topics::{Entry, Query, TopicTree};
 use crate::policy::Policy;
 use crate::rules::{Cases, Rule, RuleSet};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use tidemill_contract::config::Permission;
 use tidemill_contract::streams::Stream;
@@ -23,8 +25,10 @@ pub fn of_rules(policy: &Policy) -> Vec<String> {
         .iter()
         .flat_map(|file| user_warnings(file).chain(file.rules.iter().flat_map(|rule| rule_warnings(rule))));
     let tests = policy.files.iter().flat_map(|file| &file.expectations).filter(|test| !test.may);
-    let tests = tests
-        .filter_map(|test| Some(format!("the test '{}' {}", test.sentence, test_warning(test, policy)?)));
+    let by_topic = LazyCell::new(|| client_id_grants(policy));
+    let tests = tests.filter_map(|test| {
+        Some(format!("the test '{}' {}", test.sentence, test_warning(test, policy, &by_topic)?))
+    });
     rules.chain(tests).take(WARNINGS_MAX).collect()
 }
 
@@ -118,7 +122,14 @@ fn rule_warnings(rule: &Rule) -> impl Iterator<Item = String> {
     ids.chain(topics).map(|warning| format!("{}: {warning}", rule.origin))
 }
 
-fn test_warning(test: &Expectation, policy: &Policy) -> Option<String> {
+/// The `allow` rules that list client IDs and no users.
+fn client_id_grants(policy: &Policy) -> TopicTree {
+    let rules = policy.files.iter().flat_map(|file| file.of_user(None));
+    let rules = rules.filter(|rule| rule.permission == Permission::Allow && !rule.who.client_ids.is_empty());
+    TopicTree::new(rules.enumerate().flat_map(|(position, rule)| Entry::all(position, rule)).collect())
+}
+
+fn test_warning(test: &Expectation, policy: &Policy, client_id_grants: &TopicTree) -> Option<String> {
     if let Some(mistake) = test.client.user.as_deref().and_then(|user| name_mistake(user, Permission::Allow))
     {
         return Some(format!("has a user that {mistake}"));
@@ -140,7 +151,14 @@ fn test_warning(test: &Expectation, policy: &Policy) -> Option<String> {
         return None;
     }
     // Clients choose their ids. A level of the topic can fill `${clientid}`.
-    let rules = policy.files.iter().flat_map(|file| file.of_user(test.client.user.as_deref()));
+    let next =
+        |from| client_id_grants.first(Query::overlapping(&test.topic), &|entry| entry.position >= from);
+    let general = std::iter::successors(next(0), |entry| next(entry.position + 1)).map(|entry| &entry.rule);
+    let own = policy.files.iter().flat_map(|file| {
+        let positions = test.client.user.as_deref().and_then(|user| file.by_user.get(user));
+        positions.into_iter().flatten().map(|position| &file.rules[*position])
+    });
+    let rules = own.chain(general);
     let rules = rules.filter(|rule| rule.permission == Permission::Allow && rule.may_overlap(&test.topic));
     let listed = rules.filter_map(|rule| rule.who.client_ids.first()).map(String::as_str);
     let levels = test.topic.split('/').filter(|level| !["", "+", "#"].contains(level));
@@ -163,8 +181,8 @@ fn name_mistake(name: &str, permission: Permission) -> Option<&'static str> {
 }
 
 fn topic_mistake(filter: &str) -> Option<&'static str> {
-    let is_part_of_stream = stream_of(filter)
-        .is_some_and(|name| !name.contains(['+', '#']) && !covers(filter, &format!("{STREAM_PREFIX}{name}")));
+    let has_start =
+        stream_of(filter).is_some() && filter.split('/').nth(2).is_some_and(|level| level.starts_with('@'));
     if filter.contains([',', ';', '|']) || filter.split(' ').filter(|word| word.contains('/')).count() > 1 {
         Some("looks like a list but is one filter; write a list as [a, b]")
     } else if looks_like_placeholder(filter) {
@@ -174,8 +192,7 @@ fn topic_mistake(filter: &str) -> Option<&'static str> {
     } else if filter.trim_matches([' ', '\t', '"', '\'']) != filter {
         Some("begins or ends with a space or a quote, which is compared literally")
     } else {
-        is_part_of_stream
-            .then_some("refers to a part of a stream, but permissions apply to all of $stream/NAME")
+        has_start.then_some("has a start position, but permissions apply to $stream/NAME/FILTER")
     }
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
 /// `10.0.0.0/8`, `fd00::/8`, or one address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Network(IpNet);
 
@@ -19,6 +19,18 @@ impl Network {
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
+    }
+
+    /// The number of leading bits that all addresses of the range share.
+    #[must_use]
+    pub fn prefix_length(&self) -> u8 {
+        self.0.prefix_len()
+    }
+
+    /// The range of `prefix_length` that contains `address`; `None` if the address has fewer bits.
+    #[must_use]
+    pub fn around(address: IpAddr, prefix_length: u8) -> Option<Self> {
+        IpNet::new(address, prefix_length).ok().map(|network| Self(network.trunc()))
     }
 
     /// The first address of the range, and the first address after it. Membership changes only at these two.

@@ -1,8 +1,11 @@
 //! Files, tokens and decisions.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod calls;
 mod files;
+mod index;
 mod oracle;
+mod providers;
 mod tokens;
 
 use tidemill_access::client::Client;

@@ -1,0 +1,151 @@
+#!/usr/bin/env python3
+"""Compares the broker's cost with 100 and with 10,000 ACL rules. Exits with status 1 if a cost more than doubles."""
+
+import argparse
+import base64
+import contextlib
+import hashlib
+import json
+import resource
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+COUNTS = (100, 10_000)
+ROUNDS = 5
+CONNECTIONS = 400
+BATCH = 100
+USER = "site00099-a"
+# Rule N of each shape, and whether all rules apply to the measured client. Otherwise only rule 99 does.
+SHAPES = {
+    "mosquitto": ("topic t/N", True),
+    "topics": ("- {allow: all, topics: t/N}", True),
+    "clientIds": ("- {allow: all, clientIds: cN, topics: t/N}", False),
+    "sameRegex": (r"- {allow: all, userRegex: '^site00099-\w+$', topics: t/N}", True),
+    "distinctRegex": (r"- {allow: all, userRegex: '^siteN-\w+$', topics: t/N}", False),
+}
+
+
+def text(value):
+    return len(value).to_bytes(2, "big") + value.encode()
+
+
+def packet(first_byte, body):
+    return bytes([first_byte, len(body)]) + body
+
+
+def exchange(client, request, expected):
+    client.sendall(request)
+    response = b""
+    while len(response) < len(expected) and (part := client.recv(65536)):
+        response += part
+    if response != expected:
+        sys.exit(f"unexpected response from the broker: {response[:40]!r}")
+
+
+def write_files(directory, shape, count):
+    rules = "".join(SHAPES[shape][0].replace("N", f"{n:05}") + "\n" for n in range(count))
+    digest = base64.b64encode(hashlib.sha512(b"secret").digest()).decode()
+    config = {
+        "listeners": [{"name": "mqtt", "protocol": "mqtt", "address": "127.0.0.1:0"}],
+        "admin": {"address": "127.0.0.1:0"},
+        "embedded": {"partitions": 1},
+        "threads": 1,
+        "auth": {"passwordFiles": ["users"]},
+    }
+    if shape == "mosquitto":
+        rules = f"user {USER}\n{rules}"
+        config["auth"]["mosquitto"] = {"aclFile": "rules"}
+    else:
+        rules = f"rules:\n{rules}- {{allow: subscribe, topics: 't/#'}}\n"
+        config["acl"] = {"files": ["rules"]}
+    if shape == "clientIds":
+        rules += "expect:\n" + "".join(f"- a as c{n:05} may publish t/{n:05}\n" for n in range(count))
+    for name, content in [("rules", rules), ("users", f"{USER}:$6$${digest}\n"), ("config", json.dumps(config))]:
+        (directory / name).write_text(content)
+
+
+class Broker:
+    def __init__(self, stack, binary, shape, count):
+        self.stack = stack
+        self.topics = range(count) if SHAPES[shape][1] else [99]
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        write_files(directory, shape, count)
+        log = directory / "log"
+        with log.open("w") as output:
+            self.process = subprocess.Popen([binary, "--config", "config"], cwd=directory, stderr=output, env={})
+        stack.enter_context(self.process)
+        stack.callback(self.process.kill)
+        while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
+            if self.process.poll() is not None:
+                sys.exit(log.read_text())
+            time.sleep(0.05)
+        self.port = int(json.loads(started[0])["fields"]["addresses"].strip("[]").split(":")[1])
+        self.startup = f"{self.cpu_micros() / 1e6:.2f} s, {self.memory_kib() / 1024:.0f} MiB"
+
+    def cpu_micros(self):
+        # The clock ID that clock_getcpuclockid(3) returns on Linux.
+        return time.clock_gettime_ns(~self.process.pid << 3 | 2) / 1000
+
+    def memory_kib(self):
+        return int(Path(f"/proc/{self.process.pid}/smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
+
+    def connect(self, client_id="c00099"):
+        client = socket.create_connection(("127.0.0.1", self.port), timeout=60)
+        body = text("MQTT") + b"\x04\xc2\0\0" + text(client_id) + text(USER) + text("secret")
+        exchange(client, packet(0x10, body), b"\x20\x02\0\0")
+        return client
+
+    def message(self, _round):
+        """Microseconds to publish and deliver one QoS 0 message. The client uses its topics in turn."""
+        messages = [packet(0x30, text(f"t/{self.topics[n % len(self.topics)]:05}") + b"x") for n in range(10_000)]
+        with self.connect() as client:
+            exchange(client, packet(0x82, b"\0\x01" + text("t/#") + b"\0"), b"\x90\x03\0\x01\0")
+            before = self.cpu_micros()
+            for start in range(0, len(messages), BATCH):
+                batch = b"".join(messages[start : start + BATCH])
+                exchange(client, batch, batch)
+            return (self.cpu_micros() - before) / len(messages)
+
+    def login(self, _round):
+        """Microseconds to accept, authenticate and close one connection."""
+        before = self.cpu_micros()
+        for _ in range(BATCH):
+            self.connect().close()
+        return (self.cpu_micros() - before) / BATCH
+
+    def connection(self, number):
+        """KiB for one idle connection. Earlier rounds stay connected, so their memory is not reused."""
+        before = self.memory_kib()
+        for n in range(CONNECTIONS):
+            self.stack.enter_context(self.connect(f"c{number * CONNECTIONS + n:05}"))
+        return (self.memory_kib() - before) / CONNECTIONS
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="the path of tidemill-broker")
+    parser.add_argument("--shape", choices=SHAPES, action="append", help="measure only this shape of rule")
+    arguments = parser.parse_args()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    print("| Rules | µs per message | µs per login | KiB per connection | Startup |\n|---|---|---|---|---|")
+    has_failed = False
+    for shape in arguments.shape or SHAPES:
+        with contextlib.ExitStack() as stack:
+            brokers = [Broker(stack, arguments.binary.resolve(), shape, count) for count in COUNTS]
+            cells = []
+            for measure in (Broker.message, Broker.login, Broker.connection):
+                rounds = [[measure(broker, number) for broker in brokers] for number in range(ROUNDS)]
+                few, many = map(statistics.median, zip(*rounds))
+                has_failed |= many > 2 * few
+                cells.append(f"{few:.2f} / {many:.2f}")
+            print("|", " | ".join([shape, *cells, " / ".join(one.startup for one in brokers)]), "|", flush=True)
+    return int(has_failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
