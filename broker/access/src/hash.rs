@@ -31,8 +31,14 @@ pub struct PasswordHash(Form);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Form {
-    Salted { function: Function, salt: Vec<u8>, hash: Vec<u8> },
+    Salted {
+        function: Function,
+        salt: Vec<u8>,
+        hash: Vec<u8>,
+    },
     Bcrypt(String),
+    /// The hash does not record whether its salt is base64 or text, so both are tried.
+    EitherSalt(Box<[PasswordHash; 2]>),
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -57,6 +63,11 @@ pub enum HashError {
     Damaged,
     #[error("the hash parameters require too much time or memory per login")]
     TooCostly,
+    #[error(
+        "crypt hashes, as written by `openssl passwd` and `mkpasswd`, are not supported; remove the entry and \
+         set the password with `tidemill-broker passwd`"
+    )]
+    Crypt,
 }
 
 impl PasswordHash {
@@ -68,12 +79,19 @@ impl PasswordHash {
     pub fn parse(text: &str) -> Result<Self, HashError> {
         let parts: Vec<_> = text.split('$').collect();
         let (function, salt, hash) = match parts[..] {
+            ["", "1" | "5" | "apr1" | "y", _, _, ..] => return Err(HashError::Crypt),
+            ["", "6", .., hash] if is_sha512_crypt(hash) => return Err(HashError::Crypt),
             ["", "6", salt, hash] => (digest_of("sha512", "suffix")?, salt, hash),
             ["DIGEST", name, place, salt, hash] => (digest_of(name, place)?, salt, hash),
             ["", "7", rounds, salt, hash] if decode(hash)?.len() == 64 => {
                 (pbkdf2_of("sha512", rounds)?, salt, hash)
             }
-            ["PBKDF2", name, rounds, salt, hash] => (pbkdf2_of(name, rounds)?, salt, hash),
+            ["PBKDF2", name, rounds, salt, hash] => {
+                let with_salt = |salt| Self::salted(pbkdf2_of(name, rounds)?, salt, decode(hash)?);
+                let as_text = with_salt(salt.as_bytes().to_vec())?;
+                let Ok(decoded) = decode(salt) else { return Ok(as_text) };
+                return Ok(Self(Form::EitherSalt(Box::new([with_salt(decoded)?, as_text]))));
+            }
             ["", name, "v=19", costs, salt, hash] => (argon2_of(name, costs)?, salt, hash),
             ["", "2a" | "2b" | "2y", cost, _] if text.parse::<bcrypt::HashParts>().is_ok() => {
                 return number(cost, BCRYPT_COST_MAX).map(|_| Self(Form::Bcrypt(text.to_owned())));
@@ -83,7 +101,10 @@ impl PasswordHash {
             }
             _ => return Err(HashError::Unknown),
         };
-        let (salt, hash) = (decode(salt)?, decode(hash)?);
+        Self::salted(function, decode(salt)?, decode(hash)?)
+    }
+
+    fn salted(function: Function, salt: Vec<u8>, hash: Vec<u8>) -> Result<Self, HashError> {
         let is_whole = hash.len() >= HASH_BYTES_MIN
             && match &function {
                 Function::Digest { digest, .. } => digest.of(b"").len() == hash.len(),
@@ -100,6 +121,7 @@ impl PasswordHash {
             Form::Salted { function: Function::Digest { .. }, .. } => false,
             Form::Salted { function: Function::Pbkdf2(_, rounds), .. } => *rounds > QUICK_ROUNDS,
             Form::Salted { function: Function::Argon2(..), .. } | Form::Bcrypt(_) => true,
+            Form::EitherSalt(both) => both[0].is_slow(),
         }
     }
 
@@ -108,6 +130,7 @@ impl PasswordHash {
         let (function, salt, hash) = match &self.0 {
             Form::Salted { function, salt, hash } => (function, &salt[..], hash),
             Form::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
+            Form::EitherSalt(both) => return both.iter().any(|one| one.verify(password)),
         };
         match function {
             Function::Digest { digest, is_salt_first } => {
@@ -157,6 +180,11 @@ pub fn hash_generated(password: &[u8], salt: &[u8; 16]) -> String {
     let mut hash = [0; 64];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, QUICK_ROUNDS, salt, password, &mut hash);
     format!("$7${QUICK_ROUNDS}${}${}", STANDARD.encode(salt), STANDARD.encode(hash))
+}
+
+/// Mosquitto also uses `$6$`, with base64. The last character of a SHA-512 crypt hash is never valid there.
+fn is_sha512_crypt(hash: &str) -> bool {
+    hash.len() == 86 && hash.ends_with(['.', '/', '0', '1'])
 }
 
 fn digest_of(name: &str, place: &str) -> Result<Function, HashError> {

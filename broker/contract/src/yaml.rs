@@ -32,13 +32,18 @@ impl std::fmt::Display for Fault {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_config(text: &str) -> Result<Config, Fault> {
-    parse(text).map_err(|fault| {
+    let mut config: Config = parse(text).map_err(|fault| {
         let renamed = OTHER_STORE_NAMES.iter().find_map(|(name, section)| {
             let unknown = format!("unknown field '{name}'");
             fault.message.starts_with(&unknown).then(|| format!("{unknown}; use the section {section}"))
         });
         Fault { message: renamed.unwrap_or(fault.message), place: fault.place }
-    })
+    })?;
+    config
+        .auth
+        .restore_spelling(text)
+        .map_err(|error| Fault { message: error.without_snippet().to_string(), place: None })?;
+    Ok(config)
 }
 
 const OTHER_STORE_NAMES: [(&str, &str); 2] =
@@ -50,6 +55,10 @@ const OTHER_STORE_NAMES: [(&str, &str); 2] =
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_rules(text: &str) -> Result<RulesFile, Fault> {
+    if text.lines().all(|line| matches!(line.split('#').next().map(str::trim), Some("" | "---" | "..."))) {
+        let message = "the file is empty or has only comments; for a file without rules, write `rules: []`";
+        return Err(Fault { message: message.to_owned(), place: None });
+    }
     parse(text)
 }
 
@@ -73,8 +82,18 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
     let mut path = String::new();
     // Rules for a fleet have more nodes than the parser takes by default; aliases cannot multiply them beyond this.
     let most = text.len().max(1_000_000);
-    let budget = serde_saphyr::budget! { max_nodes: most, max_events: 2 * most };
-    let options = serde_saphyr::options! { with_snippet: false, budget: budget };
+    let budget = serde_saphyr::budget! {
+        max_nodes: most,
+        max_events: 2 * most,
+        max_aliases: most,
+        max_anchors: most,
+        max_merge_keys: most,
+        max_recorded_anchor_events: most,
+        max_total_scalar_bytes: most.max(64 << 20),
+        enforce_alias_anchor_ratio: false,
+    };
+    let aliases = serde_saphyr::alias_limits! { max_total_replayed_events: 2 * most };
+    let options = serde_saphyr::options! { with_snippet: false, budget: budget, alias_limits: aliases };
     let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, options, |deserializer| {
         serde_path_to_error::deserialize(deserializer).map_err(|error| {
             path = error.path().to_string();
@@ -112,6 +131,12 @@ fn syntax_hint(text: &str, (line, column): (u64, u64)) -> Option<String> {
 /// `None` if the error is in the YAML itself and not in its content.
 fn explain(path: &str, error: &Error) -> Option<String> {
     let subject = if path.is_empty() { "the config" } else { path };
+    // Inside an alias, the parser reports the cause only as text.
+    if error.to_string().contains("budget breached") && !error.to_string().contains("Depth") {
+        return Some(format!(
+            "{subject}: YAML aliases expand the file too much; use fewer aliases or split the file"
+        ));
+    }
     if let Error::InvalidScalar { ty, .. } = error {
         return Some(format!("{subject}: expected {}", expected_words(ty)));
     }

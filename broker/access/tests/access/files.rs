@@ -153,7 +153,7 @@ fn names_and_topics_that_look_like_lists_globs_or_placeholders_get_a_warning() {
         ("topics: 'sec/*'", "a glob"),
         ("topics: sec/", "a prefix"),
         ("topics: 'a/b, c/d'", "a list"),
-        ("topics: '$stream/all/sec/#'", "a part of a stream"),
+        ("topics: '$stream/all/@earliest'", "a start position"),
     ] {
         assert!(warned(keys).contains(told), "{keys}: {}", warned(keys));
     }
@@ -217,4 +217,70 @@ fn the_listeners_of_an_acl_file_include_those_of_its_tests() {
     let policy =
         policy("rules: [{allow: all, listeners: m}]\nexpect: [a on typo may not read x, a may not read y]");
     assert_eq!(policy.files[0].listeners().collect::<Vec<_>>(), ["m", "typo"]);
+}
+
+#[test]
+fn tests_of_rules_cover_permissions_for_a_part_of_a_stream() {
+    let streams = [serde_json::from_str(r##"{"name": "s", "filters": ["#"]}"##).unwrap()];
+    let inbox = "{allow: subscribe, topics: '$stream/s/in/${username}', listeners: web}";
+    let all_but_one = "{deny: all, topics: $stream/s/in/u}, {allow: all, topics: $stream/s, listeners: web}";
+    for (rules, sentence, holds) in [
+        (inbox, "u on web may read $stream/s/@earliest/in/u", true),
+        (inbox, "u may not subscribe $stream/s", true),
+        (inbox, "u may not read in/v", true),
+        (inbox, "u may not read in/+", false),
+        (all_but_one, "u may not read in/u", true),
+        (all_but_one, "u may not read in/v", false),
+        (all_but_one, "u may not subscribe $stream/s/in/v", false),
+    ] {
+        let policy = policy(&format!("rules: [{rules}]\nexpect: '{sentence}'"));
+        assert_eq!(expectation::check_with_streams(&policy, &streams).is_ok(), holds, "{rules}: {sentence}");
+    }
+}
+
+/// The hashes are from Python's hashlib.
+#[test]
+fn a_pbkdf2_salt_can_be_text() {
+    for text in [
+        "PBKDF2$sha256$901$AQIDBAUGBwgJCgsM$rgCEAHO+s5T4WT4gqJLAV2HpLCShv6b2",
+        "PBKDF2$sha256$901$sea-salt!$4cgyjDjgsO9Q8a+bn36ObLVjPVHe+LGS",
+    ] {
+        let hash = PasswordHash::parse(text).unwrap();
+        assert!(hash.verify(b"spring-tide") && !hash.verify(b"neap-tide"), "{text}");
+    }
+}
+
+#[test]
+fn hashes_of_openssl_passwd_are_reported_as_unsupported() {
+    for text in [
+        "$6$a$5VUyouIVvsz4HsBBWXlA19UONPh.YNsKuofaUfvpDMzvKftJAGJpRbV3yHoZtSmXNzv60ItfqmwW8/hRa.Fg.0",
+        "$5$9/cu0Dl0/RXUhPFP$m4EjzVFAfQ3yovIbGW1LKAv87M9xIW2z9r9TjJkEP0B",
+        "$apr1$8GCKNL3o$g.lTQZoBd8KXwb7HWtiMl/",
+    ] {
+        assert_eq!(PasswordHash::parse(text), Err(HashError::Crypt));
+    }
+}
+
+#[test]
+fn an_anchor_can_be_used_many_times_but_its_expansion_is_limited() {
+    let parse = |topic: &str| {
+        let uses = "- {allow: all, topics: *t}\n".repeat(1_000);
+        tidemill_contract::yaml::parse_rules(&format!(
+            "rules:\n- {{deny: all, topics: &t [{topic}]}}\n{uses}"
+        ))
+    };
+
+    assert_eq!(parse("a").unwrap().rules[1_000].topics, ["a"]);
+    let fault = parse(&"a".repeat(100_000)).map(drop).unwrap_err();
+    assert!(fault.message.contains("aliases expand the file too much"), "{fault}");
+}
+
+#[test]
+fn an_empty_rule_file_is_reported_with_the_remedy() {
+    for text in ["", " \n", "---\n# rules:\n"] {
+        assert!(
+            tidemill_contract::yaml::parse_rules(text).unwrap_err().message.contains("write `rules: []`")
+        );
+    }
+    assert_eq!(tidemill_contract::yaml::parse_rules("rules: []").unwrap().rules, []);
 }
