@@ -1,6 +1,8 @@
-//! EMQX: the users of its built-in database, and `acl.conf`.
+//! EMQX: the users and rules of its built-in database, and `acl.conf`.
 
 pub(crate) mod acl;
+mod database;
+mod export;
 mod terms;
 pub(crate) mod users;
 mod who;

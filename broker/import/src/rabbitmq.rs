@@ -1,16 +1,20 @@
 //! RabbitMQ's `definitions.json`. Its rights are regular expressions over exchanges, queues and routing keys.
 
-use crate::filter::{CLIENT_ID, Filter, USER_NAME};
+mod routing_keys;
+
 use crate::input::{Malformed, parse_json};
 use crate::translation::{Password, Translation, rule_named};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
+use routing_keys::filters_of;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tidemill_contract::rules::{Action, Rule};
 
 const SALT_BYTES: usize = 4;
+/// The cache of compiled expressions is cleared at this size.
+const REGEXES_MAX: usize = 256;
 
 /// The settings of the MQTT plugin, which the file does not have.
 #[derive(Debug, clap::Args)]
@@ -73,6 +77,7 @@ pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> 
         .iter()
         .filter(|entry| entry.vhost == plugin.vhost && entry.exchange == plugin.exchange);
     let topics: BTreeMap<_, _> = topics.map(|entry| (&entry.user, entry)).collect();
+    let mut regexes = Regexes::default();
     for user in &file.users {
         let place = format!("user {:?}", user.name);
         let Some(permission) = permissions.get(&user.name) else {
@@ -87,14 +92,27 @@ pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> 
             continue;
         }
         into.add_user(&user.name, user.password(), "set a new password")?;
+        let qualified = Some(format!("{}:{}", plugin.vhost, user.name))
+            .filter(|name| plugin.vhost != "/" && !permissions.contains_key(name));
+        if let Some(name) = &qualified {
+            into.add_user(name, user.password(), "set a new password")?;
+            into.note(
+                "usernames",
+                "each user is imported as USER and as VHOST:USER; change or remove both together",
+            );
+        }
         let (write, read) =
             topics.get(&user.name).map_or((".*", ".*"), |topics| (&topics.write, &topics.read));
         for (action, keys) in [(Action::Publish, write), (Action::Subscribe, read)] {
-            match permission.allows(action, &plugin.exchange) {
+            match permission.allows(action, &plugin.exchange, &mut regexes) {
                 Ok(true) => {
                     let rule =
                         Rule { allow: vec![action], users: vec![user.name.clone()], ..rule_named(&place) };
-                    into.add_rule(rule, &filters_of(keys, action));
+                    into.add_rule(rule.clone(), &filters_of(keys, action));
+                    if let Some(name) = &qualified {
+                        let keys = keys.replace("{username}", &regex::escape(&user.name));
+                        into.add_rule(Rule { users: vec![name.clone()], ..rule }, &filters_of(&keys, action));
+                    }
                 }
                 Ok(false) => {}
                 Err(note) => into.note(&place, &note),
@@ -127,17 +145,17 @@ impl User {
 
 impl Permission {
     /// A publisher writes to the exchange. A subscriber reads from it, into a queue that is named after its client id.
-    fn allows(&self, action: Action, exchange: &str) -> Result<bool, String> {
+    fn allows(&self, action: Action, exchange: &str, regexes: &mut Regexes) -> Result<bool, String> {
         if action == Action::Publish {
-            return matches_all(&self.write, &[exchange]);
+            return regexes.match_all(&self.write, &[exchange]);
         }
-        if !matches_all(&self.read, &[exchange])? {
+        if !regexes.match_all(&self.read, &[exchange])? {
             return Ok(false);
         }
         // An expression that takes both the empty client id and one with every sign is taken to ignore the client id.
         let odd = format!("mqtt-subscription-{}qos1", (' '..='~').collect::<String>());
         for pattern in [&self.configure, &self.write, &self.read] {
-            if !matches_all(pattern, &["mqtt-subscription-qos0", &odd])? {
+            if !regexes.match_all(pattern, &["mqtt-subscription-qos0", &odd])? {
                 return Err(format!(
                     "subscribing is not allowed: {pattern:?} does not match the queue name of every client ID"
                 ));
@@ -147,37 +165,20 @@ impl Permission {
     }
 }
 
-/// To RabbitMQ the empty expression matches nothing.
-fn matches_all(pattern: &str, names: &[&str]) -> Result<bool, String> {
-    let regex = Regex::new(pattern).map_err(|_| {
-        format!("{pattern:?} allows nothing: the regular expression is invalid or unsupported")
-    })?;
-    Ok(!pattern.is_empty() && names.iter().all(|name| regex.is_match(name)))
-}
+/// Compiled expressions by their text. Most users have the same few.
+#[derive(Default)]
+struct Regexes(BTreeMap<String, Option<Regex>>);
 
-fn filters_of(pattern: &str, action: Action) -> Vec<Filter> {
-    if matches!(pattern, "" | "^$") {
-        return Vec::new();
+impl Regexes {
+    /// In RabbitMQ, the empty expression matches nothing.
+    fn match_all(&mut self, pattern: &str, names: &[&str]) -> Result<bool, String> {
+        if self.0.len() >= REGEXES_MAX {
+            self.0.clear();
+        }
+        let regex = self.0.entry(pattern.to_owned()).or_insert_with(|| Regex::new(pattern).ok());
+        let regex = regex.as_ref().ok_or_else(|| {
+            format!("{pattern:?} allows nothing: the regular expression is invalid or unsupported")
+        })?;
+        Ok(!pattern.is_empty() && names.iter().all(|name| regex.is_match(name)))
     }
-    let filters: Option<_> = pattern.split('|').map(|branch| filter_of(branch, action)).collect();
-    let reason = "the regular expression has no equivalent topic filter";
-    filters.unwrap_or_else(|| vec![Filter::Foreign { text: pattern.to_owned(), reason }])
-}
-
-/// Translates everything (`.*`), one key (`^a\.b$`), and the keys below one (`^a\.b\..*`).
-fn filter_of(pattern: &str, action: Action) -> Option<Filter> {
-    let open = pattern.strip_suffix(".*$").or_else(|| pattern.strip_suffix(".*"));
-    if matches!(open, Some("" | "^")) {
-        return Some(Filter::plain("#"));
-    }
-    let (key, below) = match open.unwrap_or(pattern).strip_suffix(r"\.") {
-        // `a/#` would also let the client publish to `a`.
-        Some(key) => (key, if action == Action::Publish { "/+/#" } else { "/#" }),
-        None => (pattern.strip_suffix('$')?, ""),
-    };
-    let key = key.strip_prefix('^')?;
-    let letters = key.replace(r"\.", "-").replace("{username}", "-").replace("{client_id}", "-");
-    let topic = key.replace(r"\.", "/").replace("{username}", USER_NAME).replace("{client_id}", CLIENT_ID);
-    let is_literal = letters.chars().all(|letter| letter.is_alphanumeric() || "-_:@= ".contains(letter));
-    is_literal.then(|| Filter::template(&format!("{topic}{below}")))
 }

@@ -1,7 +1,7 @@
 //! The rules of `acl.conf`, of EMQX 4 and later.
 
 use super::terms::{self, Term};
-use super::who;
+use super::{database, export, who};
 use crate::filter::{Filter, replace_percent_levels};
 use crate::input::Malformed;
 use crate::translation::{Translation, rule_named, with_action};
@@ -13,12 +13,18 @@ const ACTION: &str = "the action must be publish, subscribe or all, or an action
 const TOPIC: &str = "a topic must be \"FILTER\" or {eq, \"FILTER\"}";
 
 pub(crate) fn translate(text: &str, into: &mut Translation) -> Result<(), Malformed> {
+    if export::is_export(text) {
+        return export::translate_rules(text, into);
+    }
+    if database::is_json(text) {
+        return database::translate(text, into);
+    }
     terms::parse(text)?.iter().try_for_each(|(line, term)| {
         add_rule(&format!("line {line}"), term, into).map_err(|reason| Malformed::at_line(line, reason))
     })
 }
 
-fn add_rule(place: &str, term: &Term, into: &mut Translation) -> Result<(), &'static str> {
+pub(super) fn add_rule(place: &str, term: &Term, into: &mut Translation) -> Result<(), &'static str> {
     let Some((permission @ ("allow" | "deny"), rest)) = term.tagged() else { return Err(RULE) };
     let all = &Term::Word("all".into());
     let (who, action, topics) = match rest {

@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
 
     fn skip_blanks(&mut self) {
         self.take_while(usize::MAX, char::is_whitespace);
-        while self.rest.starts_with('%') {
+        while self.rest.starts_with(['%', '#']) {
             self.take_while(usize::MAX, |letter| letter != '\n');
             self.take_while(usize::MAX, char::is_whitespace);
         }

@@ -1,5 +1,6 @@
 //! The users of the built-in database, as CSV or JSON.
 
+use super::export;
 use crate::input::{Malformed, parse_json};
 use crate::translation::{Password, Translation, rule_named};
 use base64::Engine;
@@ -49,6 +50,9 @@ struct User {
 }
 
 pub(crate) fn translate(text: &str, hashing: &Hashing, into: &mut Translation) -> Result<(), Malformed> {
+    if export::is_export(text) {
+        return export::translate_users(text, hashing.hash.as_deref(), into);
+    }
     let users: Vec<User> =
         if text.trim_start().starts_with(['[', '{']) { parse_json(text)? } else { parse_csv(text)? };
     if users.is_empty() {

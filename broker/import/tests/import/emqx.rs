@@ -126,3 +126,61 @@ fn pairs_of_rules_that_now_refuse_more_subscriptions_are_named() {
         ("v", Receive, "c", "yes"),
     ]);
 }
+
+#[test]
+fn a_hash_sign_outside_of_a_string_begins_a_comment() {
+    let acl = "## Rules\n# {allow, all}.\n{allow, all, publish, [\"a/#\"]}. # The end";
+
+    import("emqx --acl", acl)
+        .unwrap()
+        .assert_rights(&[("u", Publish, "a/b", "yes"), ("u", Publish, "b", "no")]);
+}
+
+#[test]
+fn rules_of_the_built_in_database_are_imported_in_evaluation_order() {
+    let list = include_str!("../files/emqx-rules.json");
+    let page =
+        format!("\u{feff}{{\"data\":\t{list}, \"meta\": {{\"hasnext\": true}}}} ").replace('\n', "\r\n");
+    for (text, notes) in [(list, &["zone"][..]), (&page, &["more pages", "zone"])] {
+        let imported = import("emqx --no-match deny --acl", text).unwrap();
+
+        imported.assert_notes(notes);
+        imported.assert_rights(&[
+            ("a", Publish, "up/a/y", "101000"),
+            ("a", Publish, "up/a/x", "no"),
+            ("a", Publish, "zoned", "no"),
+            ("a", Subscribe, "news", "no"),
+            ("b", Subscribe, "news", "yes"),
+            ("b", Publish, "up/b/y", "no"),
+        ]);
+    }
+    for (valid, invalid, message) in
+        [("\"username\"", "\"user\"", "line 3"), ("deny", "dny", "\"c7\", rule 1")]
+    {
+        let error = import("emqx --acl", list.replace(valid, invalid)).unwrap_err();
+        assert!(error.contains(message), "{error}");
+    }
+}
+
+#[test]
+fn an_export_of_emqx_4_provides_users_and_rules() {
+    let export = include_str!("../files/emqx-export.json");
+
+    let users = import("emqx --no-match deny --users", export).unwrap();
+    users.assert_users(&["a", "c7"]);
+    users.assert_notes(&["banned", "as its username"]);
+    import("emqx --no-match allow --acl", export).unwrap().assert_rights(&[
+        ("a", Publish, "up/a/y", "yes"),
+        ("a", Publish, "up/a/x", "no"),
+        ("b", Publish, "up/b/y", "no"),
+    ]);
+    assert!(import("emqx --users", export.replace("4.4", "4.2")).unwrap_err().contains("not supported"));
+    assert!(import("emqx --users", [0x1F, 0x8B, 8, 0]).unwrap_err().contains("backups of EMQX 5"));
+}
+
+#[test]
+fn passwords_that_are_hashed_in_parallel_all_work() {
+    let users = "user_id,password\na,spring-tide\nb,spring-tide\nc,spring-tide";
+
+    import("emqx --users", users).unwrap().assert_users(&["a", "b", "c"]);
+}

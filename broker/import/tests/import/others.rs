@@ -106,3 +106,40 @@ fn the_first_lines_and_the_patterns_of_vernemq_hold_for_everybody() {
         ("pump-8", Publish, "up/pump-8/c7", "yes"),
     ]);
 }
+
+#[test]
+fn groups_and_single_words_in_expressions_of_rabbitmq_become_filters() {
+    let with = |pattern: &str| {
+        let file = include_str!("../files/definitions.json");
+        import("rabbitmq", file.replace(r"^up\\.{username}\\..*", &pattern.replace('\\', r"\\"))).unwrap()
+    };
+    for (pattern, allowed, denied) in [
+        (r"^(up|down)\..*", "up/a down/a/b", "up side/a"),
+        (r"^up\.[^.]+\.temp$", "up/a/temp", "up/temp up/a/b/temp up/a/temp/b"),
+        (r"^(?:a|b)\.{client_id}(\..*)?$", "a/c7 b/c7/x", "a/c8 a/c77"),
+        (r"^up\.x[^.]+$", "", "up/a up/xa"),
+        (r"^up\..*\.temp$", "", "up/a"),
+        (&format!("^{}$", "(a|b)".repeat(40)), "", "a"),
+    ] {
+        let imported = with(pattern);
+        for (topics, expected) in [(allowed, "yes"), (denied, "no")] {
+            topics
+                .split_whitespace()
+                .for_each(|one| imported.assert_rights(&[("pump-7", Publish, one, expected)]));
+        }
+    }
+}
+
+#[test]
+fn a_user_of_rabbitmq_can_log_in_with_its_virtual_host() {
+    let file = include_str!("../files/definitions.json").replace(r#""/""#, r#""iot""#);
+
+    let imported = import("rabbitmq --vhost iot", file).unwrap();
+
+    imported.assert_users(&["iot:pump-7", "iot:sender", "pump-7", "sender"]);
+    imported.assert_rights(&[
+        ("iot:pump-7", Publish, "up/pump-7/a", "yes"),
+        ("iot:pump-7", Publish, "up/sender/a", "no"),
+    ]);
+    assert!(imported.report.contains("VHOST:USER"));
+}
