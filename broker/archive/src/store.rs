@@ -3,7 +3,6 @@
 mod client;
 mod credentials;
 mod folder;
-mod reason;
 mod remote;
 
 use crate::Listed;

@@ -1,14 +1,17 @@
 //! Makes the client of a store from its definition, the credentials file and the environment, in this order of rank.
 
-use super::credentials::{self, CredentialsError, Form};
-use super::{StoreError, away, reason};
+use super::credentials::FileError;
+use super::{StoreError, away};
 use hdfs_native_object_store::HdfsObjectStoreBuilder;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use std::str::FromStr;
+use std::sync::Once;
 use std::time::Duration;
+use tidemill_contract::cloud::credentials::{self, Form};
+use tidemill_contract::cloud::{aws_endpoint, reason};
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::streams::{Scheme, StreamArchive};
 
@@ -43,7 +46,7 @@ impl Recipe<'_> {
         let mut builder = AmazonS3Builder::new()
             .with_client_options(self.options())
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true");
-        for (key, value) in self.settings(&credentials::S3)? {
+        for (key, value) in self.settings(&credentials::AWS)? {
             builder = builder.with_config(key, value);
         }
         if let Some(endpoint) = self.endpoint()? {
@@ -59,14 +62,18 @@ impl Recipe<'_> {
         if let Some(url) = endpoint.or(region.map(|region| format!("https://s3.{region}.amazonaws.com"))) {
             check_url(&url)?;
         }
-        boxed(builder.with_bucket_name(self.authority).with_retry(retries()).build())
+        boxed(with_china_endpoints(builder).with_bucket_name(self.authority).with_retry(retries()).build())
     }
 
     fn build_google(&self) -> Built {
-        let mut builder = match self.credentials {
+        let builder = match self.credentials {
             Some(json) => GoogleCloudStorageBuilder::new().with_service_account_key(json),
             None => GoogleCloudStorageBuilder::from_env(),
         };
+        self.finish_google(builder)
+    }
+
+    fn finish_google(&self, mut builder: GoogleCloudStorageBuilder) -> Built {
         if let Some(endpoint) = self.endpoint()? {
             builder = builder.with_config(GoogleConfigKey::BaseUrl, endpoint);
         }
@@ -78,8 +85,12 @@ impl Recipe<'_> {
         {
             // The parser's own words may quote the file.
             Err(error) if self.credentials.is_some() && is_json_error(&error) => {
-                Err(CredentialsError::ServiceAccount.in_file_of(self.config))
+                Err(FileError::ServiceAccount.in_file_of(self.config))
             }
+            Err(error) if is_json_error(&error) => Err(away(
+                "the Google credentials in the environment must have the type service_account or authorized_user; \
+                 external_account is not supported, so use a service account key or GKE Workload Identity",
+            )),
             built => boxed(built),
         }
     }
@@ -98,8 +109,13 @@ impl Recipe<'_> {
     fn settings<Key: FromStr>(&self, form: &Form) -> Result<Vec<(Key, String)>, StoreError> {
         let environment = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let settings =
-            form.combine(environment, self.credentials).map_err(|error| error.in_file_of(self.config))?;
+        let settings = form
+            .combine(environment, self.credentials)
+            .map_err(|error| FileError::Content(error).in_file_of(self.config))?;
+        if let Some(message) = credentials::unsupported_profile(&settings) {
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| tracing::warn!("archive: {message}"));
+        }
         Ok(settings
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value)))
@@ -122,6 +138,21 @@ impl Recipe<'_> {
             .with_timeout_disabled()
             .with_connect_timeout(Duration::from_secs(3))
     }
+}
+
+/// The library uses the domain `amazonaws.com` for all regions. An explicit endpoint is kept.
+fn with_china_endpoints(mut builder: AmazonS3Builder) -> AmazonS3Builder {
+    use AmazonS3ConfigKey::{Endpoint, Region, StsEndpoint};
+    let Some(region) = builder.get_config_value(&Region).filter(|region| region.starts_with("cn-")) else {
+        return builder;
+    };
+    if builder.get_config_value(&StsEndpoint).is_none() {
+        builder = builder.with_config(StsEndpoint, aws_endpoint("sts", &region));
+    }
+    if [Endpoint, AmazonS3ConfigKey::S3Endpoint].iter().all(|key| builder.get_config_value(key).is_none()) {
+        builder = builder.with_endpoint(aws_endpoint("s3", &region)).with_virtual_hosted_style_request(false);
+    }
+    builder
 }
 
 /// The library's credential error types are private, but the parser's error is among their sources.
@@ -152,10 +183,40 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_region_in_china_gets_its_own_domain() {
+        let endpoints = |builder| {
+            let builder = with_china_endpoints(builder);
+            [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::StsEndpoint]
+                .map(|key| builder.get_config_value(&key).unwrap_or_default())
+        };
+        let china = || AmazonS3Builder::new().with_region("cn-north-1");
+
+        assert_eq!(
+            endpoints(china()),
+            ["https://s3.cn-north-1.amazonaws.com.cn", "https://sts.cn-north-1.amazonaws.com.cn"]
+        );
+        assert_eq!(endpoints(china().with_endpoint("http://127.0.0.1"))[0], "http://127.0.0.1");
+        assert_eq!(endpoints(china().with_region("eu-west-1")), ["", ""]);
+    }
+
+    #[test]
+    fn a_google_external_account_is_rejected_with_the_alternatives() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, r#"{"type": "external_account"}"#).unwrap();
+        let builder =
+            GoogleCloudStorageBuilder::new().with_application_credentials(file.path().to_string_lossy());
+        let recipe = Recipe { config: &StreamArchive::default(), credentials: None, authority: "bucket" };
+
+        let error = recipe.finish_google(builder).unwrap_err().to_string();
+
+        assert!(error.contains("external_account is not supported, so use"), "{error}");
+    }
+
+    #[test]
     fn an_invalid_google_key_is_reported_without_quoting_the_file() {
         let config = r#"{"url": "gs://bucket", "credentialsFile": "/key.json"}"#;
         let config: StreamArchive = serde_json::from_str(config).unwrap();
-        let expected = CredentialsError::ServiceAccount.in_file_of(&config).to_string();
+        let expected = FileError::ServiceAccount.in_file_of(&config).to_string();
 
         for key in ["hush", r#""hush""#, r#"{"disable_oauth": "hush"}"#] {
             let error = build(&config, Some(key)).unwrap_err();

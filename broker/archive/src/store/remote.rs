@@ -147,7 +147,7 @@ impl Client {
 
     fn fail(&self, error: &object_store::Error) -> StoreError {
         self.has_failed.store(true, Ordering::Relaxed);
-        away(super::reason::of(error))
+        away(tidemill_contract::cloud::reason::of(error))
     }
 }
 

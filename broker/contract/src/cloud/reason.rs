@@ -1,11 +1,13 @@
-//! The error of a store as one line that logs and clients may see.
+//! The error of a cloud service as one line that logs and clients may see.
 
+use crate::error_chain::with_causes;
 use std::error::Error;
-use tidemill_contract::error_chain::with_causes;
 
 const CHARACTERS_MAX: usize = 400;
 
-pub(super) fn of(error: &(dyn Error + 'static)) -> String {
+/// The error and its causes, without signatures and tokens.
+#[must_use]
+pub fn of(error: &(dyn Error + 'static)) -> String {
     shorten(&with_causes(error))
 }
 
