@@ -5,9 +5,12 @@ pub mod admin;
 pub mod assembly;
 pub mod bridge_command;
 pub mod config_file;
+pub mod import_command;
+pub mod kafka_command;
 pub mod log_command;
 pub mod log_filter;
 pub mod memory;
 mod moved;
+mod state_import;
 
 pub use moved::*;

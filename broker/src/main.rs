@@ -9,8 +9,9 @@ use tidemill_broker::access_command::{CheckAcl, Passwd};
 use tidemill_broker::assembly::ConfigSource;
 use tidemill_broker::bridge_command::{self, CheckBridge};
 use tidemill_broker::config_file::{self, Environment, Overrides};
+use tidemill_broker::kafka_command::CheckKafka;
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
-use tidemill_broker::{assembly, log_filter};
+use tidemill_broker::{assembly, import_command, log_filter};
 use tidemill_contract::config::{Config, Coordination};
 use tidemill_runtime::clock::ExpiryClock;
 use tidemill_store::logs::{LogId, StreamName};
@@ -54,12 +55,15 @@ enum Command {
     /// Show how a bridge maps a message or a Kafka record. Exits with 1 if no route matches, if the result is a
     /// dead letter, or if --connect fails.
     CheckBridge(CheckBridge),
+    /// Test whether the configured Kafka supports everything that the store needs. Writes only to temporary
+    /// topics. Exits with 1 if a check fails.
+    CheckKafka(CheckKafka),
     /// Validate a config file and the certificate, password, user and ACL files that it references.
     CheckConfig {
         /// The config file.
         file: PathBuf,
     },
-    /// Convert the users, ACLs or bridges of another MQTT broker.
+    /// Convert the users, ACLs or configuration of another MQTT broker.
     Import(tidemill_import::Import),
     /// Inspect the embedded log of a stopped broker. Exits with 0 if the log is intact, 1 if it is corrupt,
     /// and 2 if it cannot be inspected.
@@ -134,9 +138,10 @@ fn main() -> ExitCode {
     let outcome = match command_line.command {
         Some(Command::CheckConfig { file }) => check_config(&file),
         Some(Command::CheckBridge(check)) => check.run(&mut std::io::stdout()),
+        Some(Command::CheckKafka(check)) => check.run(),
         Some(Command::Passwd(passwd)) => passwd.run().map_err(Into::into),
         Some(Command::CheckAcl { question, config, set }) => return check_acl(&question, config, set),
-        Some(Command::Import(import)) => import.run(&mut std::io::stdout()).map_err(Into::into),
+        Some(Command::Import(import)) => import_command::run(&import, &mut std::io::stdout()),
         Some(Command::Log(command)) => return look_at_log(command),
         Some(Command::Serve(serve)) => run(serve),
         None => run(command_line.serve),

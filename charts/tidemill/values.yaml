@@ -21,6 +21,10 @@ imagePullSecrets: []
 # Every user who may write an MqttCluster can mount the allowed types. hostPath gives these users access to the nodes.
 extraVolumeTypes: []
 
+# Amazon MSK clusters for which the operator may use its own AWS identity. Each entry has the keys namespace and
+# bootstrapServers. Every user who may write an MqttCluster in that namespace can manage topics with the operator's role.
+awsIdentityFor: []
+
 # Namespaces that the operator watches. The chart creates a Role in each of them.
 # An empty list selects all namespaces and creates a ClusterRole. The operator stores certificates in Secrets, so the
 # ClusterRole lets it read and write every Secret in the Kubernetes cluster.

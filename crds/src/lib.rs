@@ -15,7 +15,8 @@ mod user;
 pub use cluster::acl::{Acl, AclMode, Action, ClusterRule, Permission, TopicRule};
 pub use cluster::admin::{Admin, AdminTls};
 pub use cluster::auth::{
-    Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, TokenPlace,
+    Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Ldap, Mosquitto, TemplateValue,
+    TokenPlace,
 };
 pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
 pub use cluster::databases::{
@@ -23,11 +24,13 @@ pub use cluster::databases::{
 };
 pub use cluster::drain::Drain;
 pub use cluster::file::FileSource;
-pub use cluster::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls, SaslMechanism};
+pub use cluster::kafka::access::{
+    ClientSetting, Compression, KafkaSasl, KafkaTls, SaslExtension, SaslMechanism,
+};
 pub use cluster::kafka::{Durability, Embedded, Kafka, TopicManagement};
 pub use cluster::listener::{
     CertificateName, ClientCertificates, IpFamilyPolicy, Listener, ListenerProtocol, ListenerService,
-    ListenerTls, ServiceType, TrafficPolicy,
+    ListenerTls, ServiceType, TlsLibrary, TrafficPolicy,
 };
 pub use cluster::network_policy::NetworkPolicySettings;
 pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};

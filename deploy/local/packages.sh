@@ -35,8 +35,7 @@ for set in "$@"; do
     doors) required+=(chromium curl haproxy openssl) ;;
     devices) required+=(libbearssl-dev libmbedtls-dev libwolfssl-dev) ;;
     ldap) required+=(ldap-utils slapd) ;;
-    kafka) required+=(java) ;;
-    hdfs)
+    kafka | hdfs)
       required+=(java)
       command -v javac >/dev/null || required+=(default-jdk-headless)
       ;;

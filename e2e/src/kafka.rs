@@ -48,6 +48,8 @@ pub struct Settings {
     pub users: Vec<(String, String)>,
     pub access: Access,
     pub reach: Reach,
+    /// Java source of a class `Plugins`, whose nested classes `properties` can refer to.
+    pub plugins: Option<&'static str>,
 }
 
 /// How clients get to the brokers.
@@ -88,6 +90,7 @@ impl Default for Settings {
             users: Vec::new(),
             access: Access::Everybody,
             reach: Reach::Gated,
+            plugins: None,
         }
     }
 }
@@ -119,6 +122,9 @@ impl KafkaCluster {
             files.write_hosts(id, settings.reach)?;
             let own = listener::properties(id, &listeners, &ports, &gates);
             files.write_properties(id, &[&own, &security, &settings.properties])?;
+        }
+        if let Some(source) = settings.plugins {
+            files.compile(source).await?;
         }
         files.format(&settings).await?;
         let brokers =
@@ -269,6 +275,15 @@ impl KafkaCluster {
     /// When there is no such broker or listener.
     pub fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
         self.gates.block_produce(listener, id, topic)
+    }
+
+    /// Reports these requests as unsupported to new clients of `listener`. The listener must not use TLS.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener.
+    pub fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
+        self.gates.hide(listener, id, keys)
     }
 
     /// Limits the total traffic between broker `id` and the clients of `listener`. `None` removes the limit.

@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::Config;
+use tidemill_contract::input_file;
 use tidemill_operator::admin::{Readiness, listen, router};
 use tidemill_operator::api_client;
+use tidemill_operator::clients::aws_identity::IdentityGrant;
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::{self, Scope, reconcile};
@@ -83,6 +85,10 @@ struct RunArguments {
     /// secret, emptyDir and downwardAPI are always allowed.
     #[arg(long = "extra-volume-type", value_name = "TYPE")]
     extra_volume_types: Vec<String>,
+    /// Use the operator's own AWS identity for these MSK bootstrap servers, for clusters in the namespace NS. Can be
+    /// repeated.
+    #[arg(long, value_name = "NS=SERVERS")]
+    aws_identity_for: Vec<IdentityGrant>,
     /// Reconcile only while this process holds the Lease NAME in its own namespace. Default: no leader election.
     #[arg(long, value_name = "NAME")]
     leader_election_lease: Option<String>,
@@ -217,7 +223,7 @@ fn build_context(
     Arc::new(reconcile::Context {
         recorder: Recorder::new(client.clone(), reporter),
         client,
-        kafka: KafkaObserver::default(),
+        kafka: KafkaObserver::new(arguments.aws_identity_for.clone()),
         default_image: arguments.broker_image.clone(),
         extra_volume_types: arguments.extra_volume_types.clone(),
         platform,
@@ -265,9 +271,10 @@ fn termination() -> anyhow::Result<impl Future<Output = ()>> {
 }
 
 async fn make_leases(file: &Path, members: &[String], history: History) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let config: Config =
-        serde_saphyr::from_str(&text).with_context(|| format!("invalid config file {}", file.display()))?;
+    let bytes = input_file::read_once(file, input_file::LARGE)
+        .with_context(|| format!("cannot read {}", file.display()))?;
+    let config: Config = serde_saphyr::from_slice(&bytes)
+        .with_context(|| format!("invalid config file {}", file.display()))?;
     config.check().with_context(|| format!("invalid config file {}", file.display()))?;
     let leases = leases_of(&config, members, history)?;
     let client = api_client::create().await?;

@@ -84,6 +84,7 @@ impl Target {
             Ok(Some(observed)) => Layout::new(topic, observed),
             Ok(None) => Err(TargetError::Missing(topic.to_owned())),
             Err(DescribeError::Forbidden { .. }) => Err(TargetError::Forbidden(topic.to_owned())),
+            Err(error @ DescribeError::Unsupported) => Err(TargetError::Unusable(error.to_string())),
             Err(DescribeError::Request(error)) => {
                 let reason = self.admin.connection_error().unwrap_or_else(|| error.to_string());
                 Err(TargetError::Unreachable { address: self.address.clone(), reason })

@@ -165,4 +165,12 @@ impl Topics {
     pub fn first_transactional_id(&self) -> String {
         format!("{}.pg.first", self.prefix)
     }
+
+    /// The temporary topics and the `transactional.id` of one run of `check-kafka`. The ACLs of the cluster cover them,
+    /// and no broker uses them.
+    #[must_use]
+    pub fn for_check(&self, run: u32) -> (Self, String) {
+        let prefix = &self.prefix;
+        (Self::new(format!("{prefix}.check-{run:08x}")), format!("{prefix}.pg.check-{run:08x}"))
+    }
 }

@@ -107,7 +107,7 @@ pub struct ObservedTopic {
     pub id: Option<TopicId>,
     /// Number of partitions.
     pub partitions: usize,
-    /// The fewest replicas of any partition.
+    /// The fewest replicas of any partition. 0 if the service does not report replicas.
     pub replication_factor: usize,
     /// Effective topic configuration.
     pub settings: BTreeMap<String, String>,

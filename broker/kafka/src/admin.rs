@@ -1,14 +1,12 @@
 //! Looks at topics, creates, alters and deletes them, and deletes records from their front.
 
+mod creation;
 mod preferences;
 
 use crate::context::Context;
 use crate::native::{self, TopicDescription, TopicRefusal};
 use crate::settings::ClientSettings;
-use rdkafka::admin::{
-    AdminClient, AdminOptions, ConfigSource, NewTopic, OwnedResourceSpecifier, ResourceSpecifier,
-    TopicReplication,
-};
+use rdkafka::admin::{AdminClient, AdminOptions, ConfigSource, OwnedResourceSpecifier, ResourceSpecifier};
 use rdkafka::client::Client;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
@@ -47,6 +45,12 @@ pub enum DescribeError {
         /// Kind and name.
         resource: String,
     },
+    /// This Kafka cannot be the store of a cluster.
+    #[error(
+        "this Kafka cluster does not support DescribeConfigs, so the retention of its topics cannot be verified; \
+         use another service as the store (see docs/managed-kafka.md)"
+    )]
+    Unsupported,
 }
 
 /// Topics were not created or altered. What was done before stays, and trying again is safe.
@@ -56,8 +60,8 @@ pub enum CreateError {
     #[error("cannot create or alter Kafka topics: {0}")]
     Request(#[from] KafkaError),
     /// Kafka refused one topic.
-    #[error("cannot create Kafka topic {topic}: {}", why_not_created(*code))]
-    Topic { topic: String, code: RDKafkaErrorCode },
+    #[error("cannot create Kafka topic {topic}: {reason}")]
+    Topic { topic: String, reason: String },
     /// Kafka refused to alter one topic.
     #[error("cannot alter the settings of Kafka topic {topic}: {reason}")]
     Alteration { topic: String, reason: String },
@@ -97,7 +101,7 @@ impl Admin {
             // A connection that did not answer in time is not used for the next request.
             .set("socket.timeout.ms", request_max.as_millis().to_string())
             .set("enabled_events", native::SERVED_EVENTS.to_string());
-        let client = Arc::new(config.create::<_, AdminClient<_>>(settings.context())?);
+        let client = config.create(settings.context())?;
         Ok(Self { client, request_max })
     }
 
@@ -188,7 +192,11 @@ impl Admin {
         }
         let names: Vec<_> = observed.keys().cloned().collect();
         let asked: Vec<_> = names.iter().map(|name| ResourceSpecifier::Topic(name)).collect();
-        for resource in self.served().describe_configs(&asked, &self.options()).await? {
+        let described = self.served().describe_configs(&asked, &self.options()).await;
+        if described.as_ref().is_err_and(is_unsupported) {
+            return Err(DescribeError::Unsupported);
+        }
+        for resource in described? {
             // The error does not say which of them it is about.
             let resource =
                 resource.map_err(|code| describe_error("DescribeConfigs", &names.join(" or "), code))?;
@@ -211,49 +219,6 @@ impl Admin {
         Ok(())
     }
 
-    /// Creates `topics`. One that exists already counts as created, whatever it is like. A topic is created without
-    /// the preferences that Kafka rejects, and with all others.
-    ///
-    /// # Errors
-    ///
-    /// [`CreateError`] as described there.
-    pub async fn create(&self, topics: &[Topic]) -> Result<(), CreateError> {
-        let mut reduced = Vec::new();
-        for (topic, code) in self.create_all(topics, &self.options()).await? {
-            match topics.iter().find(|wanted| wanted.name == topic) {
-                Some(wanted) if is_about_settings(code) && !wanted.preferences.is_empty() => {
-                    reduced.push(self.with_accepted_preferences(wanted).await?);
-                }
-                Some(_) | None => return Err(CreateError::Topic { topic, code }),
-            }
-        }
-        if reduced.is_empty() {
-            return Ok(());
-        }
-        match self.create_all(&reduced, &self.options()).await?.into_iter().next() {
-            Some((topic, code)) => Err(CreateError::Topic { topic, code }),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the topics that Kafka refused.
-    async fn create_all(
-        &self,
-        topics: &[Topic],
-        options: &AdminOptions,
-    ) -> KafkaResult<Vec<(String, RDKafkaErrorCode)>> {
-        let new = topics.iter().map(|topic| {
-            let replication = TopicReplication::Fixed(topic.replication_factor);
-            let new = NewTopic::new(&topic.name, topic.partitions, replication);
-            let settings = topic.settings.iter().chain(&topic.preferences);
-            settings.fold(new, |new, (key, value)| new.set(key, value))
-        });
-        let new: Vec<_> = new.collect();
-        let created = self.served().create_topics(&new, options).await?;
-        let refused = created.into_iter().filter_map(Result::err);
-        Ok(refused.filter(|(_, code)| *code != RDKafkaErrorCode::TopicAlreadyExists).collect())
-    }
-
     /// Changes the settings that `alterations` name, and no others.
     ///
     /// # Errors
@@ -273,7 +238,15 @@ impl Admin {
     /// Returns the topics that Kafka rejected.
     async fn alter_all(&self, alterations: &[Alteration]) -> KafkaResult<Vec<TopicRefusal>> {
         let wanted = alterations.to_vec();
-        self.block(move |client, limit| native::alter_topics(client, &wanted, limit)).await
+        let unsupported = |alteration: &Alteration| TopicRefusal {
+            topic: alteration.topic.clone(),
+            code: RDKafkaErrorCode::UnsupportedFeature,
+            reason: "this Kafka cluster does not support IncrementalAlterConfigs".to_owned(),
+        };
+        match self.block(move |client, limit| native::alter_topics(client, &wanted, limit)).await {
+            Err(error) if is_unsupported(&error) => Ok(alterations.iter().map(unsupported).collect()),
+            result => result,
+        }
     }
 
     /// Kafka responds before all its brokers have the change, and a broker that starts now would reject the old values.
@@ -334,9 +307,7 @@ impl Admin {
         let Err(error) = self.delete_records(topic, 0, 0).await else { return Ok(()) };
         Err(match error.rdkafka_error_code().or(admin_code(&error)) {
             Some(code) if is_forbidden(code) => TrimError::Forbidden { topic: topic.to_owned() },
-            Some(RDKafkaErrorCode::UnsupportedFeature | RDKafkaErrorCode::UnsupportedVersion) => {
-                TrimError::Unsupported
-            }
+            Some(_) if is_unsupported(&error) => TrimError::Unsupported,
             Some(_) | None => TrimError::Request(error),
         })
     }
@@ -375,6 +346,7 @@ impl Admin {
     ) -> KafkaResult<T> {
         let (client, request_max) = (Arc::clone(&self.client), self.request_max);
         let working = tokio::task::spawn_blocking(move || {
+            client.inner().context().wait_for_token();
             native::serve(client.inner());
             work(client.inner(), request_max)
         });
@@ -399,19 +371,13 @@ fn admin_code(error: &KafkaError) -> Option<RDKafkaErrorCode> {
     if let KafkaError::AdminOp(code) = error { Some(*code) } else { None }
 }
 
-fn is_forbidden(code: RDKafkaErrorCode) -> bool {
-    matches!(code, RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::ClusterAuthorizationFailed)
+fn is_unsupported(error: &KafkaError) -> bool {
+    let code = error.rdkafka_error_code().or(admin_code(error));
+    matches!(code, Some(RDKafkaErrorCode::UnsupportedFeature | RDKafkaErrorCode::UnsupportedVersion))
 }
 
-/// Why a topic was not created, with what has to change.
-pub(crate) fn why_not_created(code: RDKafkaErrorCode) -> String {
-    if is_forbidden(code) {
-        "the Kafka user needs Create on the topic".to_owned()
-    } else if code == RDKafkaErrorCode::InvalidReplicationFactor {
-        "Kafka has fewer brokers than kafka.replicationFactor".to_owned()
-    } else {
-        code.to_string()
-    }
+fn is_forbidden(code: RDKafkaErrorCode) -> bool {
+    matches!(code, RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::ClusterAuthorizationFailed)
 }
 
 /// Whether Kafka, or a policy of whoever runs it, may accept the topic with other settings.

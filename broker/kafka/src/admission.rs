@@ -3,7 +3,7 @@
 use crate::consumer::start;
 use crate::security::Credentials;
 use crate::settings::{ClientSettings, FailureLog};
-use crate::{Consumer, Security, serve};
+use crate::{Security, serve};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::KafkaError;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ impl ClientSettings {
     pub fn check_admission(&self, topic: &str) -> Result<(), NotAdmitted> {
         let caller = Self { failures: FailureLog::Caller, ..self.clone() };
         let context = caller.context();
-        let client: Consumer = start(caller.config("check"), context.clone()).map_err(|error| {
+        let client = start(caller.config("check"), context.clone()).map_err(|error| {
             // Without a prefix, because it names the key of the config.
             let reason =
                 if let KafkaError::ClientCreation(reason) = error { reason } else { error.to_string() };

@@ -29,7 +29,7 @@ pub struct ExternalConsumer(Arc<Consumer>);
 
 /// Queries the offsets of partitions, and reads and writes those of one consumer group. Each call blocks.
 pub struct OffsetClient {
-    consumer: Consumer,
+    consumer: Arc<Consumer>,
     group: String,
     /// librdkafka reports this error only once. Requests then time out.
     is_forbidden: AtomicBool,
@@ -72,7 +72,7 @@ impl ExternalConsumer {
             .set("queued.max.messages.kbytes", "8192")
             .set("queued.min.messages", "30000")
             .set("fetch.queue.backoff.ms", "10");
-        Ok(Self(Arc::new(start(config, settings.context())?)))
+        Ok(Self(start(config, settings.context())?))
     }
 
     /// `arrival` is notified when the queue is no longer empty. Start a partition in only one queue at a time.

@@ -2,11 +2,11 @@
 //! here joins a consumer group or commits an offset.
 
 use crate::context::Context;
-use crate::producer::{TOKEN_POLL, TOKEN_POLLS_MAX};
 use crate::settings::{ClientSettings, RoleConfig};
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How soon a paused fetch continues. With the default of one second a reader far behind the end would get no more than a
@@ -101,7 +101,10 @@ pub(crate) fn consumer<'a>(
 /// # Errors
 ///
 /// If librdkafka cannot start the client.
-pub fn assigned_consumer(settings: &ClientSettings, options: ReaderOptions<'_>) -> KafkaResult<Consumer> {
+pub fn assigned_consumer(
+    settings: &ClientSettings,
+    options: ReaderOptions<'_>,
+) -> KafkaResult<Arc<Consumer>> {
     let ReaderOptions { role, group, isolation, message_bytes_max, fetch_wait, fetch } = options;
     let [fetch_bytes, ahead_kib] = fetch.limits();
     // A partition that pauses is left out of the next fetch, which may take `fetch_wait`. Large records must not do that each time.
@@ -117,16 +120,10 @@ pub fn assigned_consumer(settings: &ClientSettings, options: ReaderOptions<'_>) 
     start(config, settings.context())
 }
 
-/// A request blocks without polling, and only when it is polled does a client ask for the token that it connects with.
-pub(crate) fn start(config: RoleConfig<'_>, context: Context) -> KafkaResult<Consumer> {
-    let consumer: Consumer = config.create(context.clone())?;
-    for _ in 0..TOKEN_POLLS_MAX {
-        if context.has_token() {
-            break;
-        }
-        // It reads nothing yet, so there is no record to lose.
-        let _ = consumer.poll(TOKEN_POLL);
-    }
+/// Blocks during the first token request.
+pub(crate) fn start(config: RoleConfig<'_>, context: Context) -> KafkaResult<Arc<Consumer>> {
+    let consumer = config.create(context.clone())?;
+    context.wait_for_token();
     Ok(consumer)
 }
 
@@ -143,7 +140,7 @@ pub fn restore_sight(consumer: &Consumer) {
     consumer.context().restore_sight(consumer.client());
 }
 
-/// Gives a consumer that reads nothing what it asks for, such as a newer token. Call it before each query.
+/// Handles the events of a consumer that reads nothing. Call it before each query.
 pub fn serve(consumer: &Consumer) {
     restore_sight(consumer);
     for _ in 0..EVENTS_MAX {
@@ -157,7 +154,7 @@ pub fn serve(consumer: &Consumer) {
 /// # Errors
 ///
 /// If librdkafka cannot start the client.
-pub fn watermark_probe(settings: &ClientSettings, message_bytes_max: usize) -> KafkaResult<Consumer> {
+pub fn watermark_probe(settings: &ClientSettings, message_bytes_max: usize) -> KafkaResult<Arc<Consumer>> {
     let mut config = consumer(settings, "probe", Isolation::Uncommitted, message_bytes_max);
     // A connection that did not answer in time is not used for the next query.
     config.set("socket.timeout.ms", ASK_MAX.as_millis().to_string());

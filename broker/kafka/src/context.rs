@@ -1,4 +1,4 @@
-//! Passes what librdkafka reports to the program's log, and tokens to librdkafka.
+//! Passes what librdkafka reports to the program's log.
 
 use crate::news::is_news;
 use crate::security::Security;
@@ -6,16 +6,14 @@ use crate::settings::FailureLog;
 use crate::sight::Sight;
 use parking_lot::Mutex;
 use rdkafka::ClientContext;
-use rdkafka::client::{Client, OAuthToken};
+use rdkafka::client::Client;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{DeliveryResult, ProducerContext};
-use std::error::Error;
 use std::sync::Arc;
 
-/// The context of a client that needs no delivery reports. Others pass on to it what they do not handle themselves, also
-/// [`ClientContext::generate_oauth_token`].
+/// The context of a client that needs no delivery reports. Others pass on to it what they do not handle themselves.
 #[derive(Debug, Clone)]
 pub struct Context {
     failures: FailureLog,
@@ -27,7 +25,6 @@ pub struct Context {
 /// What a client reported. Clones of its context share it.
 #[derive(Debug, Default)]
 struct Seen {
-    has_token: bool,
     obstacle: Option<Obstacle>,
 }
 
@@ -48,9 +45,9 @@ impl Context {
         self.sight.restore(client);
     }
 
-    /// Whether the client has asked for a token since it was made, or needs none.
-    pub(crate) fn has_token(&self) -> bool {
-        self.seen.lock().has_token || !self.security.has_tokens()
+    /// See [`Security::wait_for_token`].
+    pub(crate) fn wait_for_token(&self) {
+        self.security.wait_for_token();
     }
 
     /// Why the client could not connect, as far as it has reported that.
@@ -90,8 +87,6 @@ impl Context {
 }
 
 impl ClientContext for Context {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
-
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         let is_warning = match level {
             RDKafkaLogLevel::Emerg
@@ -125,12 +120,6 @@ impl ClientContext for Context {
         } else {
             tracing::debug!(%error, reason, "Kafka client event");
         }
-    }
-
-    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        let token = self.security.token();
-        self.seen.lock().has_token = true;
-        token
     }
 }
 

@@ -6,7 +6,6 @@ use crate::producer::durable;
 use crate::settings::ClientSettings;
 use crate::statistics::Statistics;
 use rdkafka::ClientContext;
-use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::Message;
@@ -14,7 +13,6 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
-use std::error::Error;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -100,7 +98,7 @@ impl<R: RecordReports> GaplessProducer<R> {
             .set("reconnect.backoff.max.ms", "1000")
             .set("statistics.interval.ms", "1000");
         let reporting = Reporting { context: settings.context(), reports };
-        let client: Arc<BaseProducer<_>> = Arc::new(config.create(reporting)?);
+        let client: Arc<BaseProducer<_>> = config.create(reporting)?;
         let (ending, ended) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let (polled, is_ending, has_ended) = (Arc::clone(&client), Arc::clone(&ending), Arc::clone(&ended));
         std::thread::Builder::new()
@@ -211,12 +209,6 @@ struct Reporting<R> {
 }
 
 impl<R: RecordReports> ClientContext for Reporting<R> {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = Context::ENABLE_REFRESH_OAUTH_TOKEN;
-
-    fn generate_oauth_token(&self, config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        self.context.generate_oauth_token(config)
-    }
-
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         self.context.log(level, facility, message);
     }

@@ -4,6 +4,7 @@
 mod admin;
 mod admission;
 mod bridge_consumer;
+mod check;
 mod consumer;
 mod context;
 mod external;
@@ -23,6 +24,7 @@ mod transactions;
 pub use admin::{Admin, CreateError, DeleteError, DescribeError, TrimError};
 pub use admission::NotAdmitted;
 pub use bridge_consumer::{ExternalConsumer, GroupOffset, OffsetClient, OffsetError, Offsets};
+pub use check::{Outcome, StoreCheck};
 pub use consumer::{
     Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, meet_leader, restore_sight, serve,
     watermark_probe, watermarks,
@@ -39,8 +41,8 @@ pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, ask_leaders};
 pub use rights::missing_right;
 pub use security::{
-    Certificates, Credentials, FileError, Former, Identity, PrivateKey, Sasl, Secret, Security, Tls,
-    TokenSource, Unusable,
+    AwsIam, AwsKey, Certificates, Credentials, FileError, Former, Identity, PrivateKey, Sasl, Secret,
+    Security, Tls, TokenSource, Unusable,
 };
 pub use settings::{ClientSettings, FailureLog};
 pub use statistics::{Requests, Statistics};

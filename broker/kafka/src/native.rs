@@ -1,5 +1,6 @@
 //! What rust-rdkafka does not offer of librdkafka: descriptions of topics with their ids, alterations of single settings,
-//! fetch queues, and the errors and tokens of admin clients. This is the only module of the project with unsafe code.
+//! fetch queues, tokens with SASL extensions, and the errors of admin clients. This is the only module of the
+//! project with unsafe code.
 //!
 //! A request blocks until Kafka has answered or its time is over, so callers run it where a thread may wait.
 //!
@@ -10,18 +11,20 @@
 
 use crate::consumer::Consumer;
 use crate::context::Context;
+use crate::security::Login;
 use parking_lot::Mutex;
 use rdkafka::bindings as native;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::ptr::{NonNull, null, null_mut};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::topics::{Alteration, TopicId};
+use tidemill_contract::topics::{Alteration, Topic, TopicId};
 use tokio::sync::Notify;
 
 /// How much longer than a request its answer may take. librdkafka itself answers when the time of the request is over.
@@ -55,8 +58,7 @@ pub(crate) struct TopicRefusal {
     pub(crate) reason: String,
 }
 
-/// Passes what the client has reported to its context, and gives it a token if it asks for one. Call it before each
-/// request.
+/// Passes what the client has reported to its context. Call it before each request.
 pub(crate) fn serve(client: &Client<Context>) {
     let context = client.context();
     context.restore_sight(client);
@@ -67,15 +69,11 @@ pub(crate) fn serve(client: &Client<Context>) {
         for _ in 0..EVENTS_MAX {
             let event = native::rd_kafka_queue_poll(queue.pointer(), 0);
             let Ok(event) = Owned::new(event, native::rd_kafka_event_destroy) else { return };
-            match native::rd_kafka_event_type(event.pointer()) {
-                native::RD_KAFKA_EVENT_ERROR => {
-                    let code = native::rd_kafka_event_error(event.pointer());
-                    let reason = text(native::rd_kafka_event_error_string(event.pointer()));
-                    context.error(KafkaError::Global(code.into()), &reason);
-                }
-                native::RD_KAFKA_EVENT_OAUTHBEARER_TOKEN_REFRESH => give_token(client),
-                // Log lines: what matters of them comes as an error, too.
-                _ => {}
+            // Important log lines also arrive as errors, and the client gets tokens without a request.
+            if native::rd_kafka_event_type(event.pointer()) == native::RD_KAFKA_EVENT_ERROR {
+                let code = native::rd_kafka_event_error(event.pointer());
+                let reason = text(native::rd_kafka_event_error_string(event.pointer()));
+                context.error(KafkaError::Global(code.into()), &reason);
             }
         }
     }
@@ -99,19 +97,23 @@ pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, servers: &str) {
     unsafe { native::rd_kafka_brokers_add(client.native_ptr(), servers.as_ptr()) };
 }
 
-fn give_token(client: &Client<Context>) {
-    let given = client.context().generate_oauth_token(None).and_then(|token| {
-        let (value, principal) = (CString::new(token.token)?, CString::new(token.principal_name)?);
+pub(crate) fn give_token<C: ClientContext>(client: &Client<C>, login: &Login) {
+    let given = login.token.clone().map_err(Box::<dyn Error>::from).and_then(|token| {
+        // librdkafka uses the principal only in its debug log.
+        let (value, principal) = (CString::new(token.value)?, c"tidemill");
+        let extensions = login.extensions.iter().flat_map(|(name, value)| [name.as_str(), value]);
+        let extensions = extensions.map(CString::new).collect::<Result<Vec<_>, _>>()?;
+        let mut pointers: Vec<_> = extensions.iter().map(|text| text.as_ptr()).collect();
         let mut reason = [0; 256];
         // SAFETY: the arguments live until the call returns, which copies them.
         let code = unsafe {
             native::rd_kafka_oauthbearer_set_token(
                 client.native_ptr(),
                 value.as_ptr(),
-                token.lifetime_ms,
+                i64::try_from(token.expires.as_millis()).unwrap_or(i64::MAX),
                 principal.as_ptr(),
-                std::ptr::null_mut(),
-                0,
+                pointers.as_mut_ptr(),
+                pointers.len(),
                 reason.as_mut_ptr(),
                 reason.len(),
             )
@@ -124,7 +126,7 @@ fn give_token(client: &Client<Context>) {
     });
     if let Err(error) = given {
         let reason = CString::new(error.to_string()).unwrap_or_default();
-        // SAFETY: the reason is copied. The client then asks again after some seconds.
+        // SAFETY: the reason is copied.
         unsafe { native::rd_kafka_oauthbearer_set_token_failure(client.native_ptr(), reason.as_ptr()) };
     }
 }
@@ -160,6 +162,70 @@ pub(crate) fn describe_topics(
         let mut count = 0;
         let described = native::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
         Ok(elements(described, count).map(|topic| read_topic(topic)).collect())
+    }
+}
+
+/// Returns the topics that Kafka rejected, with Kafka's messages, which rust-rdkafka omits.
+///
+/// # Errors
+///
+/// The request failed. Any of the topics may have been created.
+pub(crate) fn create_topics(
+    client: &Client<Context>,
+    topics: &[Topic],
+    validate_only: bool,
+    limit: Duration,
+) -> KafkaResult<Vec<TopicRefusal>> {
+    let new = topics.iter().map(new_topic).collect::<KafkaResult<Vec<_>>>()?;
+    let mut pointers: Vec<_> = new.iter().map(Owned::pointer).collect();
+    let event = request(client, limit, |client, options, queue| {
+        // SAFETY: all pointers are valid until the calls return. The setters write no message to a buffer of size 0.
+        // They fail only for a value out of range, and `request` has set the same limit.
+        unsafe {
+            native::rd_kafka_AdminOptions_set_validate_only(options, validate_only.into(), null_mut(), 0);
+            native::rd_kafka_AdminOptions_set_operation_timeout(options, milliseconds(limit), null_mut(), 0);
+            native::rd_kafka_CreateTopics(client, pointers.as_mut_ptr(), pointers.len(), options, queue);
+        }
+    })?;
+    // SAFETY: the event is the response to the request above, and outlives the reads.
+    unsafe {
+        let result = native::rd_kafka_event_CreateTopics_result(event.pointer());
+        if result.is_null() {
+            return Err(KafkaError::NoMessageReceived);
+        }
+        let mut count = 0;
+        let created = native::rd_kafka_CreateTopics_result_topics(result, &raw mut count);
+        let refusal = |topic| {
+            let code = RDKafkaErrorCode::from(native::rd_kafka_topic_result_error(topic));
+            (code != RDKafkaErrorCode::NoError).then(|| TopicRefusal {
+                topic: text(native::rd_kafka_topic_result_name(topic)),
+                code,
+                reason: text(native::rd_kafka_topic_result_error_string(topic)),
+            })
+        };
+        Ok(elements(created, count).filter_map(refusal).collect())
+    }
+}
+
+fn new_topic(topic: &Topic) -> KafkaResult<Owned<native::rd_kafka_NewTopic_t>> {
+    let (name, mut reason) = (CString::new(topic.name.as_str())?, [0; 256]);
+    // SAFETY: all strings are copied. librdkafka ends the reason with a zero byte.
+    unsafe {
+        let new = native::rd_kafka_NewTopic_new(
+            name.as_ptr(),
+            topic.partitions,
+            topic.replication_factor,
+            reason.as_mut_ptr(),
+            reason.len(),
+        );
+        let new = Owned::new(new, native::rd_kafka_NewTopic_destroy)
+            .map_err(|_| KafkaError::AdminOpCreation(text(reason.as_ptr())))?;
+        for (key, value) in topic.settings.iter().chain(&topic.preferences) {
+            let (key, value) = (CString::new(*key)?, CString::new(value.as_str())?);
+            // It fails only for a null key.
+            native::rd_kafka_NewTopic_set_config(new.pointer(), key.as_ptr(), value.as_ptr());
+        }
+        Ok(new)
     }
 }
 
@@ -242,7 +308,7 @@ fn request(
     limit: Duration,
     send: impl FnOnce(
         *mut native::rd_kafka_t,
-        *const native::rd_kafka_AdminOptions_t,
+        *mut native::rd_kafka_AdminOptions_t,
         *mut native::rd_kafka_queue_t,
     ),
 ) -> KafkaResult<Owned<native::rd_kafka_event_t>> {

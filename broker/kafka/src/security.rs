@@ -1,23 +1,26 @@
 //! How connections to Kafka are protected, and how a client proves who it is.
 
+mod aws;
+mod clients;
 mod credentials;
 mod files;
 mod token_request;
 mod tokens;
 
+pub use aws::{AwsIam, AwsKey};
+pub(crate) use clients::{Login, TokenClient};
 pub use credentials::{
     Certificates, Credentials, Identity, PrivateKey, Sasl, Secret, Tls, TokenSource, Unusable,
 };
 pub use files::FileError;
 
+use clients::Clients;
 use parking_lot::Mutex;
 use rdkafka::ClientConfig;
-use rdkafka::client::OAuthToken;
-use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::config::{KafkaSasl, KafkaTls};
-use tokens::Tokens;
+use tokens::{Source, Tokens};
 
 /// How often files are read until they stay the same. What is wrong then is found when it is tried.
 const READS_MAX: usize = 3;
@@ -31,6 +34,7 @@ pub struct Security {
 
 struct Shared {
     files: Option<Files>,
+    clients: Arc<Clients>,
     /// `None` until the files are read for the first time.
     current: Mutex<Option<Arc<Current>>>,
 }
@@ -66,14 +70,16 @@ impl Security {
     /// These credentials, for callers that have them from elsewhere than files.
     #[must_use]
     pub fn with(credentials: Credentials) -> Self {
-        let current = Mutex::new(Some(Arc::new(Current::new(credentials))));
-        Self { shared: Arc::new(Shared { files: None, current }) }
+        let clients = Arc::default();
+        let current = Mutex::new(Some(Arc::new(Current::new(credentials, &clients))));
+        Self { shared: Arc::new(Shared { files: None, clients, current }) }
     }
 
     /// Those in the files that the config names. They are read when the first client is made.
     #[must_use]
     pub fn from_files(tls: Option<KafkaTls>, sasl: Option<KafkaSasl>) -> Self {
-        Self { shared: Arc::new(Shared { files: Some(Files { tls, sasl }), current: Mutex::new(None) }) }
+        let files = Some(Files { tls, sasl });
+        Self { shared: Arc::new(Shared { files, clients: Arc::default(), current: Mutex::new(None) }) }
     }
 
     /// Reads the files again. `None` if the credentials in use are the same.
@@ -102,7 +108,10 @@ impl Security {
 
     /// From here on new clients are made with `credentials`. Returns the former ones.
     pub fn adopt(&self, credentials: Credentials) -> Former {
-        Former(self.shared.current.lock().replace(Arc::new(Current::new(credentials))))
+        let current = Current::new(credentials, &self.shared.clients);
+        // Existing clients get their tokens from the new credentials, too.
+        current.tokens.iter().for_each(Tokens::start);
+        Former(self.shared.current.lock().replace(Arc::new(current)))
     }
 
     /// Takes an [`adopt`](Self::adopt) back.
@@ -119,7 +128,7 @@ impl Security {
             Some(Files { tls, sasl }) => (tls.as_ref(), sasl.as_ref()),
             None => (None, None),
         };
-        let read = Arc::new(Current::new(files::read(tls, sasl)?));
+        let read = Arc::new(Current::new(files::read(tls, sasl)?, &self.shared.clients));
         *current = Some(Arc::clone(&read));
         Ok(read)
     }
@@ -134,30 +143,33 @@ impl Security {
         Ok(())
     }
 
-    /// What a client proves itself with when its mechanism is `OAUTHBEARER`.
-    pub(crate) fn token(&self) -> Result<OAuthToken, Box<dyn Error>> {
-        let current = self.current()?;
-        let tokens = current.tokens.as_ref().ok_or("kafka.sasl has no token endpoint")?;
-        let token = tokens.get()?;
-        Ok(OAuthToken {
-            token: token.value,
-            principal_name: tokens.client_id().to_owned(),
-            lifetime_ms: i64::try_from(token.expires.as_millis()).unwrap_or(i64::MAX),
-        })
+    /// Passes the current token and all later ones to `client`, if the mechanism uses tokens.
+    pub(crate) fn supply_tokens(&self, client: Arc<dyn TokenClient>) {
+        if let Some(tokens) = self.tokens() {
+            tokens.start();
+            self.shared.clients.add(&client, || tokens.login());
+        }
     }
 
-    /// Whether clients need tokens, which they ask for when they are polled.
-    pub(crate) fn has_tokens(&self) -> bool {
-        self.current().is_ok_and(|current| current.tokens.is_some())
+    /// Blocks during the first token request, so that it does not count against the timeout of a Kafka request.
+    pub(crate) fn wait_for_token(&self) {
+        if let Some(tokens) = self.tokens() {
+            tokens.wait_for_first();
+        }
+    }
+
+    fn tokens(&self) -> Option<Arc<Tokens>> {
+        self.current().ok()?.tokens.clone()
     }
 }
 
 impl Current {
-    fn new(credentials: Credentials) -> Self {
-        let tokens = match &credentials.sasl {
-            Some(Sasl::Token(source)) => Some(Arc::new(Tokens::new(source.clone()))),
+    fn new(credentials: Credentials, clients: &Arc<Clients>) -> Self {
+        let source = match &credentials.sasl {
+            Some(Sasl::Token(source)) => Some(Source::OAuth(source.clone())),
+            Some(Sasl::AwsIam(iam)) => Some(Source::Aws(iam.clone())),
             Some(Sasl::Password { .. }) | None => None,
         };
-        Self { credentials, tokens }
+        Self { credentials, tokens: source.map(|source| Arc::new(Tokens::new(source, Arc::clone(clients)))) }
     }
 }

@@ -1,12 +1,13 @@
 //! What all clients of one Kafka cluster have in common.
 
 use crate::context::Context;
-use crate::security::Security;
+use crate::security::{Security, TokenClient};
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, KafkaResult};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tidemill_contract::config::{Compression, Kafka};
 
 /// Which Kafka, and how it is reached.
@@ -121,7 +122,7 @@ impl ClientSettings {
         if let Some(rack) = &self.rack {
             config.set("client.rack", rack);
         }
-        RoleConfig { settings: self, config }
+        RoleConfig { settings: self, config, enforced: Vec::new() }
     }
 }
 
@@ -129,6 +130,7 @@ impl ClientSettings {
 pub(crate) struct RoleConfig<'a> {
     settings: &'a ClientSettings,
     config: ClientConfig,
+    enforced: Vec<&'static str>,
 }
 
 impl RoleConfig<'_> {
@@ -137,22 +139,33 @@ impl RoleConfig<'_> {
         self
     }
 
+    /// Sets a property that `kafka.client` does not override.
+    pub(crate) fn enforce(&mut self, name: &'static str, value: &str) -> &mut Self {
+        self.enforced.push(name);
+        self.set(name, value)
+    }
+
     /// Starts the client.
-    pub(crate) fn create<C, T>(mut self, context: C) -> KafkaResult<T>
+    pub(crate) fn create<C, T>(mut self, context: C) -> KafkaResult<Arc<T>>
     where
         C: ClientContext,
-        T: FromClientConfigAndContext<C>,
+        T: FromClientConfigAndContext<C> + TokenClient,
     {
         // Initialised by librdkafka, OpenSSL would go at the end of the process while threads of clients still use it.
         openssl_sys::init();
         for (name, value) in &self.settings.further {
-            self.config.set(canonical_name(name), value);
+            let name = canonical_name(name);
+            if !self.enforced.contains(&name) {
+                self.config.set(name, value);
+            }
         }
         self.settings
             .security
             .configure(&mut self.config)
             .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
-        self.config.create_with_context(context)
+        let client: Arc<T> = Arc::new(self.config.create_with_context(context)?);
+        self.settings.security.supply_tokens(client.clone());
+        Ok(client)
     }
 }
 

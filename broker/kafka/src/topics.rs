@@ -1,6 +1,6 @@
 //! Makes sure that the topics of a broker have the required settings, which are defined in `tidemill_contract::topics`.
 
-use crate::admin::{Admin, CreateError, DescribeError, LOOK_PAUSE, why_not_created};
+use crate::admin::{Admin, CreateError, DescribeError, LOOK_PAUSE};
 use crate::admission::NotAdmitted;
 use crate::settings::ClientSettings;
 use crate::transactions::TransactionalProducer;
@@ -83,15 +83,18 @@ impl TopicsError {
     fn describe(settings: &ClientSettings, error: DescribeError) -> Self {
         match error {
             DescribeError::Request(error) => Self::unavailable(settings, &error),
-            DescribeError::Forbidden { .. } => Self::Forbidden { reason: error.to_string() },
+            DescribeError::Forbidden { .. } | DescribeError::Unsupported => {
+                Self::Forbidden { reason: error.to_string() }
+            }
         }
     }
 
     fn create(settings: &ClientSettings, error: CreateError) -> Self {
         match error {
             CreateError::Request(error) => Self::unavailable(settings, &error),
-            CreateError::Topic { topic, code } => Self::Create { topic, reason: why_not_created(code) },
-            CreateError::Alteration { topic, reason } => Self::Create { topic, reason },
+            CreateError::Topic { topic, reason } | CreateError::Alteration { topic, reason } => {
+                Self::Create { topic, reason }
+            }
         }
     }
 }
@@ -230,7 +233,7 @@ pub async fn observe_topics(
             topic = TRANSACTION_STATE,
             "not authorized to describe the topic; the Kafka administrator must verify its replica settings"
         ),
-        Err(error @ DescribeError::Request(_)) => return Err(error),
+        Err(error @ (DescribeError::Request(_) | DescribeError::Unsupported)) => return Err(error),
     }
     Ok(observed)
 }

@@ -4,17 +4,15 @@ pub(crate) mod cursor;
 
 use crate::context::Context;
 use crate::external::INVALID_BATCH;
-use crate::producer::{TOKEN_POLL, TOKEN_POLLS_MAX, durable};
+use crate::producer::durable;
 use crate::settings::{ClientSettings, RoleConfig};
 use parking_lot::Mutex;
 use rdkafka::ClientContext;
-use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message as _;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext};
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +28,7 @@ const FENCE_PAUSE: Duration = Duration::from_millis(50);
 /// Writes in transactions. It works until its first error: what became of that transaction only a new producer can find
 /// out, by fencing this one.
 pub struct TransactionalProducer {
-    producer: BaseProducer<Reports>,
+    producer: Arc<BaseProducer<Reports>>,
     stored: Arc<Mutex<Stored>>,
 }
 
@@ -64,7 +62,8 @@ impl TransactionalProducer {
         transactional_id: &str,
     ) -> KafkaResult<Self> {
         let mut config = durable(settings, role, message_bytes_max);
-        config.set("linger.ms", "0");
+        // Every commit would wait for a longer time.
+        config.enforce("linger.ms", "0");
         Self::create(settings, config, transactional_id)
     }
 
@@ -78,14 +77,8 @@ impl TransactionalProducer {
         let context = settings.context();
         let reports =
             Reports { context: context.clone(), stored: Arc::clone(&stored), failure: Mutex::default() };
-        let producer: BaseProducer<Reports> = config.create(reports)?;
-        // The client asks for a token when it is polled, and fencing blocks without that.
-        for _ in 0..TOKEN_POLLS_MAX {
-            if context.has_token() {
-                break;
-            }
-            producer.poll(TOKEN_POLL);
-        }
+        let producer = config.create(reports)?;
+        context.wait_for_token();
         Ok(Self { producer, stored })
     }
 
@@ -192,12 +185,6 @@ struct Reports {
 }
 
 impl ClientContext for Reports {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = Context::ENABLE_REFRESH_OAUTH_TOKEN;
-
-    fn generate_oauth_token(&self, config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        self.context.generate_oauth_token(config)
-    }
-
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.context.log(level, facility, text);
     }
@@ -235,5 +222,30 @@ impl ProducerContext for Reports {
         let partitions = stored.offsets.entry(message.topic().to_owned()).or_default();
         let offsets = partitions.entry(message.partition()).or_insert(offset..=offset);
         *offsets = offset.min(*offsets.start())..=offset.max(*offsets.end());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rdkafka::mocking::MockCluster;
+
+    #[test]
+    fn a_commit_does_not_wait_for_the_linger_time_of_the_user() {
+        let kafka = MockCluster::new(1).unwrap();
+        kafka.create_topic("state", 1, 1).unwrap();
+        let timeout = Duration::from_secs(20);
+        for name in ["linger.ms", "queue.buffering.max.ms"] {
+            let mut settings = ClientSettings::plaintext(kafka.bootstrap_servers());
+            settings.further.insert(name.to_owned(), "50000".to_owned());
+            let producer = TransactionalProducer::start(&settings, "state", 1_000, name).unwrap();
+            producer.meet_leader("state", 0);
+            producer.fence(timeout).unwrap();
+
+            let stored = producer.write([BaseRecord::to("state").partition(0).payload(&b"x"[..])], timeout);
+
+            assert!(stored.unwrap().offsets("state", 0).is_some());
+            producer.commit(timeout).unwrap();
+        }
     }
 }

@@ -176,7 +176,7 @@ async fn connect(
 }
 
 /// `<namespace>.<cluster>` in Kubernetes, `<cluster>` without it.
-fn topic_prefix(config: &Config, kafka: &Kafka, environment: &Environment) -> String {
+pub(crate) fn topic_prefix(config: &Config, kafka: &Kafka, environment: &Environment) -> String {
     let namespace = config.membership.namespace.as_ref().or(environment.namespace.as_ref());
     match (&kafka.topic_prefix, namespace) {
         (Some(prefix), _) => prefix.clone(),

@@ -69,6 +69,6 @@ impl Clients {
     fn connect(settings: &KafkaSettings) -> KafkaResult<Self> {
         let probe = watermark_probe(&settings.client, settings.message_bytes_max())?;
         let admin = Admin::connect(&settings.client, "admin", REQUEST_MAX)?;
-        Ok(Self { probe: Arc::new(probe), admin: Arc::new(admin) })
+        Ok(Self { probe, admin: Arc::new(admin) })
     }
 }

@@ -173,7 +173,7 @@ impl Consumers {
             fetch: Fetch::Little,
         };
         let pooled = Arc::new(Pooled {
-            consumer: Arc::new(assigned_consumer(&self.settings.client, options)?),
+            consumer: assigned_consumer(&self.settings.client, options)?,
             used: Mutex::new(BTreeSet::from([place.clone()])),
             is_retired: AtomicBool::new(false),
             detached: Mutex::default(),

@@ -113,7 +113,8 @@ impl KafkaSettings {
         }
     }
 
-    fn topic_numbers(&self) -> TopicNumbers {
+    #[must_use]
+    pub fn topic_numbers(&self) -> TopicNumbers {
         TopicNumbers {
             partitions: self.partitioning.partition_count(),
             replication_factor: self.replication_factor,

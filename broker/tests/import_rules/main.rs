@@ -86,7 +86,7 @@ const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("redis", &["broker/store-valkey/", "e2e/"]),
     ("tokio_postgres", &["broker/store-postgres/", "e2e/"]),
     ("parquet", &["broker/archive/src/segment"]),
-    ("object_store", &["broker/archive/src/store"]),
+    ("object_store", &["broker/archive/src/store", "broker/kafka/src/security/aws"]),
 ];
 
 /// `(files, words)`: these files must not contain these words, because the files are pure or the work belongs to another

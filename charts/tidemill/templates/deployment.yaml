@@ -69,6 +69,10 @@ spec:
             - --watch-namespace
             - {{ . | quote }}
             {{- end }}
+            {{- range .Values.awsIdentityFor }}
+            - --aws-identity-for
+            - {{ printf "%s=%s" .namespace .bootstrapServers | quote }}
+            {{- end }}
             {{- range .Values.extraVolumeTypes }}
             - --extra-volume-type
             - {{ . | quote }}

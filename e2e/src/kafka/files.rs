@@ -65,6 +65,21 @@ impl Files {
         Ok(())
     }
 
+    /// Kafka's classes and the plugins.
+    pub(super) fn class_path(&self) -> Result<String> {
+        Ok(format!("{}/*:{}", crate::environment::kafka_jars()?.display(), self.folder.display()))
+    }
+
+    pub(super) async fn compile(&self, plugins: &str) -> Result<()> {
+        let source = self.folder.join("Plugins.java");
+        std::fs::write(&source, plugins)?;
+        let mut command = tokio::process::Command::new("javac");
+        command.args(["-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", &self.class_path()?]).arg(source);
+        let output = command.output().await.context("start javac")?;
+        ensure!(output.status.success(), "javac failed: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
     /// Prepares the data folders. Kafka's own tool takes as long as a broker's start, and only what it does for users is
     /// needed: they are in the first records of the metadata.
     pub(super) async fn format(&self, settings: &Settings) -> Result<()> {

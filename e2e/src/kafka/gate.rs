@@ -24,8 +24,11 @@ const PACKET_BYTES: usize = 4 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApiKey {
     Produce = 0,
+    DeleteRecords = 21,
     InitProducerId = 22,
     EndTxn = 26,
+    DescribeConfigs = 32,
+    IncrementalAlterConfigs = 44,
 }
 
 /// The request at which a gate closes.
@@ -80,6 +83,7 @@ struct Gate {
     address: SocketAddr,
     is_open: watch::Sender<bool>,
     cut_point: Arc<Mutex<Option<CutPoint>>>,
+    hidden: Arc<Mutex<Vec<ApiKey>>>,
     blocked_topic: Arc<Mutex<Option<String>>>,
     /// A connection holds the lock during its turn, so all connections share the rate.
     bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
@@ -144,6 +148,11 @@ impl Gates {
         Ok(())
     }
 
+    pub(super) fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
+        *self.gate(listener, id)?.hidden.lock() = keys.to_vec();
+        Ok(())
+    }
+
     pub(super) async fn limit_rate(&self, listener: Listener, id: u16, rate: Option<u32>) -> Result<()> {
         *self.gate(listener, id)?.bytes_per_second.lock().await = rate;
         Ok(())
@@ -178,8 +187,8 @@ impl Drop for Gates {
 impl Gate {
     fn open(runtime: &Runtime, address: SocketAddr, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
-        let (cut_point, blocked_topic, bytes_per_second) = Default::default();
-        let at = |address| Self { address, is_open, cut_point, blocked_topic, bytes_per_second };
+        let (cut_point, hidden, blocked_topic, bytes_per_second) = Default::default();
+        let at = |address| Self { address, is_open, cut_point, hidden, blocked_topic, bytes_per_second };
         if reach == Reach::Direct {
             return Ok(at(SocketAddr::new(address.ip(), port)));
         }
@@ -199,6 +208,16 @@ impl Gate {
         self.blocked_topic.lock().as_ref().is_some_and(|topic| {
             requests(ApiKey::Produce, bytes).any(|request| String::from_utf8_lossy(request).contains(topic))
         })
+    }
+
+    /// Replaces the hidden keys in an ApiVersions v3 response with unassigned ones.
+    fn hide_in(&self, response: &mut [u8]) {
+        let Some(([.., count], entries)) = response.split_first_chunk_mut::<11>() else { return };
+        for entry in entries.as_chunks_mut::<7>().0.iter_mut().take(count.saturating_sub(1).into()) {
+            if self.hidden.lock().iter().any(|key| entry.starts_with(&[0, *key as u8])) {
+                entry[0] = 1;
+            }
+        }
     }
 
     /// Waits for the rate limit. Returns how many of `bytes` may pass.
@@ -259,6 +278,7 @@ async fn pass_one_way(
 ) -> Result<()> {
     let mut open = gate.is_open.subscribe();
     let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
+    let mut is_first = true;
     loop {
         buffer.reserve(CHUNK_BYTES);
         let count = from.read_buf(&mut buffer).await;
@@ -268,6 +288,8 @@ async fn pass_one_way(
         }
         if has_requests {
             gate.inspect(&buffer).await?;
+        } else if std::mem::take(&mut is_first) {
+            gate.hide_in(&mut buffer);
         }
         while !buffer.is_empty() {
             let count = gate.admit(buffer.len()).await;

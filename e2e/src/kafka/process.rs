@@ -61,7 +61,8 @@ impl Process {
         ensure!(running.is_none(), "Kafka broker {} runs already", self.id);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let log_from = usize::try_from(log.metadata()?.len())?;
-        let mut command = java()?;
+        let mut command = Command::new("java");
+        command.args(JVM).arg("-cp").arg(files.class_path()?);
         command.arg(format!("-Djdk.net.hosts.file={}", files.hosts(self.id).display()));
         command.arg("kafka.Kafka").arg(files.properties(self.id));
         command

@@ -215,7 +215,11 @@ async fn a_secured_kafka_is_described_completely_or_refused() -> anyhow::Result<
         token
     };
 
-    for accepted in [token.clone(), json!({"mechanism": "SCRAM-SHA-512", "secretName": "tidemill"})] {
+    let iam = json!({"mechanism": "AWS_MSK_IAM", "region": "eu-west-1"});
+    let extended = changed(token.clone(), &[("extensions", json!({"logicalCluster": "lkc-1"}))]);
+    for accepted in
+        [token.clone(), iam, extended, json!({"mechanism": "SCRAM-SHA-512", "secretName": "tidemill"})]
+    {
         dry_run(&clusters, "secured", &sasl(accepted)).await.map_err(anyhow::Error::msg)?;
     }
 
@@ -225,6 +229,7 @@ async fn a_secured_kafka_is_described_completely_or_refused() -> anyhow::Result<
         (with("username", "tidemill"), "username is not allowed with OAUTHBEARER"),
         (with("tokenEndpoint", "login.example"), "spec.kafka.sasl.tokenEndpoint"),
         (json!({"mechanism": "PLAIN"}), "secretName"),
+        (json!({"mechanism": "AWS_MSK_IAM"}), "region is required"),
         (json!({"mechanism": "GSSAPI", "secretName": "tidemill"}), "spec.kafka.sasl.mechanism"),
     ];
     for (choice, words) in refused {

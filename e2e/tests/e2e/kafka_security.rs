@@ -1,6 +1,7 @@
 //! A broker keeps its sessions in a Kafka that is encrypted, asks who it is and allows little, and goes on when its
 //! certificates and passwords change.
 
+mod managed;
 mod tokens;
 
 use std::path::{Path, PathBuf};
@@ -202,6 +203,7 @@ async fn the_rights_that_the_manual_names_are_enough_and_without_them_the_broker
 
     let refused = connect(&section).await.unwrap_err().to_string();
     assert!(refused.contains("it needs") && refused.contains("mq.demo"), "{refused}");
+    managed::assert_check(&section, 1, &["needs Write on its transactional ids", "needs Describe on"]).await;
 
     for line in MANUAL.lines().filter_map(|line| line.strip_prefix("kafka-acls.sh ")) {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -209,6 +211,7 @@ async fn the_rights_that_the_manual_names_are_enough_and_without_them_the_broker
         kafka.tool("org.apache.kafka.tools.AclCommand", words).await.unwrap();
     }
     let watched = Watched::start("rights", section.clone()).await.unwrap();
+    managed::assert_check(&section, 0, &["PASS read committed", "PASS DeleteRecords", "PASS cleanup"]).await;
     let log = watched.broker.log().unwrap();
     assert!(!log.to_lowercase().contains("authorization failed"), "{}", watched.broker.warnings());
     watched.finish().await.unwrap();

@@ -3,6 +3,7 @@
 //! A client blocks when it is dropped, so each lives on the blocking pool, with a deadline on every request. Their number
 //! is bounded: a Kafka that does not answer delays only the clusters that use it.
 
+use crate::clients::aws_identity::{self, IdentityGrant};
 use crate::clients::kafka_access::KafkaAccess;
 use crate::controller::topics::KafkaObservation;
 use parking_lot::Mutex;
@@ -74,6 +75,7 @@ pub struct KafkaObserver {
     looks: Mutex<Vec<Look>>,
     requests: Mutex<JoinSet<()>>,
     clients: Arc<Semaphore>,
+    identity_grants: Vec<IdentityGrant>,
 }
 
 impl Default for KafkaObserver {
@@ -82,11 +84,22 @@ impl Default for KafkaObserver {
             looks: Mutex::default(),
             requests: Mutex::default(),
             clients: Arc::new(Semaphore::new(CLIENTS_MAX)),
+            identity_grants: Vec::new(),
         }
     }
 }
 
 impl KafkaObserver {
+    #[must_use]
+    pub fn new(identity_grants: Vec<IdentityGrant>) -> Self {
+        Self { identity_grants, ..Self::default() }
+    }
+
+    /// The bootstrap servers for which clusters in `namespace` may use the operator's AWS identity.
+    pub fn identity_servers(&self, namespace: &str) -> Vec<&str> {
+        aws_identity::servers(&self.identity_grants, namespace)
+    }
+
     /// Describes `topics`. If Kafka does not respond within a second, returns its previous response while the request
     /// continues. Without a previous response it takes at most about 20 s once a client is free.
     pub async fn observe(
@@ -225,7 +238,7 @@ async fn with_client<T: Send + 'static>(
 /// for the cause. Blocks.
 fn reason(error: DescribeError, settings: &ClientSettings, names: &Topics) -> String {
     match error {
-        DescribeError::Forbidden { .. } => error.to_string(),
+        DescribeError::Forbidden { .. } | DescribeError::Unsupported => error.to_string(),
         DescribeError::Request(error) => {
             let admitted = settings.check_admission(&names.log());
             let reason = admitted.map_or_else(|refusal| refusal.reason, |()| error.to_string());

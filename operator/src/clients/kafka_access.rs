@@ -1,15 +1,16 @@
 //! How the operator itself reaches the Kafka of a cluster: with the Secrets that its brokers have as files.
 
+use super::aws_identity;
 use crate::controller::broker_config::kafka::{
-    CA, CERTIFICATE, CLIENT_SECRET, KEY, PASSWORD, SecretFile, TOKEN_CA, secret_files,
+    AWS_CREDENTIALS, CA, CERTIFICATE, CLIENT_SECRET, KEY, PASSWORD, SecretFile, TOKEN_CA, secret_files,
 };
 use k8s_openapi::api::core::v1::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::config;
 use tidemill_crds::Kafka;
 use tidemill_kafka::{
-    Certificates, ClientSettings, Credentials, FailureLog, Identity, PrivateKey, Sasl, Tls, TokenSource,
-    Unusable,
+    AwsIam, AwsKey, Certificates, ClientSettings, Credentials, FailureLog, Identity, PrivateKey, Sasl, Tls,
+    TokenSource, Unusable,
 };
 
 /// Which Kafka, and what the operator proves itself with.
@@ -27,7 +28,7 @@ pub struct SecretsError(pub Vec<String>);
 
 impl KafkaAccess {
     /// Takes the credentials from `secrets`, which has those of [`secret_names`] that exist. `config` is what the brokers
-    /// get of `spec`.
+    /// get of `spec`. `identity_servers` may receive a token of the operator's own AWS identity.
     ///
     /// # Errors
     ///
@@ -36,6 +37,7 @@ impl KafkaAccess {
         spec: &Kafka,
         config: config::Kafka,
         secrets: &BTreeMap<String, Secret>,
+        identity_servers: &[&str],
     ) -> Result<Self, SecretsError> {
         let files = secret_files(spec);
         let missing: BTreeSet<_> = files.iter().filter_map(|file| missing(file, secrets)).collect();
@@ -50,6 +52,9 @@ impl KafkaAccess {
         }
         if let Some(sasl) = &config.sasl {
             credentials.sasl = contents.sasl(sasl)?;
+        }
+        if matches!(credentials.sasl, Some(Sasl::AwsIam(AwsIam { key: None, .. }))) {
+            aws_identity::check(&config, identity_servers).map_err(|reason| SecretsError(vec![reason]))?;
         }
         Ok(Self { kafka: config, credentials })
     }
@@ -108,6 +113,7 @@ impl Contents<'_> {
             let reason = match unusable {
                 Unusable::NoPasswordForKey => "is encrypted; store it without a password".to_owned(),
                 Unusable::NotText
+                | Unusable::AwsKey(_)
                 | Unusable::Empty
                 | Unusable::SeveralLines
                 | Unusable::Keystore
@@ -126,6 +132,10 @@ impl Contents<'_> {
     }
 
     fn sasl(&self, sasl: &config::KafkaSasl) -> Result<Option<Sasl>, SecretsError> {
+        if sasl.mechanism == config::SaslMechanism::AwsMskIam {
+            let key = self.parse(AWS_CREDENTIALS, AwsKey::parse)?;
+            return Ok(Some(Sasl::AwsIam(AwsIam { region: sasl.region.clone().unwrap_or_default(), key })));
+        }
         let secret = |file| self.parse(file, tidemill_kafka::Secret::parse);
         if let Some(client_secret) = secret(CLIENT_SECRET)? {
             return Ok(Some(Sasl::Token(TokenSource {
@@ -133,6 +143,7 @@ impl Contents<'_> {
                 client_id: sasl.client_id.clone().unwrap_or_default(),
                 client_secret,
                 scope: sasl.scope.clone(),
+                extensions: sasl.extensions.clone(),
                 authorities: self.parse(TOKEN_CA, Certificates::parse)?,
             })));
         }
@@ -147,6 +158,7 @@ mod tests {
     use crate::controller::fixtures::{chosen_kafka_cluster, chosen_token_cluster};
     use crate::controller::validate::validate;
     use k8s_openapi::ByteString;
+    use serde_json::json;
     use tidemill_crds::MqttCluster;
 
     fn secret(entries: &[(&str, &str)]) -> Secret {
@@ -160,7 +172,45 @@ mod tests {
         secrets: &BTreeMap<String, Secret>,
     ) -> Result<KafkaAccess, SecretsError> {
         let config = validate(cluster).unwrap().config.kafka.unwrap();
-        KafkaAccess::new(cluster.spec.kafka.as_ref().unwrap(), config, secrets)
+        KafkaAccess::new(cluster.spec.kafka.as_ref().unwrap(), config, secrets, &["msk.invalid:9098"])
+    }
+
+    /// Creates no client, so no credentials are requested.
+    fn iam_access(changes: serde_json::Value, credentials: &str) -> Result<Option<Sasl>, String> {
+        let sasl = json!({"mechanism": "AWS_MSK_IAM", "region": "eu-west-1"});
+        let mut kafka = json!({"bootstrapServers": "msk.invalid:9098", "tls": {}, "sasl": sasl});
+        kafka.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let mut cluster = chosen_kafka_cluster();
+        cluster.spec.kafka = serde_json::from_value(kafka).unwrap();
+        let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
+        let secrets = [("aws".to_owned(), secret(&[("credentials", credentials), ("ca.crt", &ca)]))].into();
+        access(&cluster, &secrets).map(|access| access.credentials.sasl).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_aws_identity_of_the_operator_is_used_only_for_allowed_servers() {
+        assert!(matches!(iam_access(json!({}), ""), Ok(Some(Sasl::AwsIam(AwsIam { key: None, .. })))));
+
+        for (changes, expected) in [
+            (json!({"bootstrapServers": "msk.invalid:9099"}), "awsIdentityFor"),
+            (json!({"bootstrapServers": "msk.invalid:9098,other.invalid:9098"}), "for other.invalid:9098"),
+            (json!({"tls": {"caSecretName": "aws"}}), "default TLS settings"),
+            (json!({"client": {"ssl.cipher.suites": "ALL"}}), "default TLS settings"),
+        ] {
+            let error = iam_access(changes, "").unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_aws_key_from_a_secret_works_for_any_server_and_has_no_fallback() {
+        let sasl = json!({"mechanism": "AWS_MSK_IAM", "region": "eu-west-1", "secretName": "aws"});
+        let changes = json!({"bootstrapServers": "other.invalid:9098", "sasl": sasl});
+
+        let access = iam_access(changes.clone(), "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b");
+
+        assert!(matches!(access, Ok(Some(Sasl::AwsIam(AwsIam { key: Some(_), .. })))));
+        assert!(iam_access(changes, "").unwrap_err().starts_with("credentials of Secret aws is not a valid"));
     }
 
     #[test]

@@ -206,7 +206,8 @@ async fn observe_kafka(
     for name in secret_names(kafka) {
         found.extend(secrets.get_opt(&name).await?.map(|secret| (name, secret)));
     }
-    let access = match KafkaAccess::new(kafka, config.clone(), &found) {
+    let identity_servers = observer.identity_servers(&cluster.namespace);
+    let access = match KafkaAccess::new(kafka, config.clone(), &found, &identity_servers) {
         Ok(access) => access,
         Err(error @ SecretsError(_)) => {
             return Ok((Some(KafkaObservation::NoCredentials { reason: error.to_string() }), None));

@@ -97,6 +97,15 @@ pub struct KafkaSasl {
     /// Certificates of the authorities that are trusted at `tokenEndpoint`, PEM. Default: those of the system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
+    /// With `OAUTHBEARER`: SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extensions: BTreeMap<String, String>,
+    /// With `AWS_MSK_IAM`: the AWS region of the MSK cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// With `AWS_MSK_IAM`: a file with an access key. Default: environment variables, or the role of the pod or machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials_file: Option<PathBuf>,
 }
 
 /// How a client proves who it is.
@@ -114,6 +123,9 @@ pub enum SaslMechanism {
     /// Tokens of an OAuth 2.0 server, for client credentials.
     #[serde(rename = "OAUTHBEARER")]
     OAuthBearer,
+    /// IAM access control of Amazon MSK.
+    #[serde(rename = "AWS_MSK_IAM")]
+    AwsMskIam,
 }
 
 /// Compression of what a producer sends.
@@ -156,7 +168,7 @@ impl SaslMechanism {
             Self::Plain => "PLAIN",
             Self::ScramSha256 => "SCRAM-SHA-256",
             Self::ScramSha512 => "SCRAM-SHA-512",
-            Self::OAuthBearer => "OAUTHBEARER",
+            Self::OAuthBearer | Self::AwsMskIam => "OAUTHBEARER",
         }
     }
 }
@@ -200,7 +212,7 @@ impl Kafka {
     pub fn sends_secrets_openly(&self) -> bool {
         let Some(sasl) = &self.sasl else { return false };
         match sasl.mechanism {
-            SaslMechanism::Plain => self.tls.is_none(),
+            SaslMechanism::Plain | SaslMechanism::AwsMskIam => self.tls.is_none(),
             SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => false,
             SaslMechanism::OAuthBearer => {
                 let endpoint = sasl.token_endpoint.as_deref().unwrap_or_default();
@@ -233,6 +245,9 @@ impl Kafka {
         }
         if let Some(sasl) = &self.sasl {
             sasl.check()?;
+            if sasl.mechanism == SaslMechanism::AwsMskIam && self.tls.is_none() {
+                return Err(missing("kafka.tls", "AWS_MSK_IAM requires TLS; add tls: {}"));
+            }
         }
         if self.rack.as_deref().is_some_and(|rack| rack.trim().is_empty()) {
             return Err(conflict(
@@ -288,6 +303,7 @@ impl KafkaSasl {
             ("kafka.sasl.passwordFile", self.password_file.as_deref()),
             ("kafka.sasl.clientSecretFile", self.client_secret_file.as_deref()),
             ("kafka.sasl.caFile", self.ca_file.as_deref()),
+            ("kafka.sasl.credentialsFile", self.credentials_file.as_deref()),
         ])?;
         let for_password = [
             ("kafka.sasl.username", self.username.is_some()),
@@ -300,9 +316,23 @@ impl KafkaSasl {
             ("kafka.sasl.clientSecretFile", self.client_secret_file.is_some()),
             ("kafka.sasl.scope", self.scope.is_some()),
             ("kafka.sasl.caFile", self.ca_file.is_some()),
+            ("kafka.sasl.extensions", !self.extensions.is_empty()),
+        ];
+        let for_aws = [
+            ("kafka.sasl.region", self.region.is_some()),
+            ("kafka.sasl.credentialsFile", self.credentials_file.is_some()),
         ];
         let given =
             |keys: &[(&'static str, bool)]| keys.iter().find(|(_, given)| *given).map(|(key, _)| *key);
+        if self.mechanism == SaslMechanism::AwsMskIam {
+            return match given(&for_password).or(given(&for_token)) {
+                Some(key) => Err(conflict(key, "is not used with AWS_MSK_IAM; remove it")),
+                None => check_region(self.region.as_deref()),
+            };
+        }
+        if let Some(key) = given(&for_aws) {
+            return Err(conflict(key, "requires kafka.sasl.mechanism: AWS_MSK_IAM"));
+        }
         if self.mechanism == SaslMechanism::OAuthBearer {
             if let Some(key) = given(&for_password) {
                 return Err(conflict(
@@ -342,8 +372,40 @@ impl KafkaSasl {
                 allowed: "https://HOST/PATH",
             });
         }
-        Ok(())
+        self.extensions.iter().try_for_each(|(name, value)| check_extension(name, value))
     }
+}
+
+/// RFC 7628, section 3.1, defines the syntax.
+fn check_extension(name: &str, value: &str) -> Result<(), ConfigError> {
+    let key = format!("kafka.sasl.extensions.{name}");
+    if name.is_empty() || name == "auth" || !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return Err(conflict(
+            key,
+            "the name must contain only letters, as in logicalCluster, and must not be auth",
+        ));
+    }
+    if !(1..=1024).contains(&value.len()) || !value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+        return Err(conflict(key, "must be 1 to 1024 printable ASCII characters"));
+    }
+    Ok(())
+}
+
+/// The region is part of the STS hostname, so it must not select another host, as `s3-us-west-2` would.
+fn check_region(region: Option<&str>) -> Result<(), ConfigError> {
+    const KEY: &str = "kafka.sasl.region";
+    let region = region.ok_or_else(|| missing(KEY, "set it to the AWS region of the MSK cluster"))?;
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    let words =
+        region.trim_end_matches(|last: char| last.is_ascii_digit()).strip_suffix('-').unwrap_or_default();
+    if region.len() <= 32 && !region.ends_with('-') && words.contains('-') && words.split('-').all(is_word) {
+        return Ok(());
+    }
+    Err(ConfigError::Name {
+        key: KEY.into(),
+        value: region.to_owned(),
+        allowed: "an AWS region such as eu-central-1",
+    })
 }
 
 /// Kafka takes names of 249 characters, and the longest ending is `.retained`.

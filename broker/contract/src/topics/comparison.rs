@@ -138,6 +138,7 @@ fn compare_topic(topic: &Topic, existing: &ObservedTopic, report: &mut TopicRepo
     let mut better = Alteration::between(name, &preferences, existing);
     // With more than there are replicas nothing could be written at all.
     if let Some(wanted) = needed.settings.get("min.insync.replicas")
+        && existing.replication_factor > 0
         && wanted.parse().is_ok_and(|wanted: usize| wanted > existing.replication_factor)
     {
         needed.settings.remove("min.insync.replicas");
@@ -195,7 +196,7 @@ fn compare_minimums(topic: &Topic, existing: &ObservedTopic, better: &mut Altera
 
 fn few_replicas(name: &str, topic: &Topic, existing: &ObservedTopic) -> Option<String> {
     let (wanted, found) = (topic.replication_factor, existing.replication_factor);
-    let is_less = i32::try_from(found).is_ok_and(|found| found < wanted);
+    let is_less = i32::try_from(found).is_ok_and(|found| (1..wanted).contains(&found));
     is_less.then(|| format!("{name} has {found} replicas, fewer than {wanted}"))
 }
 
@@ -305,6 +306,17 @@ mod tests {
             }
         }
         released
+    }
+
+    #[test]
+    fn an_empty_replica_list_is_unknown_and_does_not_hide_other_problems() {
+        let mut observed = all_created();
+        observed.values_mut().for_each(|topic| topic.replication_factor = 0);
+        assert_eq!(compare_topics(&desired(), &observed), TopicReport::default());
+
+        set(observed.get_mut(LOG).unwrap(), &[("retention.ms", "604800000")]);
+        let refusals = compare_topics(&desired(), &observed).refusals();
+        assert_eq!(refusals, [format!("{LOG} has retention.ms=604800000 instead of -1")]);
     }
 
     #[test]

@@ -10,12 +10,11 @@ use tidemill_contract::topics::{Alteration, FALLBACK_SEGMENT_BYTES_MAX, Topic};
 impl Admin {
     /// `topic` with only the preferences that Kafka accepts. Nothing is created.
     pub(super) async fn with_accepted_preferences(&self, topic: &Topic) -> KafkaResult<Topic> {
-        let options = self.options().validate_only(true);
         let mut accepted = Topic { preferences: BTreeMap::new(), ..topic.clone() };
         for (key, values) in candidates(&topic.preferences) {
             for value in values {
                 accepted.preferences.insert(key, value);
-                if self.create_all(from_ref(&accepted), &options).await?.is_empty() {
+                if self.validate(&accepted).await?.is_none() {
                     break;
                 }
                 accepted.preferences.remove(key);

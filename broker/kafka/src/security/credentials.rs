@@ -1,9 +1,12 @@
 //! What a client needs so that Kafka lets it in, as values.
 
+use super::aws::AwsIam;
 use rdkafka::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use std::collections::BTreeMap;
 use std::fmt;
+use tidemill_contract::cloud::credentials::CredentialsError;
 use tidemill_contract::config::SaslMechanism;
 
 /// How connections are protected, and who the client is. Without both, connections are plain text.
@@ -34,6 +37,8 @@ pub enum Sasl {
     Password { mechanism: SaslMechanism, username: String, password: Secret },
     /// `OAUTHBEARER`.
     Token(TokenSource),
+    /// `AWS_MSK_IAM`, which uses `OAUTHBEARER` in the Kafka protocol.
+    AwsIam(AwsIam),
 }
 
 /// Where tokens come from, for client credentials.
@@ -44,12 +49,14 @@ pub struct TokenSource {
     pub client_id: String,
     pub client_secret: Secret,
     pub scope: Option<String>,
+    /// SASL extensions, which Kafka receives with each token.
+    pub extensions: BTreeMap<String, String>,
     /// Who is trusted at the endpoint. `None`: the authorities of the system.
     pub authorities: Option<Certificates>,
 }
 
 /// What a file or a Secret holds cannot be used. The message goes behind its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
     #[error("is not valid UTF-8; save it as plain UTF-8")]
     NotText,
@@ -67,6 +74,8 @@ pub enum Unusable {
     NoPrivateKey,
     #[error("is encrypted; set kafka.tls.keyPasswordFile to the file that contains its password")]
     NoPasswordForKey,
+    #[error("is not a valid AWS credentials file: {0}")]
+    AwsKey(CredentialsError),
 }
 
 /// A password. It shows in no log.
@@ -196,7 +205,7 @@ impl Credentials {
                     .set("sasl.username", username)
                     .set("sasl.password", password.reveal());
             }
-            Some(Sasl::Token(_)) => {
+            Some(Sasl::Token(_) | Sasl::AwsIam(_)) => {
                 config.set("sasl.mechanism", SaslMechanism::OAuthBearer.name());
             }
         }

@@ -1,12 +1,13 @@
 //! Reads credentials from the files that the config names.
 
+use super::aws::{AwsIam, AwsKey};
 use super::credentials::{
     Certificates, Credentials, Identity, PrivateKey, Sasl, Secret, Tls, TokenSource, Unusable,
 };
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{KafkaSasl, KafkaTls, SaslMechanism};
+use tidemill_contract::input_file;
 
 /// Largest file. All authorities of a system are a quarter of it.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -49,12 +50,17 @@ fn read_tls(tls: &KafkaTls) -> Result<Tls, FileError> {
 
 /// The check of the config made sure that the keys of the mechanism are there.
 fn read_sasl(sasl: &KafkaSasl) -> Result<Sasl, FileError> {
+    if sasl.mechanism == SaslMechanism::AwsMskIam {
+        let key = parse("kafka.sasl.credentialsFile", sasl.credentials_file.as_deref(), AwsKey::parse)?;
+        return Ok(Sasl::AwsIam(AwsIam { region: sasl.region.clone().unwrap_or_default(), key }));
+    }
     if sasl.mechanism == SaslMechanism::OAuthBearer {
         return Ok(Sasl::Token(TokenSource {
             endpoint: sasl.token_endpoint.clone().unwrap_or_default(),
             client_id: sasl.client_id.clone().unwrap_or_default(),
             client_secret: secret("kafka.sasl.clientSecretFile", sasl.client_secret_file.as_deref())?,
             scope: sasl.scope.clone(),
+            extensions: sasl.extensions.clone(),
             authorities: parse("kafka.sasl.caFile", sasl.ca_file.as_deref(), Certificates::parse)?,
         }));
     }
@@ -78,14 +84,10 @@ fn parse<T>(
     parse: impl FnOnce(&[u8]) -> Result<T, Unusable>,
 ) -> Result<Option<T>, FileError> {
     let Some(path) = path else { return Ok(None) };
-    let mut content = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content))
-        .and_then(|_| if content.len() as u64 > FILE_BYTES_MAX { Err(too_large()) } else { Ok(()) })
-        .map_err(|source| FileError::Read { key, path: path.to_owned(), source })?;
+    let content = input_file::read(path, FILE_BYTES_MAX).map_err(|source| FileError::Read {
+        key,
+        path: path.to_owned(),
+        source,
+    })?;
     parse(&content).map(Some).map_err(|reason| FileError::Content { key, path: path.to_owned(), reason })
-}
-
-fn too_large() -> io::Error {
-    io::Error::new(io::ErrorKind::FileTooLarge, "the file is larger than 1 MiB")
 }

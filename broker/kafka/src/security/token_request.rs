@@ -15,16 +15,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_contract::error_chain::with_causes;
 
 /// Time limit of a request, with its connection.
-const REQUEST_MAX: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// Largest answer. Tokens have some kilobytes.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
 /// Proves to Kafka who the client is, for some time.
 #[derive(Clone)]
-pub(super) struct Token {
-    pub(super) value: String,
+pub(crate) struct Token {
+    pub(crate) value: String,
     /// Since 1970.
-    pub(super) expires: Duration,
+    pub(crate) expires: Duration,
 }
 
 impl fmt::Debug for Token {
@@ -36,13 +36,17 @@ impl fmt::Debug for Token {
 /// There is no token.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot get a token from {origin}: {reason}")]
-pub(super) struct TokenError {
+pub(crate) struct TokenError {
     /// Scheme, host and port of the endpoint. The rest of the URL can contain a secret.
     origin: String,
     reason: String,
 }
 
 impl TokenError {
+    pub(super) fn aws(reason: String) -> Self {
+        Self { origin: "AWS IAM".to_owned(), reason }
+    }
+
     pub(super) fn new(source: &TokenSource, reason: String) -> Self {
         let origin = match Url::parse(&source.endpoint) {
             Ok(url) => url.origin().ascii_serialization(),
@@ -183,6 +187,7 @@ mod tests {
             client_id: "tidemill".to_owned(),
             client_secret: Secret::parse(b"s3cret").unwrap(),
             scope: None,
+            extensions: [].into(),
             authorities: None,
         };
         let serve = async {

@@ -2,7 +2,7 @@
 
 use super::TransactionalProducer;
 use crate::bridge_consumer::take_group_denial;
-use crate::consumer::{Consumer, start};
+use crate::consumer::start;
 use crate::external::{ExternalRecord, INVALID_BATCH, Timestamps, to_base_record};
 use crate::producer::durable;
 use crate::{ClientSettings, SHARED_REQUEST_BYTES_MAX};
@@ -66,11 +66,11 @@ impl CursorProducer {
             .set("group.id", id)
             .set("enable.auto.commit", "false")
             .set("isolation.level", "read_committed");
-        let consumer: Consumer = start(config, client.context())?;
+        let consumer = start(config, client.context())?;
         let mut config = durable(client, "bridge-transactions", MESSAGE_BYTES_MAX);
         config
             .set("socket.timeout.ms", timeout.as_millis().to_string())
-            .set("linger.ms", "5")
+            .enforce("linger.ms", "5")
             .set("batch.size", (*batch_bytes_max).clamp(1, BATCH_BYTES_MAX).to_string())
             // A transaction waits this long if Kafka has not completed the previous one.
             .set("retry.backoff.ms", "5");
@@ -107,8 +107,6 @@ impl CursorProducer {
             self.producer.restore_sight();
             client.begin_transaction()?;
             self.send(records, timestamps)?;
-            // An idle client must be polled to renew its token.
-            client.poll(Duration::ZERO);
             let mut offsets = TopicPartitionList::new();
             let mut entry = offsets.add_partition(&self.settings.cursor_topic, 0);
             entry.set_offset(Offset::Offset(0))?;

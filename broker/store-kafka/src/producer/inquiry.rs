@@ -57,7 +57,8 @@ fn taking(settings: &ProducerSettings, topic: &str, partitions: &[Partition]) ->
         let Some(partition) = known.find(|known| known.id() == id && known.leader() >= 0) else {
             return false;
         };
-        partition.isr().len() >= replicas_min
+        // Some services report no replicas.
+        (partition.replicas().is_empty() || partition.isr().len() >= replicas_min)
             && *leaders
                 .entry(partition.leader())
                 .or_insert_with(|| probe.fetch_watermarks(topic, id, ASK_MAX).is_ok())

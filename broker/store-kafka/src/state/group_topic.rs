@@ -198,7 +198,7 @@ impl GroupTopic {
             fetch_wait: FETCH_WAIT,
             fetch: Fetch::Much,
         };
-        Ok(Arc::new(assigned_consumer(&settings.client, options)?))
+        assigned_consumer(&settings.client, options)
     }
 
     /// What to do about a transaction that hides the state, if there is one.

@@ -4,6 +4,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// TLS for connections to Kafka. Brokers reload changed Secrets without a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
@@ -30,17 +31,25 @@ pub struct KafkaTls {
         .message("tokenEndpoint, clientId, scope and caSecretName require mechanism: OAUTHBEARER"),
     validation = Rule::new("self.mechanism != 'OAUTHBEARER' || !has(self.username)")
         .message("username is not allowed with OAUTHBEARER; use clientId")
-        .field_path(".username")
+        .field_path(".username"),
+    validation = Rule::new("self.mechanism == 'OAUTHBEARER' || !has(self.extensions)")
+        .message("extensions requires mechanism: OAUTHBEARER"),
+    validation = Rule::new("self.mechanism == 'AWS_MSK_IAM' || has(self.secretName)")
+        .message("secretName is required unless the mechanism is AWS_MSK_IAM"),
+    validation = Rule::new("(self.mechanism == 'AWS_MSK_IAM') == has(self.region)")
+        .message("region is required with AWS_MSK_IAM, and not allowed otherwise")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaSasl {
-    /// SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required.
+    /// SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required.
     pub mechanism: SaslMechanism,
     /// Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With
-    /// `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
+    /// `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. With `AWS_MSK_IAM`, it contains
+    /// an AWS credentials file in the key `credentials`. Required, except with `AWS_MSK_IAM` and the IAM role of the pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub secret_name: String,
-    /// SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi.
+    pub secret_name: Option<String>,
+    /// SASL username. Only for `PLAIN` and SCRAM. Default: the name of the Secret, as with Strimzi.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
@@ -62,7 +71,21 @@ pub struct KafkaSasl {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
+    /// SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud. Requires `OAUTHBEARER`.
+    /// Default: none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 16))]
+    pub extensions: BTreeMap<String, SaslExtension>,
+    /// AWS region of the MSK cluster. Required with `AWS_MSK_IAM`, and not allowed otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 32))]
+    pub region: Option<String>,
 }
+
+/// Value of a SASL extension.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct SaslExtension(#[schemars(length(min = 1, max = 1024))] pub String);
 
 /// SASL mechanism for connections to Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -79,6 +102,9 @@ pub enum SaslMechanism {
     /// Tokens from an OAuth 2.0 server.
     #[serde(rename = "OAUTHBEARER")]
     OAuthBearer,
+    /// IAM access control of Amazon MSK.
+    #[serde(rename = "AWS_MSK_IAM")]
+    AwsMskIam,
 }
 
 /// Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`.

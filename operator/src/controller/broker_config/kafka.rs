@@ -24,6 +24,7 @@ pub(crate) const CERTIFICATE: &str = "user.crt";
 pub(crate) const KEY: &str = "user.key";
 pub(crate) const PASSWORD: &str = "password";
 pub(crate) const CLIENT_SECRET: &str = "clientSecret";
+pub(crate) const AWS_CREDENTIALS: &str = "credentials";
 pub(crate) const TOKEN_CA: &str = "token-ca.crt";
 
 /// Every key that the spec needs of a Secret.
@@ -47,11 +48,12 @@ pub(super) fn secret_files_of<'a>(
     if let Some(sasl) = sasl {
         let key = match sasl.mechanism {
             tidemill_crds::SaslMechanism::OAuthBearer => CLIENT_SECRET,
+            tidemill_crds::SaslMechanism::AwsMskIam => AWS_CREDENTIALS,
             tidemill_crds::SaslMechanism::Plain
             | tidemill_crds::SaslMechanism::ScramSha256
             | tidemill_crds::SaslMechanism::ScramSha512 => PASSWORD,
         };
-        add(Some(&sasl.secret_name), key, key);
+        add(sasl.secret_name.as_ref(), key, key);
         add(sasl.ca_secret_name.as_ref(), CA, TOKEN_CA);
     }
     files
@@ -94,13 +96,14 @@ pub(super) fn sasl(sasl: &tidemill_crds::KafkaSasl, paths: &Paths) -> KafkaSasl 
         tidemill_crds::SaslMechanism::ScramSha256 => SaslMechanism::ScramSha256,
         tidemill_crds::SaslMechanism::ScramSha512 => SaslMechanism::ScramSha512,
         tidemill_crds::SaslMechanism::OAuthBearer => SaslMechanism::OAuthBearer,
+        tidemill_crds::SaslMechanism::AwsMskIam => SaslMechanism::AwsMskIam,
     };
     KafkaSasl {
         mechanism,
         username: sasl
             .username
             .clone()
-            .or_else(|| paths.contains_key(PASSWORD).then(|| sasl.secret_name.clone())),
+            .or_else(|| sasl.secret_name.clone().filter(|_| paths.contains_key(PASSWORD))),
         username_file: None,
         password_file: paths.get(PASSWORD).cloned(),
         token_endpoint: sasl.token_endpoint.clone(),
@@ -108,6 +111,9 @@ pub(super) fn sasl(sasl: &tidemill_crds::KafkaSasl, paths: &Paths) -> KafkaSasl 
         client_secret_file: paths.get(CLIENT_SECRET).cloned(),
         scope: sasl.scope.clone(),
         ca_file: paths.get(TOKEN_CA).cloned(),
+        extensions: sasl.extensions.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
+        region: sasl.region.clone(),
+        credentials_file: paths.get(AWS_CREDENTIALS).cloned(),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::controller::fixtures::{
     samples,
 };
 use crate::controller::validate::validate;
+use serde_json::json;
 use std::collections::BTreeSet;
 use tidemill_crds::MqttCluster;
 
@@ -97,9 +98,62 @@ fn chosen_failover_cluster() -> MqttCluster {
     )
 }
 
+fn chosen_openssl_cluster() -> MqttCluster {
+    let mut cluster = chosen_access_cluster();
+    cluster.spec.listeners[0].tls.as_mut().unwrap().library = Some(tidemill_crds::TlsLibrary::Openssl);
+    cluster
+}
+
 fn chosen_bridges_cluster() -> MqttCluster {
     let spec = serde_saphyr::from_str(include_str!("../../../tests/specs/bridges.yaml")).unwrap();
     crate::controller::fixtures::with(kafka_cluster(), spec)
+}
+
+/// Clusters with AWS IAM and with SASL extensions, for both the store and a bridge.
+fn managed_kafka_clusters() -> [MqttCluster; 2] {
+    let iam = json!({"mechanism": "AWS_MSK_IAM", "region": "eu-west-1", "secretName": "aws"});
+    let mut oauth = spec_document(&chosen_token_cluster())["kafka"]["sasl"].take();
+    oauth["extensions"] = json!({"logicalCluster": "lkc-1"});
+    [iam, oauth].map(|sasl| {
+        let kafka = json!({"bootstrapServers": "kafka:9098", "tls": {}, "sasl": sasl});
+        let bridge = json!({"name": "data", "kafka": kafka, "out": [{"filter": "a", "topic": "a"}]});
+        crate::controller::fixtures::with(kafka_cluster(), json!({"kafka": kafka, "bridges": [bridge]}))
+    })
+}
+
+#[test]
+fn the_store_and_a_bridge_read_the_aws_key_from_the_secret() {
+    let config = validate(&managed_kafka_clusters()[0]).unwrap().config;
+    let written = keys::values(&config_document(&config));
+
+    assert_eq!(written["kafka.sasl.credentialsFile"], ["/etc/tidemill-kafka/credentials"]);
+    assert!(written.contains_key("bridges[].kafka.sasl.credentialsFile"));
+}
+
+/// Both LDAP modes, together with the JWT and HTTP values that are not strings.
+fn ldap_clusters() -> [MqttCluster; 2] {
+    let file = |key: &str| json!({"secretName": "directory", "key": key});
+    let search = json!({
+        "url": "ldap://ldap.example", "startTls": true, "caFile": file("ca.crt"), "timeoutSecs": 2,
+        "baseDn": "o=a", "bindDn": "cn=broker,o=a", "bindPasswordFile": file("password"),
+        "userAttribute": "cn", "filter": "(ou=mqtt)", "connections": 4,
+    });
+    let jwt = json!({"secretFile": file("hmac"), "secretBase64": true, "claims": {"aud": ["a", "b"]}});
+    let http = json!({"login": {"url": "https://users.example", "body": {"user": {"name": "${username}"}}}});
+    [search, json!({"url": "ldaps://ldap.example", "userDn": "uid=${username},o=a"})].map(|ldap| {
+        crate::controller::fixtures::with(
+            kafka_cluster(),
+            json!({"auth": {"ldap": ldap, "jwt": jwt, "http": http}}),
+        )
+    })
+}
+
+#[test]
+fn ldap_files_come_from_the_mounted_secret() {
+    let written = keys::values(&config_document(&validate(&ldap_clusters()[0]).unwrap().config));
+
+    assert_eq!(written["auth.ldap.bindPasswordFile"], ["/etc/tidemill-secrets/directory/password"]);
+    assert_eq!(written["auth.ldap.caFile"], ["/etc/tidemill-secrets/directory/ca.crt"]);
 }
 
 fn spec_document(cluster: &MqttCluster) -> Value {
@@ -113,6 +167,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     for cluster in [
         chosen_access_cluster(),
         chosen_trusting_cluster(),
+        chosen_openssl_cluster(),
         chosen_streams_cluster(),
         chosen_bridges_cluster(),
         chosen_kafka_cluster(),
@@ -122,6 +177,8 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     ]
     .into_iter()
     .chain(chosen_database_clusters())
+    .chain(managed_kafka_clusters())
+    .chain(ldap_clusters())
     {
         let validated = validate(&cluster).unwrap();
         assert_eq!(validated.bridges.rejection, None);

@@ -105,3 +105,28 @@ fn a_packet_that_kafka_does_not_take_is_not_allowed_with_kafka() {
     assert!(refused.contains("limits.maximumPacketBytes") && refused.contains("100 MiB"), "{refused}");
     assert_eq!(check("", 100 << 20), Ok(()));
 }
+
+#[test]
+fn iam_and_sasl_extensions_are_validated() {
+    let iam = |keys| check(&format!("tls: {{}}\n  sasl: {{mechanism: AWS_MSK_IAM, {keys}}}"));
+    let client = "mechanism: OAUTHBEARER, tokenEndpoint: 'https://t/', clientId: i, clientSecretFile: s";
+    let oauth = |keys| check(&format!("sasl: {{{client}, {keys}}}"));
+
+    assert_eq!(iam("region: us-gov-west-1, credentialsFile: f"), Ok(()));
+    assert_eq!(oauth("extensions: {logicalCluster: lkc-1, identityPoolId: 'pool-a,pool-b'}"), Ok(()));
+    for (result, expected) in [
+        (iam("credentialsFile: f"), "kafka.sasl.region is missing"),
+        (iam("region: s3-us-west-2"), "must be an AWS region"),
+        (iam("region: host.example/eu-west-1"), "must be an AWS region"),
+        (iam("region: eu-west-1a"), "must be an AWS region"),
+        (iam("region: eu-west-1, username: u"), "username: is not used with AWS_MSK_IAM"),
+        (check("sasl: {mechanism: AWS_MSK_IAM, region: eu-west-1}"), "kafka.tls is missing"),
+        (oauth("region: eu-west-1"), "requires kafka.sasl.mechanism: AWS_MSK_IAM"),
+        (oauth("extensions: {extension_logicalCluster: a}"), "only letters"),
+        (oauth("extensions: {auth: a}"), "must not be auth"),
+        (oauth("extensions: {logicalCluster: ''}"), "printable ASCII"),
+    ] {
+        let error = result.unwrap_err();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+}

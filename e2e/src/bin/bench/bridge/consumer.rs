@@ -9,6 +9,7 @@ use rdkafka::message::Headers;
 use rdkafka::{Message, Offset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::hint::black_box;
+use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::Kafka;
 use tidemill_kafka::{
@@ -33,7 +34,7 @@ const PROPERTIES: [(&str, &str); 4] = [
 ];
 
 pub(super) struct PlainConsumer {
-    client: Consumer,
+    client: Arc<Consumer>,
     arrivals: Arrivals,
     /// The partitions whose end was reached at least once.
     ended: BTreeSet<i32>,

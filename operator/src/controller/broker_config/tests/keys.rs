@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 57] = [
+const OF_THE_OPERATOR: [&str; 59] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -42,6 +42,7 @@ const OF_THE_OPERATOR: [&str; 57] = [
     "bridges[].kafka.sasl.passwordFile",
     "bridges[].kafka.sasl.clientSecretFile",
     "bridges[].kafka.sasl.caFile",
+    "bridges[].kafka.sasl.credentialsFile",
     "bridges[].mqtt.passwordFile",
     "bridges[].mqtt.tls.caFile",
     "bridges[].mqtt.tls.certificateFile",
@@ -54,6 +55,7 @@ const OF_THE_OPERATOR: [&str; 57] = [
     "kafka.sasl.passwordFile",
     "kafka.sasl.clientSecretFile",
     "kafka.sasl.caFile",
+    "kafka.sasl.credentialsFile",
     "hbase.tls.caFile",
     "hbase.tls.certificateFile",
     "hbase.tls.keyFile",
@@ -124,7 +126,7 @@ const OF_KUBERNETES: [&str; 38] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 15] = [
+const WHOLE: [&str; 17] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -135,8 +137,10 @@ const WHOLE: [&str; 15] = [
     "bridges[].expect[].in.headers",
     "bridges[].expect[].out.properties",
     "bridges[].kafka.client",
+    "bridges[].kafka.sasl.extensions",
     "bridges[].out[].headers",
     "kafka.client",
+    "kafka.sasl.extensions",
     "listeners[].service",
     "pod",
     "resources",
