@@ -5,7 +5,8 @@ mod callers;
 mod connections;
 pub mod groups;
 mod health;
-mod openapi;
+mod import;
+pub(crate) mod openapi;
 pub mod paging;
 pub mod partitions;
 mod readiness;
@@ -44,7 +45,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 use tidemill_bridges::Bridges;
-use tidemill_cluster_api::{ClusterView, MemberInfo, Validity};
+use tidemill_cluster_api::{ClusterView, MemberInfo, OwnerSide, Validity};
 use tidemill_contract::admin::store::StoreStatus;
 use tidemill_contract::admin::trouble::Trouble;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
@@ -118,6 +119,7 @@ pub struct AdminParts {
     pub format: FormatGate,
     /// Readiness asks it whether the routes of all partitions are known.
     pub router: Arc<Router>,
+    pub owner: Arc<dyn OwnerSide>,
     pub metrics: Metrics,
     pub lifecycle: Lifecycle,
     pub cluster: ClusterSources,
@@ -134,6 +136,7 @@ pub struct AdminParts {
 struct AdminState {
     parts: AdminParts,
     health: Health,
+    imports: import::Imports,
     routes: RoutesWait,
     retained: RetainedWait,
 }
@@ -159,7 +162,13 @@ impl Admin {
         let address = socket.local_addr().map_err(failed)?;
         let health = Health::new(probe, parts.threads.clone());
         let routes = RoutesWait::begin(Instant::now());
-        let state = Arc::new(AdminState { retained: RetainedWait::default(), parts, health, routes });
+        let state = Arc::new(AdminState {
+            retained: RetainedWait::default(),
+            imports: Default::default(),
+            parts,
+            health,
+            routes,
+        });
         let public = axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
@@ -225,6 +234,7 @@ fn api_routes() -> Vec<Route> {
     routes.extend(partitions::routes());
     routes.extend(streams::routes());
     routes.extend(bridges::routes());
+    routes.extend(import::routes());
     routes.extend(openapi::routes());
     routes
 }

@@ -26,6 +26,7 @@ pub use drain::Drainer;
 pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
+use crate::admin::openapi::listener_document;
 use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Token};
 use crate::config_file::Environment;
 use futures::FutureExt;
@@ -203,7 +204,7 @@ pub async fn start_with(
         let (threads, services) = (Arc::clone(&threads), Arc::clone(&services));
         async move { threads.time_sweeps(&services).await }
     });
-    let api = StreamApi::new(Arc::clone(&services), Arc::clone(&data_path.streams));
+    let api = StreamApi::new(Arc::clone(&services), Arc::clone(&data_path.streams), listener_document);
     let parts = admin_parts(config, &data_path, &wiring, &threads, &api)?;
     let admin = Admin::bind(config, parts, wiring.startup_port).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
@@ -518,6 +519,7 @@ fn admin_parts(
         router: Arc::clone(&data_path.router),
         metrics: data_path.metrics.clone(),
         lifecycle: data_path.lifecycle.clone(),
+        owner: Arc::clone(&wiring.owner),
         cluster: wiring.admin.clone(),
         streams: Arc::clone(api),
         bridges: Arc::clone(&data_path.bridges),

@@ -1,12 +1,17 @@
 //! The effective config: file, then environment, then flags.
 
+mod first_user;
+mod references;
+
+pub(crate) use references::hide_variables;
+
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protocol};
-use tidemill_contract::names;
 use tidemill_contract::network::socket_address;
 use tidemill_contract::yaml::{parse_config, parse_value};
+use tidemill_contract::{input_file, names};
 use tidemill_kafka::ClientSettings;
 
 /// Most levels of a `--set` key.
@@ -39,6 +44,9 @@ pub enum ConfigFileError {
     KafkaClient { reason: String },
     #[error(transparent)]
     Mapping(#[from] tidemill_mapping::MappingError),
+    /// An environment variable is invalid, or causes another error. The message does not contain secrets.
+    #[error("{0}")]
+    Variable(String),
     /// Keys contradict each other.
     #[error(transparent)]
     Check(#[from] ConfigError),
@@ -72,6 +80,9 @@ pub struct Environment {
     /// `TIDEMILL_ALLOW_ROLLBACK` is set to anything but `false` or `0`. The switch cannot be undone, so a misspelled
     /// value prevents it.
     pub allow_rollback: bool,
+    /// Whether `${env:NAME}`, `TIDEMILL_LISTEN` and `TIDEMILL_USER` apply. They do not in the pods of an `MqttCluster`,
+    /// whose config must be the one that the operator has validated and hashed.
+    pub uses_variables: bool,
 }
 
 impl Environment {
@@ -85,6 +96,7 @@ impl Environment {
             pod_ip: read(names::ENV_POD_IP),
             namespace: read(names::ENV_NAMESPACE),
             zone: read(names::ENV_ZONE),
+            uses_variables: read(names::ENV_POD_UID).is_none(),
             allow_rollback: read(names::ENV_ALLOW_ROLLBACK)
                 .is_some_and(|value| !value.eq_ignore_ascii_case("false") && value != "0"),
         }
@@ -154,16 +166,29 @@ pub fn load(
     overrides: &Overrides,
     environment: &Environment,
 ) -> Result<Config, ConfigFileError> {
-    let mut config = file.map_or_else(|| Ok(Config::default()), read)?;
+    build(file, overrides, environment).map_err(|error| {
+        let (message, is_checked) = (
+            error.to_string(),
+            !matches!(error, ConfigFileError::Read { .. } | ConfigFileError::Parse { .. }),
+        );
+        let hidden = references::hide(&message);
+        if is_checked && hidden != message { ConfigFileError::Variable(hidden) } else { error }
+    })
+}
+
+fn build(
+    file: Option<&Path>,
+    overrides: &Overrides,
+    environment: &Environment,
+) -> Result<Config, ConfigFileError> {
+    let mut config = file.map_or_else(|| Ok(Config::default()), |file| read(file, environment))?;
     environment.apply(&mut config);
+    if environment.uses_variables {
+        apply_variables(&mut config).map_err(ConfigFileError::Variable)?;
+    }
     if !overrides.listen.is_empty() {
-        let mut listeners = Vec::new();
-        for url in &overrides.listen {
-            listeners.push(
-                parse_listen(url, &listeners).ok_or_else(|| ConfigFileError::Listen { url: url.clone() })?,
-            );
-        }
-        config.listeners = Listeners(listeners);
+        config.listeners = parse_listeners(overrides.listen.iter().map(String::as_str))
+            .map_err(|url| ConfigFileError::Listen { url: url.to_owned() })?;
     }
     if let Some(admin) = &overrides.admin {
         config.admin.address.clone_from(admin);
@@ -185,15 +210,66 @@ pub fn load(
     Ok(config)
 }
 
-fn read(path: &Path) -> Result<Config, ConfigFileError> {
-    let bytes =
-        std::fs::read(path).map_err(|source| ConfigFileError::Read { path: path.to_owned(), source })?;
+fn read(path: &Path, environment: &Environment) -> Result<Config, ConfigFileError> {
+    let bytes = input_file::read_once(path, input_file::LARGE)
+        .map_err(|source| ConfigFileError::Read { path: path.to_owned(), source })?;
     let invalid = |message| ConfigFileError::Parse { path: path.to_owned(), message };
-    let text = tidemill_access::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let mut text = tidemill_access::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     if text.trim().is_empty() {
         return Ok(Config::default());
     }
-    parse_config(&text).map_err(|fault| invalid(fault.to_string()))
+    if text.contains(references::START) {
+        if environment.uses_variables {
+            text = references::expand(&text).map_err(invalid)?;
+        } else {
+            tracing::warn!(
+                "${{env:NAME}} is not expanded because TIDEMILL_POD_UID is set; use a Secret reference"
+            );
+        }
+    }
+    parse_config(&text).map_err(|mut fault| {
+        fault.message = references::hide(&fault.message);
+        let options = [
+            "listener",
+            "port",
+            "allow_anonymous",
+            "password_file",
+            "persistence",
+            "include_dir",
+            "connection",
+        ];
+        let is_mosquitto = text
+            .lines()
+            .filter_map(|line| line.split_whitespace().next())
+            .any(|word| options.contains(&word));
+        let hint = if is_mosquitto {
+            "; convert a mosquitto.conf with `tidemill-broker import mosquitto FILE`"
+        } else {
+            ""
+        };
+        invalid(format!("{fault}{hint}"))
+    })
+}
+
+/// Applies `TIDEMILL_LISTEN` and `TIDEMILL_USER`.
+fn apply_variables(config: &mut Config) -> Result<(), String> {
+    if let Some(urls) = references::variable("TIDEMILL_LISTEN")? {
+        config.listeners = parse_listeners(urls.split(',').flat_map(str::split_whitespace))
+            .map_err(|_| "TIDEMILL_LISTEN: expected URLs with IP addresses, such as mqtt://0.0.0.0:1883,ws://0.0.0.0:8083")?;
+    }
+    if let Some(file) = first_user::password_file()? {
+        config.auth.password_files.insert(0, file);
+    }
+    Ok(())
+}
+
+/// The error is the first invalid URL.
+fn parse_listeners<'a>(urls: impl Iterator<Item = &'a str>) -> Result<Listeners, &'a str> {
+    let mut listeners = Vec::new();
+    for url in urls {
+        listeners.push(parse_listen(url, &listeners).ok_or(url)?);
+    }
+    Ok(Listeners(listeners))
 }
 
 /// The operator writes `0.0.0.0`, as it always has: another text would restart every cluster.
@@ -440,6 +516,7 @@ mod tests {
             namespace: Some("mq".into()),
             zone: Some("zone-a".into()),
             allow_rollback: false,
+            uses_variables: false,
         };
 
         let config = load(Some(file.path()), &Overrides::default(), &environment).unwrap();

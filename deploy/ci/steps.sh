@@ -183,7 +183,10 @@ step_load() {
   rmdir "$logs" 2>/dev/null || { tail --verbose --lines=+1 "$logs"/*; rm -r "$logs"; return 1; }
 }
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
-step_newcomer() { deploy/ci/newcomer.sh; }
+step_newcomer() {
+  deploy/ci/newcomer.sh
+  deploy/ci/container.sh "$TIDEMILL_CACHE/images/tidemill-broker.tar"
+}
 # Checks the manifests of a release on an API server. Compiling its programs as well would take too long here.
 step_release() {
   export TIDEMILL_DIST=$TIDEMILL_CACHE/run/dist
@@ -318,7 +321,7 @@ ON_EVERY_STORE=(
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
 WAITING=(
   api_server_rules processes_admin processes_clock processes_drain processes_handover released_kafka
-  kafka_losses log_kafka operator_kafka
+  kafka_losses log_kafka operator_kafka standalone_full_disk
 )
 # The test files that keep every core busy or have the shortest leases. No other file runs beside them.
 EXCLUSIVE=(kafka_crash kafka_topics processes_crash processes_outages leases)

@@ -80,9 +80,9 @@ fn broken(page: &Path, link: &str) -> Option<String> {
 #[test]
 fn every_config_in_the_manual_is_valid() {
     let yaml = pages().into_iter().flat_map(|(_, text)| blocks(&text, "yaml"));
-    // Others show an MqttCluster, rules, or a config of Prometheus or Argo CD.
+    // Others show an MqttCluster, rules, or a config of Prometheus, Compose or Argo CD.
     let of_broker = yaml.filter(|text| {
-        !["apiVersion:", "scrape_configs:", "rules:", "resource.customizations"]
+        !["apiVersion:", "scrape_configs:", "rules:", "services:", "resource.customizations"]
             .iter()
             .any(|key| text.contains(key))
     });

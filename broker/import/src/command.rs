@@ -6,6 +6,7 @@ use crate::{dynamic_security, emqx, hivemq, mosquitto, output, overlaps, rabbitm
 use clap::{ArgGroup, Args, Subcommand};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use tidemill_contract::input_file;
 
 /// Import users, ACLs or bridges from another broker.
 #[derive(Debug, Args)]
@@ -21,14 +22,8 @@ pub struct Import {
 enum Source {
     #[command(flatten)]
     Access(AccessSource),
-    /// Convert the connection blocks of a mosquitto.conf to bridges.
-    Mosquitto {
-        /// The file to import. A relative include_dir is resolved from the working directory.
-        file: PathBuf,
-        /// The name of Mosquitto's host, which is part of its default client ID [default: this host].
-        #[arg(long, value_name = "NAME")]
-        hostname: Option<String>,
-    },
+    /// Convert a mosquitto.conf to a config file, which is printed. With --data, also import mosquitto.db.
+    Mosquitto(mosquitto::Arguments),
 }
 
 /// The sources of users and ACLs.
@@ -37,12 +32,12 @@ enum AccessSource {
     /// Import EMQX users and acl.conf.
     #[command(group(ArgGroup::new("files").required(true).multiple(true)))]
     Emqx {
-        /// Users of the built-in database, as CSV or JSON.
+        /// Users of the built-in database, as CSV or JSON, or an EMQX 4 export.
         #[arg(long, value_name = "FILE", group = "files")]
         users: Option<PathBuf>,
-        /// The EMQX acl.conf file.
+        /// acl.conf, rules of the built-in database as JSON, or an EMQX 4 export. Repeat it in evaluation order.
         #[arg(long, value_name = "FILE", group = "files")]
-        acl: Option<PathBuf>,
+        acl: Vec<PathBuf>,
         #[command(flatten)]
         hashing: emqx::users::Hashing,
         /// The authorization.no_match setting of EMQX [default: deny].
@@ -97,16 +92,16 @@ impl Import {
     /// # Errors
     ///
     /// [`ImportError`]: show it. No file is left behind, except with [`ImportError::Report`].
-    pub fn run(&self, report: &mut impl Write) -> Result<(), ImportError> {
-        let text = match &self.source {
+    pub fn run(&self, report: &mut impl Write) -> Result<Option<mosquitto::PendingState>, ImportError> {
+        let (text, state) = match &self.source {
             Source::Access(source) => {
                 let mut translation = source.translate()?;
                 translation.notes.extend(overlaps::find(&translation.rules));
-                output::write(&translation, &self.out)?
+                (output::write(&translation, &self.out)?, None)
             }
-            Source::Mosquitto { file, hostname } => mosquitto::import(file, hostname.as_deref(), &self.out)?,
+            Source::Mosquitto(arguments) => mosquitto::import(arguments, &self.out)?,
         };
-        report.write_all(text.as_bytes()).map_err(ImportError::Report)
+        report.write_all(text.as_bytes()).map(|()| state).map_err(ImportError::Report)
     }
 }
 
@@ -119,7 +114,7 @@ impl AccessSource {
                 if let Some(file) = users {
                     read(file, into, |text, into| emqx::users::translate(text, hashing, into))?;
                 }
-                if let Some(file) = acl {
+                for file in acl {
                     read(file, into, emqx::acl::translate)?;
                 }
                 emqx::end_rules(*no_match, into);
@@ -142,7 +137,8 @@ fn read(
     into: &mut Translation,
     translate: impl FnOnce(&str, &mut Translation) -> Result<(), Malformed>,
 ) -> Result<(), ImportError> {
-    let bytes = std::fs::read(file).map_err(|error| ImportError::Read(file.to_owned(), error))?;
+    let bytes = input_file::read_once(file, input_file::LARGE)
+        .map_err(|error| ImportError::Read(file.to_owned(), error))?;
     decode(&bytes)
         .and_then(|text| translate(&text, into))
         .and_then(|()| into.check_users())

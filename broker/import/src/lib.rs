@@ -1,5 +1,5 @@
 //! `tidemill-broker import`: translates the users and rights of other brokers into a password file and a file of rules.
-//! It also converts the bridges of a mosquitto.conf.
+//! It also converts a mosquitto.conf, and reads mosquitto.db.
 //!
 //! Where a rule has no exact translation, an `allow` gets narrower and a `deny` wider, and a note says so.
 
@@ -18,3 +18,4 @@ mod vernemq;
 
 pub use command::{Import, ImportError};
 pub use input::Malformed;
+pub use mosquitto::{PendingState, snapshot};

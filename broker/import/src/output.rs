@@ -12,6 +12,11 @@ use tidemill_access::hash::hash_chosen;
 use tidemill_contract::bridges::Bridge;
 use tidemill_contract::rules::RulesFile;
 
+/// Each thread uses 19 MiB.
+const HASHING_THREADS_MAX: usize = 16;
+/// Hashing this many passwords takes about a second of CPU time.
+const ANNOUNCED_PASSWORDS_MIN: usize = 30;
+
 /// Writes both files or none. Returns the report, which is YAML: the config, and all else as comments.
 pub(crate) fn write(translation: &Translation, folder: &Path) -> Result<String, ImportError> {
     let folder = create_directory(folder)?;
@@ -34,26 +39,28 @@ pub(crate) fn write(translation: &Translation, folder: &Path) -> Result<String, 
     Ok(format!("{report}acl:\n  files: [{}]\n  otherwise: deny\n{notes}", quote(&rules_file)))
 }
 
-/// Writes all password files or none. Returns a report in the format of [`write()`].
-pub(crate) fn write_bridges(
+/// Writes all files or none. Returns a complete config, with the notes as comments.
+pub(crate) fn write_config(
+    settings: &serde_json::Value,
     bridges: &[Bridge],
-    password_files: &[(PathBuf, String)],
+    files: &[(PathBuf, String)],
     notes: &[String],
     directory: &Path,
 ) -> Result<String, ImportError> {
-    let config = serde_saphyr::to_string(&BTreeMap::from([("bridges", bridges)]));
-    let config = config.map_err(io::Error::other).map_err(failed(directory))?;
-    let files = || password_files.iter().map(|(file, _)| file);
-    require_absent(files())?;
-    for (written, (file, password)) in password_files.iter().enumerate() {
-        create(file, 0o600, password)
-            .inspect_err(|_| files().take(written).for_each(|file| drop(fs::remove_file(file))))?;
+    let sections =
+        [serde_saphyr::to_string(settings), serde_saphyr::to_string(&BTreeMap::from([("bridges", bridges)]))];
+    let config = sections
+        .into_iter()
+        .collect::<Result<String, _>>()
+        .map_err(io::Error::other)
+        .map_err(failed(directory))?;
+    let paths = || files.iter().map(|(file, _)| file);
+    require_absent(paths())?;
+    for (written, (file, text)) in files.iter().enumerate() {
+        create(file, 0o600, text)
+            .inspect_err(|_| paths().take(written).for_each(|file| drop(fs::remove_file(file))))?;
     }
-    Ok(format!(
-        "# Imported bridges: {}\n# Add this to the broker's config:\n{config}{}",
-        bridges.len(),
-        build_notes(notes)
-    ))
+    Ok(format!("# Imported bridges: {}\n{config}{}", bridges.len(), build_notes(notes)))
 }
 
 /// Returns the absolute path.
@@ -77,8 +84,25 @@ fn build_notes(notes: &[String]) -> String {
 }
 
 fn build_passwords(translation: &Translation) -> io::Result<String> {
+    let (plain, hashed): (Vec<_>, Vec<_>) =
+        translation.users.iter().partition(|(_, password)| matches!(password, Password::Plain(_)));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(HASHING_THREADS_MAX);
+    if plain.len() >= ANNOUNCED_PASSWORDS_MIN {
+        // Standard output contains only the report. A closed standard error does not stop the import.
+        let _ =
+            writeln!(io::stderr(), "Hashing {} plain-text passwords (threads: {threads})...", plain.len());
+    }
+    std::thread::scope(|scope| {
+        let chunks = plain.chunks(plain.len().div_ceil(threads).max(1));
+        let workers: Vec<_> = chunks.map(|users| scope.spawn(move || password_lines(users))).collect();
+        let lines = workers.into_iter().map(|worker| worker.join().expect("hashing does not panic"));
+        lines.chain([password_lines(&hashed)]).collect()
+    })
+}
+
+fn password_lines(users: &[(&String, &Password)]) -> io::Result<String> {
     let mut text = String::new();
-    for (name, password) in &translation.users {
+    for (name, password) in users {
         let hash = match password {
             Password::Plain(password) => {
                 let salt = generate(&SystemRandom::new())

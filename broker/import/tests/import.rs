@@ -5,6 +5,8 @@
 mod emqx;
 #[path = "import/mosquitto.rs"]
 mod mosquitto;
+#[path = "import/mosquitto_config.rs"]
+mod mosquitto_config;
 #[path = "import/others.rs"]
 mod others;
 

@@ -11,7 +11,23 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
-static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", build_document(&super::api_routes())));
+static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+    let description = "The admin API. By default, it is served only on loopback. Remote callers need a bearer \
+                       token or a client certificate.";
+    format!("{:#}\n", build_document(&super::api_routes(), description, &["bearer"]))
+});
+
+/// The document that `http` and `https` listeners serve.
+pub(crate) fn listener_document() -> &'static str {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+        let description = "The streams API. It has the same users and permissions as MQTT.";
+        format!(
+            "{:#}\n",
+            build_document(&super::streams::listener_routes(), description, &["basic", "bearer"])
+        )
+    });
+    &DOCUMENT
+}
 
 pub(super) fn routes() -> Vec<Route> {
     let route = Route::new(Method::GET, "/v1/openapi.json", document, "openApi", "Get this OpenAPI document");
@@ -22,7 +38,8 @@ async fn document() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str()).into_response()
 }
 
-fn build_document(routes: &[Route]) -> Value {
+/// `schemes` are HTTP authentication schemes. A caller can also be anonymous or have a client certificate.
+fn build_document(routes: &[Route], description: &str, schemes: &[&str]) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into())
         .with_transform(normalize);
@@ -36,17 +53,20 @@ fn build_document(routes: &[Route]) -> Value {
     // A type that occurs in both directions keeps its request schema, in which fields with defaults are optional.
     let mut schemas = responses.take_definitions(true);
     schemas.extend(requests.take_definitions(true));
+    let security: Vec<_> = schemes.iter().map(|name| json!({*name: []})).chain([json!({})]).collect();
+    let schemes: Map<_, _> =
+        schemes.iter().map(|name| ((*name).to_owned(), json!({"type": "http", "scheme": name}))).collect();
     json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Tidemill broker",
             "version": "1",
-            "description": "The admin API. By default, it is served only on loopback. Remote callers need a bearer \
-                            token or a client certificate.",
+            "description": description,
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,
-        "components": {"schemas": schemas},
+        "security": security,
+        "components": {"schemas": schemas, "securitySchemes": schemes},
     })
 }
 
@@ -63,6 +83,9 @@ fn build_operation(route: &Route, requests: &mut SchemaGenerator, responses: &mu
     if let Some(RequestBody { schema, example }) = &route.body {
         let content = json!({"schema": build_schema(*schema, requests), "example": example});
         operation["requestBody"] = json!({"required": true, "content": {"application/json": content}});
+    }
+    if route.has_file_body {
+        operation["requestBody"] = json!({"required": true, "content": {"application/octet-stream": {}}});
     }
     for ResponseSpec { status, description, content } in &route.responses {
         let mut response = json!({"description": description});

@@ -24,6 +24,7 @@ pub(super) struct Route {
     /// The struct whose fields are the query parameters.
     pub(super) query: Option<SchemaFn>,
     pub(super) body: Option<RequestBody>,
+    pub(super) has_file_body: bool,
     pub(super) responses: Vec<ResponseSpec>,
 }
 
@@ -78,6 +79,7 @@ impl Route {
             parameters: Vec::new(),
             query: None,
             body: None,
+            has_file_body: false,
             responses: Vec::new(),
         }
     }
@@ -97,6 +99,11 @@ impl Route {
     pub(super) fn body<T: JsonSchema>(mut self, example: Value) -> Self {
         self.body = Some(RequestBody { schema: SchemaGenerator::subschema_for::<T>, example });
         self
+    }
+
+    /// Declares a binary request body.
+    pub(super) fn file_body(self) -> Self {
+        Self { has_file_body: true, ..self }
     }
 
     /// Declares a response with a JSON body.

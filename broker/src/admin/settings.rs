@@ -16,8 +16,11 @@ pub(super) fn routes() -> Vec<Route> {
     vec![route.json::<Map<String, Value>>(200, "The keys of the config file, with secrets hidden.")]
 }
 
-async fn show(State(state): State<Arc<AdminState>>) -> Json<Config> {
-    Json(without_secrets(&state.parts.config.borrow()))
+async fn show(State(state): State<Arc<AdminState>>) -> Json<Value> {
+    let mut document =
+        serde_json::to_value(without_secrets(&state.parts.config.borrow())).unwrap_or_default();
+    crate::config_file::hide_variables(&mut document);
+    Json(document)
 }
 
 fn without_secrets(config: &Config) -> Config {
@@ -26,7 +29,8 @@ fn without_secrets(config: &Config) -> Config {
     config.limits.mailbox_bytes = Some(config.mailbox_bytes());
     let (mut values, mut urls) = (Vec::new(), Vec::new());
     for call in config.auth.http.iter_mut().flat_map(|http| http.login.iter_mut().chain(&mut http.rights)) {
-        values.extend(call.headers.values_mut().chain(call.body.values_mut()));
+        values.extend(call.headers.values_mut());
+        call.body.values_mut().for_each(|value| *value = HIDDEN.into());
         urls.push(&mut call.url);
     }
     urls.extend(config.auth.jwt.as_mut().and_then(|jwt| jwt.jwks_url.as_mut()));

@@ -61,6 +61,11 @@ impl Running {
         &self.data_path
     }
 
+    /// The owners of all sessions.
+    pub(crate) fn owner(&self) -> Arc<dyn tidemill_cluster_api::OwnerSide> {
+        Arc::clone(&self.services.owner.0)
+    }
+
     /// Completes with the reason when the process must exit: the log failed, the membership ended, or a task that all
     /// connections depend on ended.
     pub async fn failed(&mut self) -> String {

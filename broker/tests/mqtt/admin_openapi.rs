@@ -152,7 +152,10 @@ async fn every_path_that_is_described_answers_as_described() {
         for (method, operation) in operations {
             let answer = request(address, &method.to_uppercase(), &filled).await;
             let described = &operation["responses"][answer.status.to_string()];
-            assert!(answer.status < 300 && described.is_object(), "{method} {path}: {answer:?}");
+            // An upload rejects the empty body.
+            let is_upload = operation.pointer("/requestBody/content/application~1octet-stream").is_some();
+            let is_expected = if is_upload { answer.status == 400 } else { answer.status < 300 };
+            assert!(is_expected && described.is_object(), "{method} {path}: {answer:?}");
             if ![202, 204].contains(&answer.status) {
                 let schema = &described["content"][&answer.content_type]["schema"];
                 errors.extend(check(&document, schema, &answer.json(), path));
@@ -177,6 +180,11 @@ async fn the_examples_for_streams_are_answered_as_described() {
         ("post", "/{stream}/messages"),
         ("post", "/{stream}/receive"),
         ("post", "/{stream}/ack"),
+        ("post", "/{stream}/history"),
+        ("get", "/{stream}/consumers"),
+        ("get", "/{stream}/consumers/{consumer}"),
+        ("post", "/{stream}/reset-consumer"),
+        ("post", "/{stream}/purge"),
         ("get", ""),
         ("get", "/{stream}"),
         ("post", "/{stream}/accept-loss"),

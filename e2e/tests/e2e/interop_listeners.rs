@@ -2,7 +2,11 @@
 
 mod bridge;
 mod browser;
+mod ldap;
 mod mosquitto_files;
+pub(crate) mod mosquitto_import;
 mod proxy;
 mod tls;
+mod tls_devices;
+mod tls_site;
 mod tokens;

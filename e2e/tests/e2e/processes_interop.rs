@@ -24,3 +24,16 @@ impl World {
         &self.balancer.endpoint
     }
 }
+
+#[tokio::test]
+async fn a_cluster_imports_a_mosquitto_database() {
+    use crate::interop_listeners::mosquitto_import::{assert_resumed, upload, write_database};
+    let site = tidemill_e2e::site::Site::create().unwrap();
+    write_database(&site).await;
+    let cluster = Processes::start(&unique("import"), 2).await.unwrap();
+    cluster.wait_for_balance().await.unwrap();
+
+    upload(&site, cluster.brokers[0].admin()).await;
+
+    assert_resumed(&site, cluster.brokers[1].mqtt().port).await;
+}

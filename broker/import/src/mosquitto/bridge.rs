@@ -139,7 +139,7 @@ pub(super) fn convert(
         block.note("omitted: none of its topics can be converted");
     } else {
         into.bridges.push(bridge);
-        into.password_files.extend(password);
+        into.files.extend(password);
     }
     into.notes.append(block.notes);
     Ok(())

@@ -3,6 +3,7 @@
 use crate::{ImportError, Malformed};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+use tidemill_contract::input_file;
 
 /// One option. Errors and notes do not quote its value, because it may be a password.
 #[derive(Clone)]
@@ -30,6 +31,12 @@ impl Line {
         }
     }
 
+    /// A negative number means "no limit" in Mosquitto, and becomes 0.
+    pub(super) fn count(&self) -> Result<u64, ImportError> {
+        let number: i64 = self.word().parse().map_err(|_| self.error("expected an integer"))?;
+        Ok(u64::try_from(number).unwrap_or(0))
+    }
+
     pub(super) fn error(&self, reason: &str) -> ImportError {
         malformed(&self.file, self.number, format!("{}: {reason}", self.name))
     }
@@ -45,6 +52,13 @@ impl Notes {
         self.0.push((*position, format!("{}, line {number}: {name}: {text}", file.display())));
     }
 
+    /// Lists options that no converter has taken.
+    pub(super) fn omit(&mut self, lines: &[Line]) {
+        for line in lines {
+            self.add(line, format!("omitted: {}", omission_reason(&line.name)));
+        }
+    }
+
     pub(super) fn append(&mut self, other: Self) {
         self.0.extend(other.0);
     }
@@ -53,6 +67,38 @@ impl Notes {
         self.0.sort_by_key(|(position, _)| *position);
         self.0.into_iter().map(|(_, text)| text).collect()
     }
+}
+
+fn omission_reason(name: &str) -> &'static str {
+    match name {
+        "user" | "pid_file" => "set it in the service manager",
+        "autosave_interval" | "autosave_on_changes" => {
+            "the broker stores each message before it acknowledges it"
+        }
+        "queue_qos0_messages" => "QoS 0 messages are not queued for offline clients",
+        "retain_available" | "max_qos" | "maximum_qos" => {
+            "to restrict QoS or retained messages, add an ACL rule"
+        }
+        "memory_limit" => "see limits.memoryBytes, which applies to the whole process",
+        "http_dir" => "the broker does not serve files",
+        "ciphers" | "ciphers_tls1.3" | "dhparamfile" => {
+            "only AEAD cipher suites with forward secrecy are enabled; tls.library: openssl adds older ones"
+        }
+        _ if name.starts_with("log_") || name == "connection_messages" => {
+            "the broker logs to standard error, and TIDEMILL_LOG sets the level"
+        }
+        _ => "there is no equivalent setting",
+    }
+}
+
+/// Removes an option from `lines`, and returns the last line that sets it.
+pub(super) fn take(lines: &mut Vec<Line>, name: &str, notes: &mut Notes) -> Option<Line> {
+    let mut found: Vec<_> = lines.extract_if(.., |line| line.name == name).collect();
+    let last = found.pop()?;
+    for line in &found {
+        notes.add(line, "omitted: a later line sets the option again");
+    }
+    Some(last)
 }
 
 /// Returns the options in the order in which Mosquitto loads them.
@@ -89,7 +135,8 @@ fn list_directory(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn read_file(file: &Path) -> Result<Vec<Line>, ImportError> {
-    let bytes = fs::read(file).map_err(|error| ImportError::Read(file.to_owned(), error))?;
+    let bytes = input_file::read_once(file, input_file::SMALL)
+        .map_err(|error| ImportError::Read(file.to_owned(), error))?;
     let text =
         tidemill_access::text::decode(&bytes).map_err(|error| malformed(file, error.line, error.reason))?;
     let parse = |(number, text)| {
@@ -97,9 +144,16 @@ fn read_file(file: &Path) -> Result<Vec<Line>, ImportError> {
         // Plugins define the names of their own options.
         let fixed_part = name.split("_opt_").next().unwrap_or_default();
         if value.is_empty()
-            || !fixed_part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+            || !fixed_part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.'))
         {
             return Err(malformed(file, number, "expected a lowercase option name, a space and a value"));
+        }
+        if value.contains("${env:") && name != "topic" && !name.ends_with("password") {
+            return Err(malformed(
+                file,
+                number,
+                "the broker would expand ${env:...} in this value; replace it",
+            ));
         }
         Ok(Line {
             file: file.to_owned(),

@@ -1,0 +1,108 @@
+//! `/v1/import/mosquitto`: imports a mosquitto.db in the background, because that can outlast a request.
+
+use super::paging::Span;
+use super::refusal::OWNER_UNAVAILABLE;
+use super::route::Route;
+use super::{AdminState, problem};
+use crate::state_import::{ImportCounts, Importer};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::Result;
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::sync::Arc;
+use tidemill_contract::input_file;
+use tidemill_import::snapshot::Snapshot;
+use tidemill_runtime::clock::unix_ms;
+
+/// The latest import of this process.
+#[derive(Default)]
+pub(super) struct Imports {
+    /// Locked from the upload until the import finishes.
+    running: Arc<tokio::sync::Mutex<()>>,
+    importer: Mutex<Option<Arc<Importer>>>,
+    outcome: Mutex<Option<Result<(), String>>>,
+}
+
+/// The status of the latest import on this broker.
+#[derive(Serialize, JsonSchema)]
+struct ImportStatus {
+    /// `none`, `running`, `done` or `failed`.
+    state: &'static str,
+    /// The reason for the state `failed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(flatten)]
+    counts: ImportCounts,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/import/mosquitto";
+    vec![
+        Route::new(Method::GET, path, show, "showMosquittoImport", "Get the status of the Mosquitto import")
+            .json::<ImportStatus>(200, "The status of the latest import on this broker."),
+        Route::new(Method::POST, path, start, "importMosquitto", "Import a mosquitto.db")
+            .file_body()
+            .json::<ImportStatus>(202, "The import has started.")
+            .problem(400, "The file is invalid or larger than 256 MiB, or a queue exceeds its limit.")
+            .problem(409, "An import is running, or persistent sessions exist.")
+            .problem(503, OWNER_UNAVAILABLE),
+    ]
+}
+
+async fn show(State(state): State<Arc<AdminState>>) -> Json<ImportStatus> {
+    let outcome = state.imports.outcome.lock().clone();
+    let counts = state.imports.importer.lock().as_ref().map(|importer| importer.counts.lock().clone());
+    let state = match &outcome {
+        None if counts.is_none() => "none",
+        None => "running",
+        Some(Ok(())) => "done",
+        Some(Err(_)) => "failed",
+    };
+    Json(ImportStatus { state, error: outcome.and_then(Result::err), counts: counts.unwrap_or_default() })
+}
+
+async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(StatusCode, Json<ImportStatus>)> {
+    let conflict = |detail: &str| problem(StatusCode::CONFLICT, "conflict", detail.to_owned());
+    let (parts, imports) = (&state.parts, &state.imports);
+    let running = Arc::clone(&imports.running)
+        .try_lock_owned()
+        .map_err(|_| conflict("an import is already running"))?;
+    let config = Arc::clone(&parts.config.borrow());
+    let snapshot = read(body).await.and_then(|snapshot| snapshot.check_limits(&config).map(|()| snapshot));
+    let snapshot = snapshot.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad request", detail))?;
+    let first = Span::parse(Query::try_from_uri(&Uri::from_static("/?limit=1")))?;
+    if !parts.cluster.sessions.list(first).await?.is_empty() {
+        let detail = "persistent sessions exist and would receive the imported messages; delete them with \
+                      DELETE /v1/sessions/{clientId}, and import before clients connect";
+        return Err(conflict(detail).into());
+    }
+    let importer = Arc::new(Importer {
+        config,
+        own: parts.cluster.view.borrow().own.clone(),
+        partitioning: parts.partitioning,
+        router: Arc::clone(&parts.router),
+        owner: Arc::clone(&parts.owner),
+        counts: Mutex::default(),
+    });
+    *imports.outcome.lock() = None;
+    *imports.importer.lock() = Some(Arc::clone(&importer));
+    let status = show(State(Arc::clone(&state))).await;
+    tokio::spawn(async move {
+        let outcome = importer.run(snapshot).await.map_err(|error| format!("{error:#}"));
+        tracing::info!(error = outcome.as_ref().err(), counts = ?*importer.counts.lock(), "Mosquitto import finished");
+        *state.imports.outcome.lock() = Some(outcome);
+        drop(running);
+    });
+    Ok((StatusCode::ACCEPTED, status))
+}
+
+async fn read(body: Body) -> Result<Snapshot, String> {
+    let file = axum::body::to_bytes(body, usize::try_from(input_file::LARGE).unwrap_or(usize::MAX)).await;
+    let file = file.map_err(|error| format!("cannot read the file, which is limited to 256 MiB: {error}"))?;
+    let parsed = tokio::task::spawn_blocking(|| Snapshot::parse(file, unix_ms() / 1000)).await;
+    parsed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}

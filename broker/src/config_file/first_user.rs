@@ -1,0 +1,69 @@
+//! Turns `TIDEMILL_USER` and its password into a password file that exists only in the memory of this process.
+
+use super::references::variable;
+use ring::rand::{SystemRandom, generate};
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use tidemill_access::{hash, password_file, text};
+use tidemill_contract::input_file;
+
+/// It is created once, so that a reloaded config has the same path.
+static FILE: LazyLock<Result<Option<File>, String>> = LazyLock::new(create);
+
+/// `None` if the variables are not set.
+pub(super) fn password_file() -> Result<Option<PathBuf>, String> {
+    Ok(FILE.as_ref()?.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()))
+}
+
+fn create() -> Result<Option<File>, String> {
+    let (user, password) = match (
+        variable("TIDEMILL_USER")?,
+        variable("TIDEMILL_PASSWORD")?,
+        variable("TIDEMILL_PASSWORD_FILE")?,
+    ) {
+        (None, None, None) => return Ok(None),
+        (Some(user), Some(password), None) => (user, password),
+        (Some(user), None, Some(path)) => (
+            user,
+            read_password(Path::new(&path))
+                .map_err(|reason| format!("cannot use TIDEMILL_PASSWORD_FILE: {reason}"))?,
+        ),
+        _ => {
+            return Err("set TIDEMILL_USER with exactly one of TIDEMILL_PASSWORD and TIDEMILL_PASSWORD_FILE"
+                .to_owned());
+        }
+    };
+    if !password_file::takes_name(&user) {
+        return Err(
+            "TIDEMILL_USER must not begin with #, begin or end with a space, or contain a control character"
+                .to_owned(),
+        );
+    }
+    let salt = generate(&SystemRandom::new()).map_err(|_| "cannot generate a random salt")?;
+    let hash = hash::hash_chosen(password.as_bytes(), &salt.expose());
+    let file = memory_file().and_then(|mut file| writeln!(file, "{user}:{hash}").map(|()| Some(file)));
+    file.map_err(|error| format!("cannot create TIDEMILL_USER: {error}; use auth.passwordFiles"))
+}
+
+fn read_password(path: &Path) -> Result<String, String> {
+    let bytes = input_file::read_once(path, 64 << 10).map_err(|error| error.to_string())?;
+    let text = text::decode(&bytes).map_err(|error| error.to_string())?;
+    let password = text.trim();
+    if password.lines().count() != 1 {
+        return Err("expected the password in line 1, and no other text".to_owned());
+    }
+    Ok(password.to_owned())
+}
+
+#[cfg(target_os = "linux")]
+fn memory_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("first-user", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn memory_file() -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
