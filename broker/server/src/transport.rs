@@ -4,23 +4,33 @@
 pub mod frames;
 pub(crate) mod hints;
 pub mod pem;
+pub(crate) mod session;
+mod stream;
+
+pub use stream::TlsStream;
 
 use bytes::BytesMut;
 use frames::{FrameReader, Opcode};
 use parking_lot::Mutex;
-use rustls::ServerConnection;
-use std::io::{self, BufRead, IoSlice, Write};
+use session::Session;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
+use tidemill_codec::Codec;
 use tokio::net::tcp::OwnedWriteHalf;
 
 /// Bytes that are wrapped at once, which is the most that waits here for a full socket.
 const WRAPPED_BYTES_MAX: usize = 60 * 1024;
+const FRAME_HEADER_BYTES_MAX: usize = 4;
 
 /// What a listener has set up.
 #[derive(Debug, Default)]
 pub struct Layers {
-    tls: Option<Box<ServerConnection>>,
+    tls: Option<Session>,
     frames: Option<FrameReader>,
+    /// Decrypted bytes that arrived together with the handshake.
+    unread: BytesMut,
+    /// The remaining bytes of a packet that is too large for one WebSocket message.
+    packet_rest: usize,
     /// Frames that the socket has not taken. With TLS they wait in `tls`.
     unsent: Vec<u8>,
     /// Bytes of the mailbox that are wrapped, but not reported as written.
@@ -82,7 +92,7 @@ impl Layered {
             let _ = layers.wrap(Opcode::Close, &[IoSlice::new(&status.to_be_bytes())]);
         }
         if let Some(tls) = &mut layers.tls {
-            tls.send_close_notify();
+            tls.close();
         }
         let _ = layers.send(&self.socket);
     }
@@ -91,40 +101,43 @@ impl Layered {
 impl Layers {
     /// `None` for plain TCP.
     #[must_use]
-    pub fn new(mut tls: Option<Box<ServerConnection>>, frames: Option<FrameReader>) -> Option<Self> {
-        if let Some(tls) = &mut tls {
-            // `wrap` has the bound.
-            tls.set_buffer_limit(None);
-        }
-        (tls.is_some() || frames.is_some()).then(|| Self { tls, frames, ..Self::default() })
+    pub fn with_frames(self, frames: Option<FrameReader>) -> Option<Self> {
+        (self.tls.is_some() || frames.is_some()).then_some(Self { frames, ..self })
     }
 
     fn wrap(&mut self, opcode: Opcode, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(WRAPPED_BYTES_MAX);
+        let mut count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(WRAPPED_BYTES_MAX);
         if let (Some(tls), None, [only]) = (&mut self.tls, &self.frames, slices) {
-            return tls.writer().write(&only[..count]);
+            return tls.encrypt(&only[..count]).map(|()| count);
+        }
+        let start = self.unsent.len();
+        self.unsent.reserve(count + FRAME_HEADER_BYTES_MAX);
+        for slice in slices {
+            self.unsent.extend_from_slice(&slice[..slice.len().min(start + count - self.unsent.len())]);
         }
         if self.frames.is_some() {
+            if matches!(opcode, Opcode::Binary) {
+                count = message_bytes(&self.unsent[start..], &mut self.packet_rest);
+                self.unsent.truncate(start + count);
+            }
             frames::put_head(
                 opcode,
                 u16::try_from(count).expect("the bound is below 64 KiB"),
                 &mut self.unsent,
             );
-        }
-        let end = self.unsent.len() + count;
-        for slice in slices {
-            self.unsent.extend_from_slice(&slice[..slice.len().min(end - self.unsent.len())]);
+            // Moves the header in front of the payload.
+            self.unsent[start..].rotate_left(count);
         }
         if let Some(tls) = &mut self.tls {
-            tls.writer().write_all(&std::mem::take(&mut self.unsent))?;
+            tls.encrypt(&std::mem::take(&mut self.unsent))?;
         }
         Ok(count)
     }
 
     /// Succeeds when nothing waits any more.
     fn send(&mut self, socket: &OwnedWriteHalf) -> io::Result<()> {
-        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
-            tls.write_tls(&mut Sink(socket))?;
+        if let Some(tls) = &mut self.tls {
+            tls.send(socket.as_ref())?;
         }
         while !self.unsent.is_empty() {
             // Also frees the buffer: an idle connection has none.
@@ -133,7 +146,7 @@ impl Layers {
         Ok(())
     }
 
-    fn unwrap_into(&mut self, mut wrapped: &[u8], plain: &mut BytesMut) -> io::Result<()> {
+    fn unwrap_into(&mut self, wrapped: &[u8], plain: &mut BytesMut) -> io::Result<()> {
         let mut take = |bytes: &[u8]| match &mut self.frames {
             Some(frames) => frames.read(bytes, plain).map_err(io::Error::other),
             None => {
@@ -142,36 +155,26 @@ impl Layers {
             }
         };
         let Some(tls) = &mut self.tls else { return take(wrapped) };
-        loop {
-            let state = tls.process_new_packets();
-            let mut reader = tls.reader();
-            while let Ok(bytes @ [_, ..]) = reader.fill_buf() {
-                let count = bytes.len();
-                take(bytes)?;
-                reader.consume(count);
-            }
-            if state.map_err(io::Error::other)?.peer_has_closed() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            if wrapped.is_empty() || tls.read_tls(&mut wrapped)? == 0 {
-                return Ok(());
-            }
+        if !self.unread.is_empty() {
+            take(&std::mem::take(&mut self.unread))?;
         }
+        if tls.decrypt(wrapped, take)? { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }
 }
 
-struct Sink<'a>(&'a OwnedWriteHalf);
-
-impl Write for Sink<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes)
+/// How many of `bytes` form the next WebSocket message: whole packets, or a part of one packet that does not fit.
+fn message_bytes(bytes: &[u8], packet_rest: &mut usize) -> usize {
+    if *packet_rest == 0 {
+        let mut end = 0;
+        while let Some(size) = Codec::packet_bytes(&bytes[end..]).filter(|size| end + size <= bytes.len()) {
+            end += size;
+        }
+        if end > 0 {
+            return end;
+        }
+        *packet_rest = Codec::packet_bytes(bytes).unwrap_or(bytes.len());
     }
-
-    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(slices)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    let count = bytes.len().min(*packet_rest);
+    *packet_rest -= count;
+    count
 }

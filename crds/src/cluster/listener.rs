@@ -61,6 +61,14 @@ pub struct Listener {
     /// Allows clients to connect to this listener without credentials. Default: the value of `auth.anonymous`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
+    /// Discards the username and password of every client. Requires anonymous access. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignore_credentials: Option<bool>,
+    /// Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Not for
+    /// `http` and `https`. Default: 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 32767))]
+    pub tcp_keep_alive_secs: Option<u16>,
 }
 
 impl Listener {
@@ -78,6 +86,8 @@ impl Listener {
             proxy_protocol: None,
             trusted_proxies: Vec::new(),
             anonymous: None,
+            ignore_credentials: None,
+            tcp_keep_alive_secs: None,
         }
     }
 }
@@ -125,6 +135,22 @@ pub struct ListenerTls {
     /// Part of the client certificate to use as the username.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_name: Option<CertificateName>,
+    /// TLS implementation of the listener.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub library: Option<TlsLibrary>,
+}
+
+/// TLS implementation of the listener: `rustls`, `openssl` or `opensslLegacy`. `openssl` also accepts CBC cipher
+/// suites, P-521 and 1024-bit RSA keys. `opensslLegacy` adds TLS 1.0, TLS 1.1 and SHA-1. Default: `rustls`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum TlsLibrary {
+    /// TLS 1.2 and 1.3 with current algorithms only.
+    Rustls,
+    /// Also CBC cipher suites, RSA key exchange, P-521 and 1024-bit RSA keys.
+    Openssl,
+    /// Also TLS 1.0, TLS 1.1 and SHA-1 signatures.
+    OpensslLegacy,
 }
 
 /// Whether clients must present a certificate: `required` or `optional`. Requires `caFile`. Default: `required`.

@@ -46,6 +46,12 @@ pub struct Listener {
     /// Replaces `auth.anonymous` for this listener.
     #[serde(default, skip_serializing_if = "is_default")]
     pub anonymous: Option<bool>,
+    /// Discards the username and password of every client. Requires anonymous access.
+    #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
+    pub ignore_credentials: bool,
+    /// Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Default: 300.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tcp_keep_alive_secs: Option<u16>,
 }
 
 impl Listener {
@@ -167,6 +173,21 @@ pub struct ListenerTls {
     /// At least 32 random bytes. Brokers that have the same resume each other's TLS sessions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ticket_key_file: Option<PathBuf>,
+    /// Default: rustls.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub library: Option<TlsLibrary>,
+}
+
+/// The TLS implementation of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum TlsLibrary {
+    /// TLS 1.2 and 1.3 with current algorithms only.
+    Rustls,
+    /// Also CBC cipher suites, RSA key exchange, P-521 and 1024-bit RSA keys.
+    Openssl,
+    /// Also TLS 1.0, TLS 1.1 and SHA-1 signatures.
+    OpensslLegacy,
 }
 
 /// Whether a client must show a certificate.

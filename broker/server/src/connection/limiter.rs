@@ -184,6 +184,13 @@ impl PendingLogin {
         }
     }
 
+    /// Restarts the time limit for CONNECT and adds `extra` to it. A rejected client keeps its shorter limit.
+    pub fn restart(&mut self, extra: Duration) {
+        if self.refusal().is_none() {
+            self.deadline = Instant::now() + CONNECT_WAIT + extra;
+        }
+    }
+
     /// From now on it keeps its place.
     pub fn handle_connect(&mut self) {
         if let Stage::Silent(number, _) = self.stage {

@@ -2,7 +2,7 @@
 
 use super::http::{Channel, HttpConnection};
 use super::proxy::{self, ProxyError};
-use super::tls::Tls;
+use super::tls::{HANDSHAKE, Tls};
 use super::upgrade::{Pages, Upgrade, UpgradeError};
 use crate::access::Certificate;
 use crate::connection::{Arrival, ListenerInfo, Origin, PendingLogin};
@@ -10,17 +10,20 @@ use crate::metrics::Metrics;
 use crate::reload::{FileError, Reloads};
 use crate::transport::Layers;
 use crate::transport::frames::FrameReader;
-use crate::transport::hints::explained;
 use std::io;
 use std::net::{self, IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_contract::config::{self, Auth};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_util::either::Either;
 
-/// The first byte of a TLS handshake.
-const TLS_HANDSHAKE: u8 = 22;
+/// Microcontrollers without cryptographic hardware need tens of seconds.
+const TLS_HANDSHAKE_WAIT: Duration = Duration::from_secs(60);
+/// The default of `tcpKeepAliveSecs`.
+const TCP_KEEP_ALIVE_SECS: u16 = 300;
 
 #[derive(Debug)]
 pub struct Acceptor {
@@ -39,7 +42,9 @@ enum AcceptError {
     Silent,
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    #[error("{}", explained(.0))]
+    #[error("the client did not finish the TLS handshake within {} s", TLS_HANDSHAKE_WAIT.as_secs())]
+    SlowHandshake,
+    #[error(transparent)]
     Tls(io::Error),
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),
@@ -74,7 +79,12 @@ impl Acceptor {
         let upgrade = Upgrade { path: config.path.clone(), pages, proxies: config.trusted_proxies.clone() };
         Ok(Self {
             config: config.clone(),
-            entrance: Arc::new(ListenerInfo { name: config.name.as_str().into(), admits_anonymous }),
+            entrance: Arc::new(ListenerInfo {
+                name: config.name.as_str().into(),
+                admits_anonymous,
+                ignores_credentials: config.ignore_credentials,
+                tcp_keep_alive_secs: config.tcp_keep_alive_secs.unwrap_or(TCP_KEEP_ALIVE_SECS),
+            }),
             tls: config.tls.as_ref().map(|tls| Tls::open(&config.name, tls, reloads, metrics)).transpose()?,
             upgrade,
             metrics: metrics.clone(),
@@ -87,7 +97,7 @@ impl Acceptor {
     }
 
     pub(super) fn origin(&self, peer: SocketAddr) -> Origin {
-        Origin { entrance: Arc::clone(&self.entrance), address: peer.ip().to_canonical() }
+        Origin { entrance: Arc::clone(&self.entrance), address: peer.ip().to_canonical(), port: peer.port() }
     }
 
     pub(super) async fn watch_expiry(&self) {
@@ -99,7 +109,7 @@ impl Acceptor {
     /// Brings a client as far as its first byte of MQTT, or refuses it.
     pub(super) async fn greet(&self, arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
-        let outcome = wait.bound(self.shake_hands(socket, &mut origin.address)).await?;
+        let outcome = self.shake_hands(socket, &mut origin.address, &mut wait).await;
         let Accepted { socket, layers, certificate } =
             outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
         Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }))
@@ -108,7 +118,7 @@ impl Acceptor {
     /// Brings a client as far as its first byte of HTTP, or refuses it.
     pub(super) async fn accept_http(&self, arrival: Box<Arrival>) -> Option<HttpConnection> {
         let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
-        let outcome = wait.bound(self.open_channel(socket, &mut origin.address)).await?;
+        let outcome = self.open_channel(socket, &mut origin.address, &mut wait).await;
         let (channel, certificate) = outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
         Some(HttpConnection { channel, origin, certificate, place, wait })
     }
@@ -117,6 +127,7 @@ impl Acceptor {
         let reason = match error {
             AcceptError::Silent | AcceptError::Upgrade(UpgradeError::Silent) => return,
             AcceptError::Proxy(_) => "proxy_header",
+            AcceptError::SlowHandshake => "timeout",
             AcceptError::Tls(_) => "tls_handshake",
             AcceptError::Upgrade(_) => "websocket_upgrade",
         };
@@ -129,25 +140,41 @@ impl Acceptor {
         &self,
         socket: net::TcpStream,
         address: &mut IpAddr,
+        wait: &mut PendingLogin,
     ) -> Result<Accepted, AcceptError> {
-        let (mut channel, certificate) = self.open_channel(socket, address).await?;
-        let frames = Box::pin(self.upgrade(&mut channel, address)).await?;
-        let (socket, session) = match channel {
-            Either::Left(socket) => (socket, None),
-            Either::Right(stream) => {
-                let (socket, session) = stream.into_inner();
-                (socket, Some(Box::new(session)))
-            }
+        let (mut channel, certificate) = self.open_channel(socket, address, wait).await?;
+        let frames = wait.bound(self.upgrade(&mut channel, address)).await.ok_or(AcceptError::Silent)??;
+        let (socket, layers) = match channel {
+            Either::Left(socket) => (socket, Layers::default()),
+            Either::Right(stream) => stream.into_layers(),
         };
         let socket = socket.into_std().map_err(|_| AcceptError::Silent)?;
-        Ok(Accepted { socket, layers: Layers::new(session, frames), certificate })
+        Ok(Accepted { socket, layers: layers.with_frames(frames), certificate })
     }
 
     async fn open_channel(
         &self,
         socket: net::TcpStream,
         address: &mut IpAddr,
+        wait: &mut PendingLogin,
     ) -> Result<(Channel, Option<Certificate>), AcceptError> {
+        let socket = wait.bound(self.open_socket(socket, address)).await.ok_or(AcceptError::Silent)??;
+        let Some(tls) = &self.tls else { return Ok((Either::Left(socket), None)) };
+        wait.restart(TLS_HANDSHAKE_WAIT);
+        let handshake = timeout(TLS_HANDSHAKE_WAIT, Box::pin(tls.accept(socket)));
+        let outcome = wait.bound(handshake).await.ok_or(AcceptError::Silent)?;
+        let accepted = outcome.map_err(|_| AcceptError::SlowHandshake)?.map_err(AcceptError::Tls)?;
+        let (stream, certificate) = accepted.ok_or(AcceptError::Silent)?;
+        wait.restart(Duration::ZERO);
+        Ok((Either::Right(stream), certificate))
+    }
+
+    /// Reads the PROXY header and waits for the first byte after it.
+    async fn open_socket(
+        &self,
+        socket: net::TcpStream,
+        address: &mut IpAddr,
+    ) -> Result<TcpStream, AcceptError> {
         let socket = socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket));
         let mut socket = socket.map_err(|_| AcceptError::Silent)?;
         if self.config.proxy_protocol {
@@ -157,13 +184,11 @@ impl Acceptor {
                 return Err(ProxyError::Untrusted.into());
             }
             *address = proxy::read(&mut socket).await?.unwrap_or(*address).to_canonical();
+        } else if proxy::is_next(&socket).await {
+            return Err(ProxyError::Unexpected.into());
         }
         match (&self.tls, first_byte(&socket).await?) {
-            (None, _) => Ok((Either::Left(socket), None)),
-            (Some(tls), TLS_HANDSHAKE) => {
-                let (stream, certificate) = Box::pin(tls.accept(socket)).await.map_err(AcceptError::Tls)?;
-                Ok((Either::Right(stream), certificate))
-            }
+            (None, _) | (Some(_), HANDSHAKE) => Ok(socket),
             (Some(_), _) => Err(AcceptError::Tls(io::Error::other("the client is not using TLS"))),
         }
     }

@@ -3,16 +3,16 @@
 use super::Acceptor;
 use crate::access::Certificate;
 use crate::connection::{ConnectionPermit, Origin, PendingLogin};
+use crate::transport::TlsStream;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 /// A socket, with or without TLS.
-pub type Channel = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub type Channel = Either<TcpStream, Box<TlsStream>>;
 
 /// An accepted connection, after the PROXY header and the TLS handshake.
 pub struct HttpConnection {

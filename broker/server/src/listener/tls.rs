@@ -1,34 +1,36 @@
 //! TLS of one listener, from files that may change. A connection keeps what it began with, unless its certificate is revoked.
 
+mod diagnosis;
+mod hello;
 mod names;
+mod server;
 mod tickets;
 mod verifier;
 
+pub(super) use hello::HANDSHAKE;
+
 use crate::access::{Certificate, LoginEnd};
 use crate::metrics::Metrics;
-use crate::reload::{Current, FileError, Reloads, read, read_secret};
-use crate::transport::pem;
-use rustls::crypto::ring::{Ticketer, sign};
+use crate::reload::{Current, FileError, Reloads};
+use crate::transport::{TlsStream, pem};
+use hello::{Hello, TLS_1_3};
+use openssl::pkey::{Id, PKey};
+use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, HandshakeKind, ServerConfig};
+use server::Server;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tickets::SharedTickets;
-use tidemill_contract::config::{CertificateName, ListenerTls};
+use tidemill_contract::config::{CertificateName, ListenerTls, TlsLibrary};
 use tidemill_runtime::clock::system_ms;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use verifier::{Serial, Verifier, parse};
 use x509_parser::certificate::Validity;
 use x509_parser::time::ASN1Time;
 
 const EXPIRY_EVERY: Duration = Duration::from_secs(2);
 const DAY_SECS: f64 = 86_400.0;
-const TICKET_KEY_BYTES_MIN: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Tls {
@@ -40,7 +42,9 @@ pub(super) struct Tls {
 }
 
 struct Loaded {
-    server: Arc<ServerConfig>,
+    server: Server,
+    library: TlsLibrary,
+    has_rsa_key: bool,
     verifier: Option<Arc<Verifier>>,
     /// For each kind of file, when its first part expires.
     ends: Vec<(&'static str, ASN1Time)>,
@@ -104,17 +108,33 @@ impl Tls {
         }
     }
 
+    /// `None` if the client behaved like a health check.
     pub(super) async fn accept(
         &self,
-        socket: TcpStream,
-    ) -> io::Result<(Box<TlsStream<TcpStream>>, Option<Certificate>)> {
-        let stream = Box::new(TlsAcceptor::from(Arc::clone(&self.loaded.get().server)).accept(socket).await?);
-        let (_, session) = stream.get_ref();
-        let kind = if session.handshake_kind() == Some(HandshakeKind::Resumed) { "resumed" } else { "full" };
+        mut socket: TcpStream,
+    ) -> io::Result<Option<(Box<TlsStream>, Option<Certificate>)>> {
+        let (hello, records) = Hello::read(&mut socket)
+            .await
+            .map_err(|error| io::Error::other(format!("the TLS ClientHello is incomplete: {error}")))?;
+        let loaded = self.loaded.get();
+        let mut stream = Box::new(TlsStream::new(socket, loaded.server.start(&hello)?));
+        stream.receive(&records).map_err(|error| {
+            io::Error::other(diagnosis::rejected_hello(&error, &hello, loaded.library, loaded.has_rsa_key))
+        })?;
+        if let Err(error) = stream.finish_handshake().await {
+            // In these handshakes the client finishes first. HAProxy's check then resets the connection.
+            if (hello.version == TLS_1_3 || stream.session.is_resumed())
+                && matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+            {
+                tracing::debug!(listener = self.listener, "connection reset during the TLS handshake");
+                return Ok(None);
+            }
+            return Err(io::Error::other(diagnosis::failed_handshake(&error)));
+        }
+        let kind = if stream.session.is_resumed() { "resumed" } else { "full" };
         self.metrics.access().handshakes.with_label_values(&[kind]).inc();
-        let certificate =
-            self.identify(session.peer_certificates().unwrap_or_default()).map_err(io::Error::other)?;
-        Ok((stream, certificate))
+        let certificate = self.identify(&stream.session.client_chain()?).map_err(io::Error::other)?;
+        Ok(Some((stream, certificate)))
     }
 
     fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<Option<Certificate>, rustls::Error> {
@@ -125,7 +145,10 @@ impl Tls {
             return Err(CertificateError::Expired.into());
         }
         let common_name = names::common_name(own.subject()).unwrap_or_default();
-        let subject = names::subject(own.subject()).unwrap_or_default();
+        let printed = names::openssl_subject(own.subject());
+        let subject = names::subject(own.subject()).or_else(|| printed.clone()).unwrap_or_default();
+        let alias =
+            printed.filter(|alias| self.user_name == Some(CertificateName::Subject) && *alias != subject);
         let user = self.user_name.map(|name| match name {
             CertificateName::CommonName => common_name.as_str(),
             CertificateName::Subject => subject.as_str(),
@@ -140,7 +163,13 @@ impl Tls {
             let verifier = loaded.get().verifier.clone()?;
             serials.iter().any(|serial| verifier.has_revoked(*serial)).then_some(LoginEnd::Revoked)
         });
-        Ok(Some(Certificate { user: user.map(Into::into), common_name, subject, withdrawal }))
+        Ok(Some(Certificate {
+            user: user.map(Into::into),
+            alias: alias.map(Into::into),
+            common_name,
+            subject,
+            withdrawal,
+        }))
     }
 }
 
@@ -177,45 +206,41 @@ fn date_fault(validity: &Validity, now: ASN1Time) -> Option<String> {
 fn load(listener: &str, files: &ListenerTls) -> Result<Loaded, FileError> {
     let chain = pem::certificates(&files.certificate_file)?;
     let mut ends = vec![("certificate", first_end(&chain, &files.certificate_file)?)];
-    let key = sign::any_supported_type(&pem::key(&files.key_file)?).map_err(|_| {
-        FileError::new(
-            &files.key_file,
-            "unsupported private key; expected RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
-        )
-    })?;
+    let key = pem::key(&files.key_file)?;
+    let private = PKey::private_key_from_der(key.secret_der()).ok();
+    // OpenSSL 3.0 cannot read PKCS #8 version 2, and ring cannot read all key types.
+    let public = rustls::crypto::ring::sign::any_supported_type(&key)
+        .ok()
+        .and_then(|key| Some(key.public_key()?.to_vec()))
+        .or_else(|| private?.public_key_to_der().ok())
+        .and_then(|der| PKey::public_key_from_der(&der).ok())
+        .ok_or_else(|| FileError::new(&files.key_file, "cannot parse the private key"))?;
     let own = chain.first().and_then(|own| parse(own).ok());
-    let own = own.filter(|own| key.public_key().is_some_and(|public| *public == *own.public_key().raw));
+    let own = own.filter(|own| {
+        PKey::public_key_from_der(own.public_key().raw).is_ok_and(|own| own.public_eq(&public))
+    });
     let own = own.ok_or_else(|| {
         FileError::new(&files.key_file, "the private key does not match the first certificate")
     })?;
     let own_validity = own.validity().clone();
     let (mut verifier, mut validities) = (None, Vec::new());
-    let builder = match &files.ca_file {
-        None => ServerConfig::builder().with_no_client_auth(),
-        Some(path) => {
-            let authorities = pem::certificates(path)?;
-            ends.push(("ca", first_end(&authorities, path)?));
-            let parsed = authorities.iter().filter_map(|one| parse(one).ok());
-            validities.extend(parsed.map(|one| (one.subject().to_string(), one.validity().clone())));
-            let verifier = verifier.insert(Arc::new(Verifier::new(authorities, path, files)?));
-            ends.extend(verifier.next_update.map(|time| ("crl", time)));
-            ServerConfig::builder().with_client_cert_verifier(Arc::clone(verifier) as _)
-        }
-    };
-    let mut server =
-        builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))));
-    server.ticketer = match &files.ticket_key_file {
-        None => Ticketer::new().map_err(|error| FileError::new("tickets", error))?,
-        Some(path) => {
-            // A ticket stands for a verified certificate, so it must end with the terms of that.
-            let mut terms = format!("{listener:?} {:?}", files.client_certificates).into_bytes();
-            for path in files.ca_file.iter().chain(&files.crl_file) {
-                terms.extend(read(path)?);
+    let library = files.library.unwrap_or(TlsLibrary::Rustls);
+    if let Some(path) = &files.ca_file {
+        let authorities = pem::certificates(path)?;
+        ends.push(("ca", first_end(&authorities, path)?));
+        for authority in authorities.iter().filter_map(|one| parse(one).ok()) {
+            let subject = authority.subject().to_string();
+            if let Some(key) = diagnosis::unsupported_key(&authority, library) {
+                tracing::warn!(listener, subject, "a CA certificate in caFile has {key}");
             }
-            Arc::new(SharedTickets::new(&read_secret(path, TICKET_KEY_BYTES_MIN)?, &terms))
+            validities.push((subject, authority.validity().clone()));
         }
-    };
-    Ok(Loaded { server: Arc::new(server), verifier, ends, own_validity, authorities: validities })
+        let verifier = verifier.insert(Arc::new(Verifier::new(authorities, path, files)?));
+        ends.extend(verifier.next_update.map(|time| ("crl", time)));
+    }
+    let server = Server::new(listener, files, chain, &key, verifier.clone())?;
+    let has_rsa_key = [Id::RSA, Id::RSA_PSS].contains(&public.id());
+    Ok(Loaded { server, library, has_rsa_key, verifier, ends, own_validity, authorities: validities })
 }
 
 fn first_end(certificates: &[CertificateDer<'_>], path: &Path) -> Result<ASN1Time, FileError> {

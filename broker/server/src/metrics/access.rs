@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const LINES_MAX: u64 = 20;
 const PERIOD: Duration = Duration::from_secs(10);
 const TEXT_BYTES_MAX: usize = 256;
+/// Leaves space for a remedy after the text of a client.
+const DETAIL_BYTES_MAX: usize = 512;
 
 /// A client, as far as it is known.
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +126,7 @@ impl AccessMetrics {
             let ClientInfo { address, listener, client_id, user } = visitor;
             let (client_id, user, detail) =
                 (client_id.map(shortened), user.map(shortened), detail.to_string());
-            let detail = shortened(&detail);
+            let detail = &detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)];
             tracing::info!(client_id, user, %address, listener, reason, detail, left_out, "{event}");
         }
     }

@@ -4,6 +4,9 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use std::error::Error;
 use std::io;
 
+pub(crate) const UNKNOWN_CA: &str = "the remote side does not trust the CA that issued this broker's certificate, \
+    or the chain is incomplete; append the intermediate CA certificates to certificateFile";
+
 /// The text of `error`, followed by a hint if it is a TLS error with a known cause.
 pub(crate) fn explained(error: &(dyn Error + 'static)) -> String {
     match tls_error(error).and_then(hint_for) {
@@ -13,7 +16,7 @@ pub(crate) fn explained(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Unwraps the I/O errors around a TLS error. `io::Error::source` would skip the wrapped error.
-fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+pub(crate) fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     match error.downcast_ref::<io::Error>() {
         Some(wrapper) => wrapper.get_ref().and_then(|inner| tls_error(inner)),
         None => error.downcast_ref::<rustls::Error>(),
@@ -33,13 +36,10 @@ fn hint_for(error: &rustls::Error) -> Option<&'static str> {
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType),
             "the remote side is not using TLS",
         ),
-        (
-            rustls::Error::AlertReceived(AlertDescription::UnknownCA),
-            "the remote side does not trust the CA that issued this broker's certificate",
-        ),
+        (rustls::Error::AlertReceived(AlertDescription::UnknownCA), UNKNOWN_CA),
         (
             rustls::Error::AlertReceived(AlertDescription::CertificateUnknown),
-            "the remote side does not trust this broker's certificate",
+            "the remote side does not trust this broker's certificate; check that certificateFile includes the intermediate CA certificates",
         ),
         (
             rustls::Error::AlertReceived(AlertDescription::InternalError),

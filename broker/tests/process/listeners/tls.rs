@@ -28,21 +28,25 @@ pub(crate) fn folder(authority: &Authority) -> Folder {
     ])
 }
 
-fn listener(tls: &str) -> String {
+pub(super) fn listener(tls: &str) -> String {
     format!(
         "listeners: [{{name: s, protocol: mqtts, address: '127.0.0.1:0', tls: {{certificateFile: own, keyFile: own, {tls}}}}}]\n"
     )
 }
 
-fn enter(site: &Site, client: &Arc<ClientConfig>, client_id: &str) -> Option<Wire> {
+pub(super) fn enter(site: &Site, client: &Arc<ClientConfig>, client_id: &str) -> Option<Wire> {
     let mut wire = Wire::to(site.addresses[0]).tls(client);
     (wire.connect(connect(Version::V5, client_id))? == 0).then_some(wire)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn messages_of_any_size_cross_all_listeners_whole_also_when_sockets_fill_up() {
+    exchange_messages(ALL_FOUR).await;
+}
+
+pub(super) async fn exchange_messages(listeners: &str) {
     let authority = Authority::new();
-    let site = folder(&authority).serve(&format!("{ALL_FOUR}limits: {{mailboxBytes: 64000000}}")).await;
+    let site = folder(&authority).serve(&format!("{listeners}limits: {{mailboxBytes: 64000000}}")).await;
     let to = |listener: usize| Wire::to(site.addresses[listener]);
     let (old, new) = (authority.client(&TLS12, None), authority.client(&TLS13, None));
     let mut wires =
@@ -195,4 +199,32 @@ async fn an_expired_ca_certificate_is_logged_and_its_clients_are_accepted() {
     assert!(status == 0 && output.contains("a CA certificate in caFile has expired"), "{output}");
     site.line_with("a CA certificate in caFile has expired").await;
     assert!(enter(&site, &authority.client(&TLS13, Some(&authority.issue("pump"))), "p").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_will_follows_the_current_rules_for_the_openssl_spelling_of_a_subject() {
+    let authority = Authority::new();
+    let rules = |topics| {
+        format!(
+            r"rules: [{{allow: subscribe}}, {{allow: all, users: ['CN=a\09b,O=Mill\, Inc'], topics: [{topics}]}}]"
+        )
+    };
+    let folder = folder(&authority);
+    folder.write("rules", &rules("removed, kept"));
+    let site = folder.serve(&(listener("caFile: ca, userName: subject") + "acl: {files: rules}")).await;
+    let client = authority.client(&TLS13, Some(&authority.issue("a\tb")));
+    let mut reader = enter(&site, &client, "reader").unwrap().after(b"\x82\x07\0\x01\0\0\x01#\0");
+    assert_eq!(reader.receive().unwrap().first_byte, 0x90);
+    let [removed, kept] = ["removed", "kept"].map(|topic| {
+        let mut wire = Wire::to(site.addresses[0]).tls(&client);
+        assert_eq!(wire.connect(Connect { will: will(topic, 0), ..connect(Version::V5, topic) }), Some(0));
+        wire
+    });
+
+    site.replace("rules", &rules("kept")).await;
+    drop(removed);
+    site.until_counted("connections", 2).await;
+    drop(kept);
+
+    assert!(reader.receive().unwrap().body.starts_with(b"\0\x04kept"));
 }

@@ -1,4 +1,6 @@
-//! Verifies the certificates of clients. rustls does that; two things are added.
+//! Verifies the certificates of clients. rustls does that; three things are added.
+//!
+//! A certificate that is itself in `caFile` needs no issuer, even if it is marked as a CA.
 //!
 //! Revocation is a set of serial numbers, so that open connections can be checked against a new list at no cost. The file is
 //! trusted as the authorities are: a list counts also if it is overdue.
@@ -6,8 +8,11 @@
 //! `openssl x509 -req` before OpenSSL 3.2 makes certificates of version 1, which rustls does not read, and many devices have
 //! those. They have no extensions; one is taken if an authority of the file has signed it itself.
 
+use super::diagnosis;
 use crate::reload::FileError;
 use crate::transport::pem;
+use openssl::pkey::PKey;
+use openssl::x509::X509Crl;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -16,14 +21,18 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
-use tidemill_contract::config::{ClientCertificates, ListenerTls};
+use tidemill_contract::config::{ClientCertificates, ListenerTls, TlsLibrary};
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name, X509Version};
 use xxhash_rust::xxh3::xxh3_128;
+
+/// A longer list of CA names is not sent, because small devices cannot buffer it.
+const CA_NAMES_BYTES_MAX: usize = 2_048;
+const REPORTED_CHAIN_MAX: usize = 4;
 
 /// A digest of issuer and serial number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -43,7 +52,10 @@ impl Serial {
 #[derive(Debug)]
 pub(super) struct Verifier {
     usual: Arc<dyn ClientCertVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
+    pub(super) library: TlsLibrary,
+    /// Indexes into `authorities`, by subject.
+    subjects: HashMap<Vec<u8>, usize>,
+    pub(super) authorities: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     is_required: bool,
     revoked: HashSet<Serial>,
@@ -66,15 +78,14 @@ impl Verifier {
         if let Some(path) = &files.crl_file {
             let known: Vec<_> = authorities.iter().filter_map(|one| parse(one).ok()).collect();
             let mut is_theirs = false;
-            for list in pem::revocation_lists(path)? {
-                let (_, list) = x509_parser::parse_x509_crl(&list)
+            for der in pem::revocation_lists(path)? {
+                let (_, list) = x509_parser::parse_x509_crl(&der)
                     .map_err(|_| FileError::new(path, "cannot parse a certificate revocation list"))?;
                 revoked.extend(
                     list.iter_revoked_certificates().map(|entry| Serial::new(list.issuer(), entry.serial())),
                 );
                 updates.extend(list.next_update());
-                is_theirs |=
-                    known.iter().any(|authority| list.verify_signature(authority.public_key()).is_ok());
+                is_theirs = is_theirs || is_signed_by_any(&der, &known);
             }
             if !is_theirs {
                 return Err(FileError::new(
@@ -84,10 +95,16 @@ impl Verifier {
             }
             revoke_authorities(&known, &mut revoked);
         }
+        let name_bytes: usize = roots.subjects().iter().map(|name| name.as_ref().len()).sum();
+        let mut usual = WebPkiClientVerifier::builder(Arc::new(roots));
+        if name_bytes > CA_NAMES_BYTES_MAX {
+            usual = usual.clear_root_hint_subjects();
+        }
+        let subject = |(index, one)| Some((parse(one).ok()?.subject().as_raw().to_vec(), index));
         Ok(Self {
-            usual: WebPkiClientVerifier::builder(Arc::new(roots))
-                .build()
-                .map_err(|error| FileError::new(ca_file, error))?,
+            usual: usual.build().map_err(|error| FileError::new(ca_file, error))?,
+            library: files.library.unwrap_or(TlsLibrary::Rustls),
+            subjects: authorities.iter().enumerate().filter_map(subject).collect(),
             authorities,
             algorithms: ring::default_provider().signature_verification_algorithms,
             is_required: files.client_certificates != Some(ClientCertificates::Optional),
@@ -98,6 +115,63 @@ impl Verifier {
 
     pub(super) fn has_revoked(&self, serials: [Serial; 2]) -> bool {
         serials.iter().any(|serial| self.revoked.contains(serial))
+    }
+
+    /// Records a rejected chain for the broker log.
+    pub(super) fn report<'a>(&self, cause: &str, chain: impl IntoIterator<Item = &'a CertificateDer<'a>>) {
+        let chain: Vec<_> =
+            chain.into_iter().take(REPORTED_CHAIN_MAX).map_while(|one| parse(one).ok()).collect();
+        let issuers = chain.iter().filter_map(|one| self.subjects.get(one.issuer().as_raw()));
+        let issuers: Vec<_> = issuers.filter_map(|index| parse(&self.authorities[*index]).ok()).collect();
+        diagnosis::reject_certificate(cause, &chain, &issuers, self.library);
+    }
+
+    fn check_chain(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = match version_1(own) {
+            _ if self.authorities.contains(own) => verify_listed(&parse(own)?)?,
+            Some(own) => self.verify_version_1(&own)?,
+            None => self.usual.verify_client_cert(own, between, now)?,
+        };
+        for certificate in between.iter().chain([own]) {
+            if self.has_revoked(Serial::of(&parse(certificate)?)) {
+                return Err(CertificateError::Revoked.into());
+            }
+        }
+        Ok(verified)
+    }
+
+    fn check_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(own) = version_1(own) else {
+            return self.usual.verify_tls12_signature(message, own, signed);
+        };
+        let key = &own.public_key().subject_public_key.data;
+        let named = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let is_signed = named
+            .flat_map(|(_, all)| *all)
+            .any(|one| one.verify_signature(key, message, signed.signature()).is_ok());
+        Ok(is_signed.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature)?)
+    }
+
+    fn check_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(own) = version_1(own) else {
+            return self.usual.verify_tls13_signature(message, own, signed);
+        };
+        verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, &self.algorithms)
     }
 
     fn verify_version_1(&self, own: &X509Certificate<'_>) -> Result<ClientCertVerified, CertificateError> {
@@ -135,16 +209,9 @@ impl ClientCertVerifier for Verifier {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = match version_1(own) {
-            Some(own) => self.verify_version_1(&own)?,
-            None => self.usual.verify_client_cert(own, between, now)?,
-        };
-        for certificate in between.iter().chain([own]) {
-            if self.has_revoked(Serial::of(&parse(certificate)?)) {
-                return Err(CertificateError::Revoked.into());
-            }
-        }
-        Ok(verified)
+        self.check_chain(own, between, now).inspect_err(|error| {
+            self.report(&diagnosis::certificate_error(error), [own].into_iter().chain(between))
+        })
     }
 
     fn verify_tls12_signature(
@@ -153,15 +220,8 @@ impl ClientCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(own) = version_1(own) else {
-            return self.usual.verify_tls12_signature(message, own, signed);
-        };
-        let key = &own.public_key().subject_public_key.data;
-        let named = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let is_signed = named
-            .flat_map(|(_, all)| *all)
-            .any(|one| one.verify_signature(key, message, signed.signature()).is_ok());
-        Ok(is_signed.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature)?)
+        self.check_tls12_signature(message, own, signed)
+            .inspect_err(|error| self.report(&diagnosis::certificate_error(error), [own]))
     }
 
     fn verify_tls13_signature(
@@ -170,11 +230,24 @@ impl ClientCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(own) = version_1(own) else {
-            return self.usual.verify_tls13_signature(message, own, signed);
-        };
-        verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, &self.algorithms)
+        self.check_tls13_signature(message, own, signed)
+            .inspect_err(|error| self.report(&diagnosis::certificate_error(error), [own]))
     }
+}
+
+/// Verifies a client certificate that is itself in `caFile`.
+fn verify_listed(own: &X509Certificate<'_>) -> Result<ClientCertVerified, CertificateError> {
+    if !own.validity().is_valid() {
+        return Err(CertificateError::Expired);
+    }
+    let is_for_clients =
+        own.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth));
+    is_for_clients.then(ClientCertVerified::assertion).ok_or(CertificateError::InvalidPurpose)
+}
+
+fn is_signed_by_any(revocation_list: &[u8], authorities: &[X509Certificate<'_>]) -> bool {
+    let mut keys = authorities.iter().filter_map(|one| PKey::public_key_from_der(one.public_key().raw).ok());
+    X509Crl::from_der(revocation_list).is_ok_and(|list| keys.any(|key| list.verify(&key).unwrap_or(false)))
 }
 
 /// A client need not show an intermediate authority that is in the file, so all that a revoked one has issued is revoked.
