@@ -59,12 +59,10 @@ pub(crate) async fn assert_resumed(site: &Site, port: u16) {
     }
 }
 
+/// curl repeats the request after 503, which a cluster returns during a handover.
 async fn post(site: &Site, admin: &Endpoint, file: &str) -> String {
-    run(
-        site,
-        &format!("curl -sS --noproxy * --data-binary @{file} 127.0.0.1:{}/v1/import/mosquitto", admin.port),
-    )
-    .await
+    let url = format!("127.0.0.1:{}/v1/import/mosquitto", admin.port);
+    run(site, &format!("curl -sS --noproxy * --retry 30 --retry-delay 1 --data-binary @{file} {url}")).await
 }
 
 pub(crate) async fn upload(site: &Site, admin: &Endpoint) {
