@@ -7,7 +7,7 @@ use tidemill_e2e::mosquitto::Subscriber;
 use tidemill_e2e::site::{HOST, Site, output_of};
 use tidemill_e2e::wire::put_login;
 
-const CONNACK: &str = "\x20\x02\0\0";
+pub(super) const CONNACK: &str = "\x20\x02\0\0";
 const AUTHORITY: &str = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n\
                          default_crl_days=2\ncertificate=clients.crt\nprivate_key=clients.key\n";
 
@@ -48,7 +48,7 @@ async fn start_with_certificates(site: &Site) -> Broker {
     site.broker(json!({"listeners": [listener], "acl": {"files": rules}})).await.unwrap()
 }
 
-async fn s_client(site: &Site, broker: &Broker, more: &str) -> anyhow::Result<String> {
+pub(super) async fn s_client(site: &Site, broker: &Broker, more: &str) -> anyhow::Result<String> {
     // CONNECT and DISCONNECT: the broker then closes, by which time the tickets of TLS 1.3 have come.
     let mut packets = BytesMut::new();
     put_login(&mut packets, 4, "openssl", None);
