@@ -15,7 +15,7 @@ pub(crate) fn rules_of(document: &Value, key: &str, source: &str) -> Result<Opti
         set.push(&[], Rule::general(format!("{source}, is_superuser"), Permission::Allow, Cases::ALL));
         return Ok(Some(set));
     }
-    match &document[key] {
+    match value_at(document, key) {
         Value::Null => return Ok(None),
         Value::Object(lists) => {
             for (action, topics) in lists {
@@ -43,6 +43,14 @@ pub(crate) fn rules_of(document: &Value, key: &str, source: &str) -> Result<Opti
         }
     }
     Ok(Some(set))
+}
+
+/// The value at a path such as `realm_access.roles`, or null. Names can contain dots, and the longest name has precedence.
+pub(crate) fn value_at<'a>(document: &'a Value, path: &str) -> &'a Value {
+    let mut nested = path
+        .rmatch_indices('.')
+        .filter_map(|(dot, _)| Some(value_at(document.get(&path[..dot])?, &path[dot + 1..])));
+    document.get(path).or_else(|| nested.find(|value| !value.is_null())).unwrap_or(&Value::Null)
 }
 
 /// Seconds since the Unix epoch, as a number or as text, in milliseconds.
@@ -113,7 +121,7 @@ fn actions(word: &str) -> Result<Vec<Action>, String> {
     }
 }
 
-fn one_or_more(value: &Value) -> &[Value] {
+pub(crate) fn one_or_more(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
@@ -136,7 +144,9 @@ fn filters(value: &Value) -> Result<Vec<String>, String> {
 fn levels(value: &Value) -> Option<Vec<u8>> {
     let levels: Option<Vec<_>> = match value.as_str() {
         Some(text) => text.split(',').map(|level| level.trim().parse().ok()).collect(),
-        None => one_or_more(value).iter().map(|level| level.as_u64()?.try_into().ok()).collect(),
+        None => {
+            one_or_more(value).iter().map(|level| level.to_string().trim_matches('"').parse().ok()).collect()
+        }
     };
     levels.filter(|levels| !levels.is_empty())
 }

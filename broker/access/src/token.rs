@@ -3,7 +3,7 @@
 pub mod keys;
 
 use crate::client::{Client, Grant, NAMES};
-use crate::emqx::{rules_of, time_ms};
+use crate::emqx::{one_or_more, rules_of, time_ms, value_at};
 use crate::template::Template;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,6 +13,9 @@ use tidemill_contract::config::Jwt;
 
 /// The issuer's clock may be this far ahead.
 const NOT_BEFORE_LEEWAY_MS: u64 = 30_000;
+/// Claims whose value is a space-separated list.
+const SCOPES: [&str; 2] = ["scope", "scp"];
+const LOGGED_CHARS_MAX: usize = 200;
 
 /// A text in the form of a token. Nothing of it is proved yet.
 pub struct Token<'a> {
@@ -32,8 +35,8 @@ pub enum TokenError {
     Expired,
     #[error("the token is not valid yet")]
     Early,
-    #[error("the token claim {0} is missing or does not match the configuration")]
-    Claim(String),
+    #[error("the token claim {name} is {found}; expected {expected}")]
+    Claim { name: String, found: String, expected: String },
     #[error("the token is invalid: {0}")]
     Content(String),
 }
@@ -65,13 +68,28 @@ impl<'a> Token<'a> {
         named.find(|key| key.has_signed(algorithm, self.signed.as_bytes(), &self.signature))?;
         serde_json::from_slice(&self.payload).ok().filter(Value::is_object).map(Claims)
     }
+
+    /// Explains for the log why no key verifies the token.
+    #[must_use]
+    pub fn why_unverified(&self) -> String {
+        let cause = match self.header["alg"].as_str().unwrap_or("none") {
+            "none" => "unsigned tokens are not accepted",
+            algorithm if !keys::ALGORITHMS.contains(&algorithm) => {
+                "the token's algorithm is not supported; configure the issuer to use RS256 or ES256"
+            }
+            _ if !self.header["crit"].is_null() => "the token has a crit header, which is not supported",
+            _ => "the token is not signed by a known key",
+        };
+        format!("{cause} (alg {}, kid {})", logged(&self.header["alg"]), logged(&self.header["kid"]))
+    }
 }
 
 /// What the config wants of claims.
 #[derive(Debug)]
 pub struct Terms {
     config: Jwt,
-    wanted: Vec<(String, Template)>,
+    /// Each claim must match one of its templates.
+    wanted: Vec<(String, Vec<Template>)>,
 }
 
 impl Terms {
@@ -79,12 +97,29 @@ impl Terms {
     ///
     /// [`TermsError`]: the broker must not start.
     pub fn new(config: &Jwt) -> Result<Self, TermsError> {
-        let wanted = config.claims.iter().map(|(claim, text)| {
-            let template =
-                Template::parse(text, NAMES).map_err(|reason| TermsError { claim: claim.clone(), reason })?;
-            Ok((claim.clone(), template))
+        let wanted = config.claims.iter().map(|(claim, value)| {
+            let templates =
+                alternatives(value).map_err(|reason| TermsError { claim: claim.clone(), reason })?;
+            Ok((claim.clone(), templates))
         });
         Ok(Self { config: config.clone(), wanted: wanted.collect::<Result<_, _>>()? })
+    }
+
+    /// Compares `iss` with the `issuer` of a discovery document, unless the config has its own condition for `iss`.
+    ///
+    /// # Errors
+    ///
+    /// [`TokenError`]: reject the client. Some providers sign the tokens of all tenants with the same keys.
+    pub fn check_issuer(&self, Claims(claims): &Claims, issuer: &str) -> Result<(), TokenError> {
+        if claims["iss"] == issuer || self.config.claims.contains_key("iss") {
+            return Ok(());
+        }
+        let issuer = logged(&issuer.into());
+        Err(mismatch(
+            claims,
+            "iss",
+            format!("{issuer} from the discovery document, or set auth.jwt.claims.iss"),
+        ))
     }
 
     /// Judges the token of a client whose CONNECT says that it is `claimed`.
@@ -100,20 +135,20 @@ impl Terms {
         if time_ms(claims, "nbf").map_err(TokenError::Content)? > Some(now_ms + NOT_BEFORE_LEEWAY_MS) {
             return Err(TokenError::Early);
         }
-        for (claim, template) in &self.wanted {
-            let wanted = template.fill(|name| claimed.value_of(name));
-            let is_wanted = |value: &Value| wanted.is_some() && text_of(value) == wanted;
-            if !is_wanted(&claims[claim])
-                && !claims[claim].as_array().is_some_and(|all| all.iter().any(is_wanted))
-            {
-                return Err(TokenError::Claim(claim.clone()));
+        for (claim, templates) in &self.wanted {
+            let mut wanted =
+                templates.iter().filter_map(|template| template.fill(|name| claimed.value_of(name)));
+            if !wanted.any(|wanted| has_value(claims, claim, &wanted)) {
+                return Err(mismatch(claims, claim, logged(&self.config.claims[claim])));
             }
         }
-        let proves_name =
-            self.wanted.iter().any(|(_, template)| template.names().any(|name| name == "username"));
+        // An alternative without the placeholder matches for every username.
+        let has_name = |template: &Template| template.names().any(|name| name == "username");
+        let proves_name = self.wanted.iter().any(|(_, templates)| templates.iter().all(has_name));
         let user = match &self.config.user_claim {
             Some(claim) => {
-                Some(text_of(&claims[claim]).ok_or_else(|| TokenError::Claim(claim.clone()))?.into())
+                let name = text_of(value_at(claims, claim));
+                Some(name.ok_or_else(|| mismatch(claims, claim, "a username".to_owned()))?.into())
             }
             None if proves_name || self.config.trust_user_name => claimed.user.clone(),
             None => text_of(&claims["sub"]).map(Into::into),
@@ -121,6 +156,37 @@ impl Terms {
         let rules = rules_of(claims, self.config.acl_claim.as_deref().unwrap_or("acl"), "the token");
         let claimed_user = claimed.user.clone().filter(|_| user.is_none());
         Ok(Grant { user, rules: rules.map_err(TokenError::Content)?, claimed_user, ends_ms })
+    }
+}
+
+fn alternatives(value: &Value) -> Result<Vec<Template>, String> {
+    let texts: Option<Vec<_>> = one_or_more(value)
+        .iter()
+        .map(|value| value.as_str().map(str::to_owned).or_else(|| text_of(value)))
+        .collect();
+    let texts = texts.filter(|texts| !texts.is_empty()).ok_or(
+        "expected a value or a list of values; write a nested claim as a path, such as realm_access.roles",
+    )?;
+    texts.iter().map(|text| Template::parse(text, NAMES)).collect()
+}
+
+fn has_value(claims: &Value, claim: &str, wanted: &str) -> bool {
+    let mut texts = one_or_more(value_at(claims, claim)).iter().filter_map(text_of);
+    texts.any(|text| {
+        text == wanted || SCOPES.contains(&claim) && text.split_ascii_whitespace().any(|word| word == wanted)
+    })
+}
+
+fn mismatch(claims: &Value, name: &str, expected: String) -> TokenError {
+    TokenError::Claim { name: name.to_owned(), found: logged(value_at(claims, name)), expected }
+}
+
+/// JSON escapes line breaks, so the value cannot add log lines.
+fn logged(value: &Value) -> String {
+    if value.is_null() {
+        "missing".to_owned()
+    } else {
+        value.to_string().chars().take(LOGGED_CHARS_MAX).collect()
     }
 }
 

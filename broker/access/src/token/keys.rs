@@ -1,16 +1,19 @@
 //! The keys that sign tokens. The kind of a key says which algorithms it is for, whatever a token claims.
 
-use super::decode;
+use super::{decode, logged};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::hmac;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use x509_parser::oid_registry::OID_SIG_ED25519;
-use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
+pub(super) const ALGORITHMS: [&str; 13] = [
+    "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384",
+    "EdDSA", "Ed25519",
+];
 const RSA_BYTES_MIN: usize = 256;
 /// The DER object identifiers of RSA, elliptic-curve and Ed25519 keys. They also reveal a key in a container or a fragment.
 const KEY_ALGORITHMS: [&[u8]; 3] = [
@@ -45,26 +48,74 @@ enum Material {
     Ed25519(Vec<u8>),
 }
 
-/// A file or an answer has nothing to check tokens with.
+/// A key file or a response of the issuer cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected JWKS or PEM with a public key: RSA of 2048 bits or more, P-256, P-384 or Ed25519")]
-pub struct NoKeys;
+pub enum KeysError {
+    #[error("expected JWKS or PEM with a public key: RSA of 2048 bits or more, P-256, P-384 or Ed25519")]
+    NoKeys,
+    #[error("the PEM block in line {0} is corrupt or truncated; export the key again or remove the block")]
+    Block(usize),
+}
 
-/// The public keys of a JWKS document or of PEM. Those of other kinds are left out.
+#[derive(Debug, Default)]
+pub struct KeySet {
+    pub keys: Vec<Key>,
+    /// Identifies the entries that are not supported public keys.
+    pub skipped: Vec<String>,
+}
+
+/// The response of an issuer.
+#[derive(Debug)]
+pub enum Published {
+    /// Empty if the issuer has withdrawn all supported keys.
+    Keys(Vec<Key>),
+    Discovery {
+        issuer: String,
+        jwks_uri: String,
+    },
+}
+
+impl Published {
+    /// # Errors
+    ///
+    /// [`KeysError`]: keep the previous keys.
+    pub fn parse(bytes: &[u8]) -> Result<Self, KeysError> {
+        let document: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        if let Some(entries) = document["keys"].as_array() {
+            return Ok(Self::Keys(of_jwks(entries).keys));
+        }
+        match document["issuer"].as_str().zip(document["jwks_uri"].as_str()) {
+            Some((issuer, uri)) => {
+                Ok(Self::Discovery { issuer: issuer.to_owned(), jwks_uri: uri.to_owned() })
+            }
+            None => parse(bytes).map(|set| Self::Keys(set.keys)),
+        }
+    }
+}
+
+/// Reads a JWKS document, a single JWK or PEM. Only `{"keys": []}` results in an empty set.
 ///
 /// # Errors
 ///
-/// [`NoKeys`]: go on with the former ones.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Key>, NoKeys> {
-    let keys: Vec<_> = match serde_json::from_slice::<Value>(bytes) {
-        Ok(set) => set["keys"].as_array().into_iter().flatten().filter_map(of_jwk).collect(),
-        Err(_) => Pem::iter_from_buffer(bytes)
-            .map_while(Result::ok)
-            .filter_map(|pem| of_pem(&pem))
-            .map(Key::of)
-            .collect(),
+/// [`KeysError`]: keep the previous keys.
+pub fn parse(bytes: &[u8]) -> Result<KeySet, KeysError> {
+    let text = crate::text::decode(bytes).map_err(|_| KeysError::NoKeys)?;
+    let set = match serde_json::from_str::<Value>(&text) {
+        Ok(document) => match document["keys"].as_array() {
+            Some(entries) if entries.is_empty() => return Ok(KeySet::default()),
+            Some(entries) => of_jwks(entries),
+            None => of_jwks(crate::emqx::one_or_more(&document)),
+        },
+        Err(_) => of_pem(&text)?,
     };
-    if keys.is_empty() { Err(NoKeys) } else { Ok(keys) }
+    if set.keys.is_empty() { Err(KeysError::NoKeys) } else { Ok(set) }
+}
+
+/// Decodes either Base64 alphabet. Whitespace and padding are ignored.
+#[must_use]
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+    let text: String = text.split_whitespace().collect();
+    decode(&text.replace('+', "-").replace('/', "_")).filter(|bytes| !bytes.is_empty())
 }
 
 /// Whether `bytes` contain a public key or a certificate: PEM, DER, JWK, OpenSSH or XML, also inside another document or
@@ -100,28 +151,73 @@ fn decodings(word: &str) -> impl Iterator<Item = Vec<u8>> {
     [STANDARD_NO_PAD.decode(word).ok().or_else(|| decode(word)), hex].into_iter().flatten()
 }
 
+fn of_jwks(entries: &[Value]) -> KeySet {
+    let mut set = KeySet::default();
+    for (jwk, number) in entries.iter().zip(1..).filter(|(jwk, _)| jwk["use"] != "enc") {
+        match of_jwk(jwk) {
+            Some(key) => set.keys.push(key),
+            None => set.skipped.push(format!("key {number} (kid {})", logged(&jwk["kid"]))),
+        }
+    }
+    set
+}
+
 fn of_jwk(jwk: &Value) -> Option<Key> {
-    let bytes = |name: &str| decode(jwk[name].as_str()?);
+    let bytes = |name: &str| from_base64(jwk[name].as_str()?);
     let text = |name: &str| jwk[name].as_str().map(str::to_owned);
-    let material = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+    let material = match (jwk["kty"].as_str().unwrap_or_default(), jwk["crv"].as_str()) {
+        _ if jwk["n"].is_null() && jwk["x"].is_null() => {
+            let der = from_base64(jwk["x5c"][0].as_str()?)?;
+            of_key_info(X509Certificate::from_der(&der).ok()?.1.public_key())?
+        }
         ("RSA", _) => rsa(&bytes("n")?, &bytes("e")?)?,
         ("EC", Some("P-256" | "P-384")) => Material::Curve([vec![4], bytes("x")?, bytes("y")?].concat()),
         ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
         _ => return None,
     };
-    (jwk["use"] != "enc").then(|| Key { id: text("kid"), algorithm: text("alg"), material })
+    Some(Key { id: text("kid"), algorithm: text("alg"), material })
 }
 
-fn of_pem(pem: &Pem) -> Option<Material> {
-    let info = match pem.label.as_str() {
-        "CERTIFICATE" => pem.parse_x509().ok()?.tbs_certificate.subject_pki,
-        "PUBLIC KEY" => SubjectPublicKeyInfo::from_der(&pem.contents).ok()?.1,
-        _ => {
-            return RSAPublicKey::from_der(&pem.contents)
-                .ok()
-                .and_then(|(_, key)| rsa(key.modulus, key.exponent));
+/// A block can begin in the line in which the previous block ends, as it does after `cat`.
+fn of_pem(text: &str) -> Result<KeySet, KeysError> {
+    let (mut set, mut start) = (KeySet::default(), None);
+    let mut body = String::new();
+    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')) {
+        for part in line.split("-----") {
+            if let Some(label) = part.strip_prefix("BEGIN ") {
+                if let Some((_, unfinished)) = start.replace((label, number)) {
+                    return Err(KeysError::Block(unfinished));
+                }
+                body.clear();
+            } else if part.starts_with("END ") {
+                let (label, first) = start.take().ok_or(KeysError::Block(number))?;
+                match of_block(label, &body, first)? {
+                    Some(material) => set.keys.push(Key::of(material)),
+                    None => set.skipped.push(format!("the PEM block in line {first}")),
+                }
+            } else {
+                body.push_str(part);
+            }
         }
+    }
+    start.map_or(Ok(set), |(_, unfinished)| Err(KeysError::Block(unfinished)))
+}
+
+/// `None` if the block is not a public key of a supported type.
+fn of_block(label: &str, body: &str, line: usize) -> Result<Option<Material>, KeysError> {
+    let der = from_base64(body).unwrap_or_default();
+    let material = match label {
+        "CERTIFICATE" | "TRUSTED CERTIFICATE" => {
+            X509Certificate::from_der(&der).map(|(_, certificate)| of_key_info(certificate.public_key()))
+        }
+        "PUBLIC KEY" => SubjectPublicKeyInfo::from_der(&der).map(|(_, info)| of_key_info(&info)),
+        "RSA PUBLIC KEY" => RSAPublicKey::from_der(&der).map(|(_, key)| rsa(key.modulus, key.exponent)),
+        _ => Ok(None),
     };
+    material.map_err(|_| KeysError::Block(line))
+}
+
+fn of_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<Material> {
     if let PublicKey::RSA(key) = info.parsed().ok()? {
         return rsa(key.modulus, key.exponent);
     }

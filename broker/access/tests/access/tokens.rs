@@ -14,7 +14,7 @@ use tidemill_access::policy::Act;
 use tidemill_access::token::keys::{self, Key};
 use tidemill_access::token::{Terms, Token, TokenError};
 
-fn signed<S: AsRef<[u8]>>(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> S) -> String {
+pub(crate) fn signed<S: AsRef<[u8]>>(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> S) -> String {
     let text =
         [&json!({"alg": algorithm}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     format!("{text}.{}", URL_SAFE_NO_PAD.encode(sign(text.as_bytes())))
@@ -25,7 +25,7 @@ fn with_secret(secret: &[u8], claims: &Value) -> String {
 }
 
 /// At second 1,000, for a CONNECT that names `root`.
-fn judge(config: &str, claims: &Value) -> Result<Grant, TokenError> {
+pub(crate) fn judge(config: &str, claims: &Value) -> Result<Grant, TokenError> {
     let claims =
         Token::parse(with_secret(b"s", claims).as_bytes()).unwrap().verify(&[Key::secret(b"s")]).unwrap();
     Terms::new(&serde_saphyr::from_str(config).unwrap()).unwrap().judge(
@@ -42,7 +42,7 @@ fn a_token_cannot_choose_to_be_unsigned_or_to_have_a_public_key_taken_for_a_secr
         "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA{}\n-----END PUBLIC KEY-----\n",
         STANDARD.encode(pair.public_key())
     );
-    let (keys, claims) = (keys::parse(pem.as_bytes()).unwrap(), json!({}));
+    let (keys, claims) = (keys::parse(pem.as_bytes()).unwrap().keys, json!({}));
     let tokens = [
         signed("EdDSA", &claims, |text| pair.sign(text)),
         signed("none", &claims, |_| []),
@@ -58,7 +58,9 @@ fn a_token_cannot_choose_to_be_unsigned_or_to_have_a_public_key_taken_for_a_secr
 
 #[test]
 fn claims_say_when_a_token_holds_and_who_its_user_is() {
-    let claim = |name: &str| Err(TokenError::Claim(name.to_owned()));
+    let claim = |name: &str, found: &str, expected: &str| {
+        Err(TokenError::Claim { name: name.into(), found: found.into(), expected: expected.into() })
+    };
     for (config, claims, expected) in [
         ("{}", json!({"sub": 7, "exp": "1001", "nbf": 1_010}), Ok(Some("7"))),
         ("{}", json!({}), Ok(None)),
@@ -66,11 +68,11 @@ fn claims_say_when_a_token_holds_and_who_its_user_is() {
         ("{}", json!({"nbf": 1_100}), Err(TokenError::Early)),
         ("{}", json!({"exp": "soon"}), Err(TokenError::Content("exp must be a Unix timestamp".to_owned()))),
         ("trustUserName: true", json!({"sub": "anna"}), Ok(Some("root"))),
-        ("userClaim: name", json!({"sub": "anna"}), claim("name")),
+        ("userClaim: name", json!({"sub": "anna"}), claim("name", "missing", "a username")),
         ("claims: {aud: mqtt}", json!({"aud": ["web", "mqtt"]}), Ok(None)),
-        ("claims: {aud: mqtt}", json!({}), claim("aud")),
+        ("claims: {aud: mqtt}", json!({}), claim("aud", "missing", r#""mqtt""#)),
         ("claims: {u: '${username}'}", json!({"u": "root", "sub": "x"}), Ok(Some("root"))),
-        ("claims: {u: '${username}'}", json!({"u": "anna"}), claim("u")),
+        ("claims: {u: '${username}'}", json!({"u": "anna"}), claim("u", r#""anna""#, r#""${username}""#)),
     ] {
         assert_eq!(
             judge(config, &claims).map(|grant| grant.user),
@@ -134,13 +136,13 @@ proptest! {
     fn any_rights_are_refused_or_bind_in_a_token_as_in_an_answer(acl in document().prop_filter("some", |acl| !acl.is_null())) {
         let document = json!({"result": "allow", "acl": acl});
         let grant = judge("{}", &document);
-        prop_assert_eq!(grant.is_ok(), Answer::parse(200, document.to_string().as_bytes()).is_ok());
+        prop_assert_eq!(grant.is_ok(), Answer::parse(200, "", document.to_string().as_bytes()).is_ok());
         prop_assert!(!grant.is_ok_and(|grant| grant.rules.is_none()));
     }
 
     #[test]
     fn no_damaged_token_is_verified_whatever_keys_the_issuer_sends(set in document(), place in 0..60_usize, bits in 1..=255_u8) {
-        let mut keys = keys::parse(json!({"keys": [set]}).to_string().as_bytes()).unwrap_or_default();
+        let mut keys = keys::parse(json!({"keys": [set]}).to_string().as_bytes()).unwrap_or_default().keys;
         keys.push(Key::secret(b"s"));
         let mut token = with_secret(b"s", &json!({"sub": "anna"})).into_bytes();
         token[place] ^= bits;

@@ -1,7 +1,8 @@
 //! A service that is asked about users or rights over HTTP.
 
-use super::web::Web;
+use super::web::{Response, Web};
 use super::{Credentials, Finding, Login, LoginError};
+use crate::metrics::Metrics;
 use crate::reload::{Current, FileError, Reloads, read_secret};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use std::sync::Arc;
@@ -47,6 +48,12 @@ impl Service {
         let template = CallTemplate::new(call, names).map_err(|error| FileError::new(key, error))?;
         let sample = template.fill(&Values::new()).and_then(Web::request_of);
         sample.ok_or_else(|| FileError::new(key, "the URL or a header is not valid"))?;
+        let essential = if key == LOGIN { "password" } else { "topic" };
+        if !template.sends(essential) {
+            tracing::warn!(
+                "{key} does not send the {essential}; add ${{{essential}}} if the service checks it"
+            );
+        }
         let files = http.header_files.clone();
         let secret_headers =
             reloads.watch("auth.http.headerFiles", files.values().cloned().collect(), move |_| {
@@ -69,16 +76,11 @@ impl Service {
 
     pub(super) async fn identify(&self, credentials: &Credentials<'_>) -> Result<Finding, LoginError> {
         let Ok(password) = str::from_utf8(credentials.password.unwrap_or_default()) else {
-            return Ok(Finding::Unknown("the password is not valid UTF-8"));
+            return Ok(Finding::Unknown("the password is not valid UTF-8".into()));
         };
-        let mut values = values_of(&credentials.claimed, None);
+        let mut values =
+            values_of(&Client { peer: Some(credentials.peer()), ..credentials.claimed.clone() }, None);
         values.insert("password", password.to_owned());
-        if let Some(shown) = &credentials.certificate {
-            values.extend([
-                ("cert_common_name", shown.common_name.clone()),
-                ("cert_subject", shown.subject.clone()),
-            ]);
-        }
         match self.call(&values).await? {
             Answer::Allow(grant) if grant.ends_ms.is_some_and(|ends_ms| ends_ms <= calendar_ms()) => {
                 Err(LoginError::Denied(
@@ -96,25 +98,49 @@ impl Service {
                 }))
             }
             Answer::Deny => Err(LoginError::Denied("auth.http.login denied the client".to_owned())),
-            Answer::Ignore => Ok(Finding::Unknown("auth.http.login returned ignore, 401 or 403")),
+            Answer::Ignore => Ok(Finding::Unknown("auth.http.login returned ignore".into())),
+            Answer::NoResult(status) => {
+                Ok(Finding::Unknown(format!("{LOGIN} returned HTTP status {status} and no result").into()))
+            }
         }
     }
 
-    pub(super) async fn ask(&self, client: &Client, request: Request<'_>) -> Result<Answer, LoginError> {
-        self.call(&values_of(client, Some(request))).await
+    pub(super) async fn ask(
+        &self,
+        client: &Client,
+        request: Request<'_>,
+        metrics: &Metrics,
+    ) -> Result<Answer, LoginError> {
+        let (answer, cause) = match self.call(&values_of(client, Some(request))).await {
+            Ok(answer @ Answer::NoResult(status)) => (answer, format!("HTTP status {status} and no result")),
+            Err(LoginError::Denied(cause)) => (Answer::Deny, cause),
+            other => return other,
+        };
+        if metrics.access().take_line(self.key).is_some() {
+            tracing::info!(cause, "auth.http.rights gave no result, which counts as deny");
+        }
+        Ok(answer)
     }
 
     async fn call(&self, values: &Values) -> Result<Answer, LoginError> {
-        // A name that cannot stand in the URL or a header.
-        let Some(mut request) = self.template.fill(values).and_then(Web::request_of) else {
-            return Ok(Answer::Deny);
-        };
+        let unsent =
+            |cause| LoginError::Denied(format!("{} was not called: a value of the client {cause}", self.key));
+        let call = self
+            .template
+            .fill(values)
+            .ok_or_else(|| unsent("would put . or .. into the URL path; send it in the query or the body"))?;
+        let mut request = Web::request_of(call)
+            .ok_or_else(|| unsent("is too long for the URL or not valid in a header; send it in the body"))?;
         request.headers_mut().extend(HeaderMap::clone(&self.secret_headers.get()));
         let answer = self.web.send(request).await;
-        let answer = answer.and_then(|(status, body)| match status {
-            // Many services say this of a wrong password, which must not look like an outage.
-            401 | 403 if self.key == LOGIN => Ok(Answer::Ignore),
-            _ => Answer::parse(status, &body).map_err(|error| error.to_string()),
+        let answer = answer.and_then(|Response { status, content_type, redirect, body }| {
+            // The path and the query of the target can contain the password.
+            if let Some(origin) = redirect.map(|target| target.origin().ascii_serialization()) {
+                return Err(format!(
+                    "HTTP status {status} redirects to a URL at {origin}; configure the final URL"
+                ));
+            }
+            Answer::parse(status, &content_type, &body).map_err(|error| error.to_string())
         });
         self.reloads.complain(
             self.key,

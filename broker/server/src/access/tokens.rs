@@ -1,29 +1,18 @@
 //! Users with a JSON Web Token. Its keys come from files, or from the issuer; the last ones stay while that is away.
 
-use super::web::Web;
+use super::issuer::Issuer;
 use super::{Credentials, Finding, Login, LoginError};
-use crate::reload::{Current, FileError, Reloads, read, read_secret, read_text};
-use parking_lot::RwLock;
+use crate::reload::{Current, FileError, Reloads, read, read_secret};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use tidemill_access::call::Call;
 use tidemill_access::client::Client;
 use tidemill_access::token::keys::{self, Key};
-use tidemill_access::token::{Claims, Terms, Token};
+use tidemill_access::token::{Terms, Token};
 use tidemill_contract::config::{Jwt, TokenPlace};
 use tidemill_runtime::clock::calendar_ms;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
 
-const KEY: &str = "auth.jwt.jwksUrl";
 /// RFC 7518 section 3.2.
 const SECRET_BYTES_MIN: usize = 32;
-const FETCH_EVERY: Duration = Duration::from_secs(300);
-const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// A token of an unknown key has them fetched at once, but forged tokens must not flood the issuer.
-const FETCH_PAUSE: Duration = Duration::from_secs(2);
-const FETCH_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Tokens {
@@ -33,47 +22,25 @@ pub(super) struct Tokens {
     issuer: Option<Issuer>,
 }
 
-#[derive(Debug)]
-struct Issuer {
-    url: String,
-    web: Web,
-    keys: RwLock<Vec<Key>>,
-    wanted: Notify,
-    /// When the last fetch began, and why it failed.
-    fetched: watch::Sender<(Instant, Option<String>)>,
-    reloads: Arc<Reloads>,
-}
-
 impl Tokens {
     pub(super) fn open(config: &Jwt, reloads: &Arc<Reloads>) -> Result<Box<Self>, FileError> {
         let (keys_file, secret_file) = (config.keys_file.clone(), config.secret_file.clone());
+        let is_base64 = config.secret_base64;
         let of_files = reloads.watch(
             "auth.jwt",
             keys_file.iter().chain(&secret_file).cloned().collect(),
             move |_| {
                 let mut all = Vec::new();
                 if let Some(path) = &keys_file {
-                    all = keys::parse(read_text(path)?.as_bytes())
-                        .map_err(|error| FileError::new(path, error))?;
+                    all = public_keys(path)?;
                 }
                 if let Some(path) = &secret_file {
-                    all.push(shared_secret(path)?);
+                    all.push(shared_secret(path, is_base64)?);
                 }
                 Ok(all)
             },
         )?;
-        let issuer = config.jwks_url.clone().map(|url| {
-            let web = Web::open("auth.jwt.caFile", &url, config.ca_file.clone(), FETCH_WAIT, reloads)?;
-            let fetched = watch::Sender::new((Instant::now(), None));
-            Ok(Issuer {
-                url,
-                web,
-                keys: RwLock::default(),
-                wanted: Notify::new(),
-                fetched,
-                reloads: Arc::clone(reloads),
-            })
-        });
+        let issuer = config.jwks_url.as_ref().map(|url| Issuer::open(url, config.ca_file.clone(), reloads));
         let terms = Terms::new(config).map_err(|error| FileError::new("the config", error))?;
         Ok(Box::new(Self { terms, place: config.from, of_files, issuer: issuer.transpose()? }))
     }
@@ -86,15 +53,15 @@ impl Tokens {
         };
         let Some(token) = text.and_then(Token::parse) else {
             return Ok(Finding::Unknown(
-                "the credentials contain no JWT (expected three parts, without a Bearer prefix)",
+                "the credentials contain no JWT (expected three parts, without a Bearer prefix)".into(),
             ));
         };
         let claims = match (token.verify(&self.of_files.get()), &self.issuer) {
-            (None, Some(issuer)) => issuer.verify(&token).await?,
+            (None, Some(issuer)) => issuer.verify(&token, &self.terms).await?,
             (claims, _) => claims,
         };
         let Some(claims) = claims else {
-            return Ok(Finding::Unknown("the token is not signed by a known key"));
+            return Ok(Finding::Unknown(token.why_unverified().into()));
         };
         let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
@@ -103,52 +70,41 @@ impl Tokens {
 
     /// Returns only if there is no issuer.
     pub(super) async fn follow_issuer(&self) {
-        let Some(issuer) = &self.issuer else { return };
-        loop {
-            let began = Instant::now();
-            let failure = issuer.fetch().await.map(|keys| *issuer.keys.write() = keys).err();
-            let every = if failure.is_some() { RETRY_EVERY } else { FETCH_EVERY };
-            issuer.reloads.complain(KEY, failure.clone());
-            issuer.fetched.send_replace((began, failure));
-            sleep(FETCH_PAUSE).await;
-            let _ = timeout(every - FETCH_PAUSE, issuer.wanted.notified()).await;
+        if let Some(issuer) = &self.issuer {
+            issuer.follow().await;
         }
     }
 }
 
-impl Issuer {
-    async fn verify(&self, token: &Token<'_>) -> Result<Option<Claims>, LoginError> {
-        let (asked, mut fetched) = (Instant::now(), self.fetched.subscribe());
-        // Ends with the second fetch from now at the latest.
-        loop {
-            let (began, failure) = fetched.borrow_and_update().clone();
-            match (token.verify(&self.keys.read()), failure) {
-                (Some(claims), _) => return Ok(Some(claims)),
-                (None, _) if began < asked => self.wanted.notify_one(),
-                (None, Some(failure)) => return Err(LoginError::Unavailable(format!("{KEY}: {failure}"))),
-                (None, None) => return Ok(None),
-            }
-            fetched.changed().await.expect("the issuer has the sender");
-        }
+fn public_keys(path: &Path) -> Result<Vec<Key>, FileError> {
+    let set = keys::parse(&read(path)?).map_err(|error| FileError::new(path, error))?;
+    if let Some(first) = set.skipped.first() {
+        tracing::warn!(
+            first,
+            count = set.skipped.len(),
+            "skipped entries of auth.jwt.keysFile: {}",
+            keys::KeysError::NoKeys
+        );
     }
-
-    async fn fetch(&self) -> Result<Vec<Key>, String> {
-        let request = Web::request_of(Call { url: self.url.clone(), headers: Vec::new(), body: None });
-        match self.web.send(request.ok_or("the URL is not valid")?).await? {
-            (200, body) => keys::parse(&body).map_err(|error| error.to_string()),
-            (status, _) => Err(format!("the server returned HTTP status {status}")),
-        }
+    if set.keys.is_empty() {
+        tracing::warn!("auth.jwt.keysFile contains no keys");
     }
+    Ok(set.keys)
 }
 
-fn shared_secret(path: &Path) -> Result<Key, FileError> {
-    let secret = read_secret(path, 1)?;
+fn shared_secret(path: &Path, is_base64: bool) -> Result<Key, FileError> {
+    let mut secret = read_secret(path, 1)?;
     if keys::has_public_key(&secret) || keys::has_public_key(&read(path)?) {
         return Err(FileError::new(
             path,
             "the file contains a public key or PEM data, so anyone could sign tokens; put public keys in \
              auth.jwt.keysFile, as PEM or JWKS",
         ));
+    }
+    if is_base64 {
+        let invalid =
+            || FileError::new(path, "the secret is not valid Base64; correct it or remove secretBase64");
+        secret = str::from_utf8(&secret).ok().and_then(keys::from_base64).ok_or_else(invalid)?;
     }
     if secret.len() < SECRET_BYTES_MIN {
         tracing::warn!(

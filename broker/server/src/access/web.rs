@@ -5,12 +5,12 @@ use crate::transport::hints::explained;
 use crate::transport::pem;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use reqwest::header::{ACCEPT, HeaderName, HeaderValue};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, Method, Request, Url};
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_access::call::Call;
 use tidemill_contract::error_chain::causes;
@@ -24,6 +24,15 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The limit of `http::Uri`. reqwest checks it only when it sends, where a failure counts as an outage of the service.
 const URL_BYTES_MAX: usize = 65_534;
 const IDLE_MAX: Duration = Duration::from_secs(30);
+const USER_AGENT: &str = concat!("tidemill/", env!("CARGO_PKG_VERSION"));
+
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) content_type: String,
+    /// The target, if the response is a redirect.
+    pub(super) redirect: Option<Url>,
+    pub(super) body: Bytes,
+}
 
 #[derive(Debug)]
 pub(super) struct Web {
@@ -43,19 +52,10 @@ impl Web {
     ) -> Result<Self, FileError> {
         let has_tls = url.starts_with("https:");
         let client = reloads.watch(key, Vec::from_iter(ca_file.clone()), move |_| {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(match &ca_file {
-                Some(path) => pem::certificates(path)?,
-                None if has_tls => rustls_native_certs::load_native_certs().certs,
-                None => Vec::new(),
-            });
-            if has_tls && roots.is_empty() {
-                return Err(FileError::new("a CA file is required", "no trusted CA certificates were found"));
-            }
-            let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+            let tls = client_tls(ca_file.as_deref(), has_tls)?;
             let builder =
                 Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none()).no_proxy();
-            let client = builder.pool_idle_timeout(IDLE_MAX).build();
+            let client = builder.user_agent(USER_AGENT).pool_idle_timeout(IDLE_MAX).build();
             client.map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
         })?;
         Ok(Self { client, turns: Semaphore::new(REQUESTS_MAX), wait })
@@ -67,16 +67,16 @@ impl Web {
         let url = Url::parse(&call.url).ok().filter(|url| url.as_str().len() <= URL_BYTES_MAX)?;
         let mut request = Request::new(method, url);
         let headers = request.headers_mut();
-        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         for (name, value) in call.headers {
             headers.append(HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?);
         }
+        headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
         *request.body_mut() = call.body.map(Body::from);
         Some(request)
     }
 
-    /// Status and body of the answer, or in words why there is none.
-    pub(super) async fn send(&self, request: Request) -> Result<(u16, Bytes), String> {
+    /// The response, or the cause of the failure.
+    pub(super) async fn send(&self, request: Request) -> Result<Response, String> {
         let turn = timeout(TURN_WAITS * self.wait, self.turns.acquire()).await;
         let _turn = turn.map_err(
             |_| "the request timed out in the queue because the service is too slow for the request rate",
@@ -89,7 +89,7 @@ impl Web {
     }
 }
 
-async fn exchange(client: &Client, request: Request) -> Result<(u16, Bytes), Box<dyn Error + Send + Sync>> {
+async fn exchange(client: &Client, request: Request) -> Result<Response, Box<dyn Error + Send + Sync>> {
     let retry = request.try_clone();
     let response = match (client.execute(request).await, retry) {
         // The service may have closed an idle connection at this moment.
@@ -98,10 +98,28 @@ async fn exchange(client: &Client, request: Request) -> Result<(u16, Bytes), Box
     };
     let response = response.map_err(reqwest::Error::without_url)?;
     let status = response.status().as_u16();
-    Ok((status, Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await?.to_bytes()))
+    let header = |name: HeaderName| response.headers().get(name)?.to_str().ok();
+    let content_type = header(CONTENT_TYPE).unwrap_or_default().to_owned();
+    let location = header(LOCATION).filter(|_| response.status().is_redirection());
+    let redirect = location.and_then(|target| response.url().join(target).ok());
+    let body = Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await?.to_bytes();
+    Ok(Response { status, content_type, redirect, body })
 }
 
-fn root_cause(error: &(dyn Error + 'static)) -> String {
+/// Trusts `ca_file`, or else the system's CAs. They are also loaded without `has_tls`, for a redirect to HTTPS.
+pub(super) fn client_tls(ca_file: Option<&Path>, has_tls: bool) -> Result<ClientConfig, FileError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match ca_file {
+        Some(path) => pem::certificates(path)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    if has_tls && roots.is_empty() {
+        return Err(FileError::new("a CA file is required", "no trusted CA certificates were found"));
+    }
+    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+}
+
+pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     explained(causes(error).last().unwrap_or(error))
 }
 

@@ -1,5 +1,7 @@
 //! Tokens with their issuer, and a service that knows users and rights.
 
+mod compatibility;
+
 use super::site::{Folder, lasting, login, user};
 use crate::client::{Received, will};
 use axum::extract::Request;
@@ -41,7 +43,9 @@ impl Service {
             if status == HANGS {
                 std::future::pending::<()>().await;
             }
-            (StatusCode::from_u16(status).unwrap(), [("location", "/moved")], body.to_string())
+            assert!(head.headers["user-agent"].as_bytes().starts_with(b"tidemill/"));
+            let location = body["location"].as_str().unwrap_or("/moved").to_owned();
+            (StatusCode::from_u16(status).unwrap(), [("location", location)], body.to_string())
         });
         tokio::spawn(axum::serve(socket, routes).into_future());
         service
@@ -177,7 +181,7 @@ async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_sess
 
     let mut anna = site.enter(lasting(user("anna"))).await;
     site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 1).await;
-    service.says(401, Value::Null);
+    service.says(429, Value::Null);
     assert_eq!(anna.ask_for("u").await, 0x80);
     anna.publish("u", b"x", Some(1)).await;
     assert_eq!([anna.farewell().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);

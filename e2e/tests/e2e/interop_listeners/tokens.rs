@@ -75,9 +75,12 @@ async fn rs256_and_ps256_of_openssl_are_verified_with_an_rsa_key_in_each_pem_for
     openssl("req -x509 -nodes -subj /CN=issuer -newkey rsa:2048 -keyout rsa.key -out certificate.pem").await;
     openssl("rsa -in rsa.key -pubout -out public.pem").await;
     openssl("rsa -in rsa.key -RSAPublicKey_out -out pkcs1.pem").await;
+    let certificate = openssl("x509 -in certificate.pem").await;
+    let der: String = certificate.lines().filter(|line| !line.starts_with('-')).collect();
+    site.write("x5c.json", &json!({"kty": "RSA", "x5c": [der]}).to_string()).unwrap();
     let pss = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
 
-    for file in ["certificate.pem", "public.pem", "pkcs1.pem"] {
+    for file in ["certificate.pem", "public.pem", "pkcs1.pem", "x5c.json"] {
         let broker = site.broker(json!({"auth": {"jwt": {"keysFile": site.path(file)}}})).await.unwrap();
         for (algorithm, padding, is_right) in
             [("RS256", "", true), ("PS256", pss, true), ("PS256", "", false)]
