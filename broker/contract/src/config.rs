@@ -14,8 +14,8 @@ mod shared;
 mod store;
 
 pub use auth::{
-    Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Mosquitto, Permission,
-    TokenPlace,
+    Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Ldap, Mosquitto,
+    Permission, TokenPlace,
 };
 pub use check::ConfigError;
 pub(crate) use check::conflict;
@@ -25,7 +25,9 @@ pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
     default_replication_factor,
 };
-pub use listeners::{CertificateName, ClientCertificates, Listener, ListenerTls, Listeners, Protocol};
+pub use listeners::{
+    CertificateName, ClientCertificates, Listener, ListenerTls, Listeners, Protocol, TlsLibrary,
+};
 pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};

@@ -1,6 +1,9 @@
 //! Who gets in, and what they may do. `tidemill-access` decides; this module reads the files and asks the services.
 
 mod guard;
+mod issuer;
+mod ldap;
+mod ownership;
 mod passwords;
 pub mod rule_files;
 mod service;
@@ -12,11 +15,13 @@ pub use guard::{Decision, Guard};
 use crate::metrics::{Metrics, shortened};
 use crate::reload::{Current, FileError, Reloads};
 use bytestring::ByteString;
+use ldap::Directory;
 use passwords::Passwords;
 use service::Service;
+use std::borrow::Cow;
 use std::sync::Arc;
 use tidemill_access::call::Answer;
-use tidemill_access::client::{Client, Grant};
+use tidemill_access::client::{Client, Grant, Peer};
 use tidemill_access::policy::{Act, Policy, Request};
 use tidemill_access::{expectation, warnings};
 use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
@@ -30,6 +35,8 @@ const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 #[derive(Debug)]
 pub struct AccessControl {
     sources: Vec<Source>,
+    /// A listener takes usernames from client certificates.
+    has_certificate_users: bool,
     policy: Current<Policy>,
     /// It is asked where no rule applies.
     rights: Option<Service>,
@@ -43,6 +50,7 @@ enum Source {
     Passwords(Passwords),
     Tokens(Box<Tokens>),
     Service(Service),
+    Ldap(Box<Directory>),
 }
 
 /// Tells why a login does not hold any more. Called after files were read again.
@@ -86,6 +94,8 @@ pub struct Certificate {
     pub subject: String,
     /// The one of them that the listener takes for the user name.
     pub user: Option<ByteString>,
+    /// The subject as OpenSSL prints it, if the subject is the username and is spelled differently.
+    pub alias: Option<ByteString>,
     pub withdrawal: Withdrawal,
 }
 
@@ -95,8 +105,20 @@ pub struct Credentials<'a> {
     pub claimed: Client,
     pub password: Option<&'a [u8]>,
     pub certificate: Option<Certificate>,
+    /// The source port of the connection.
+    pub port: u16,
+    /// `MQTT` or `HTTP`.
+    pub protocol: &'static str,
     /// Whether its listener takes clients that come with nothing.
     pub may_be_anonymous: bool,
+}
+
+impl Credentials<'_> {
+    fn peer(&self) -> Arc<Peer> {
+        let names = self.certificate.as_ref().map(|shown| (shown.common_name.clone(), shown.subject.clone()));
+        let (common_name, subject) = names.unwrap_or_default();
+        Arc::new(Peer { port: self.port, protocol: self.protocol, common_name, subject })
+    }
 }
 
 /// A client does not get in. The words are for the log: the client learns only the code.
@@ -141,7 +163,7 @@ impl Login {
 enum Finding {
     Known(Login),
     /// With the reason; the next source is tried.
-    Unknown(&'static str),
+    Unknown(Cow<'static, str>),
 }
 
 impl AccessControl {
@@ -171,6 +193,12 @@ impl AccessControl {
                     auth.jwt.as_ref().map(|jwt| Tokens::open(jwt, reloads)).transpose()?.map(Source::Tokens)
                 }
                 AuthSource::Http => Service::of_logins(auth, reloads)?.map(Source::Service),
+                AuthSource::Ldap => auth
+                    .ldap
+                    .as_ref()
+                    .map(|ldap| Directory::open(ldap, reloads))
+                    .transpose()?
+                    .map(Source::Ldap),
             });
         }
         let own = config.clone();
@@ -190,6 +218,7 @@ impl AccessControl {
         }
         Ok(Arc::new(Self {
             sources,
+            has_certificate_users: ownership::has_certificate_users(config),
             policy: reloads
                 .watch("acl", rule_files::paths(config), move |former| rule_files::load(&own, former))?,
             rights: Service::of_rights(auth, reloads)?,
@@ -199,13 +228,16 @@ impl AccessControl {
         }))
     }
 
-    /// Keeps the keys of tokens up to date, until it is dropped.
+    /// Refreshes JWT keys and checks the LDAP server, until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        for source in &self.sources {
-            if let Source::Tokens(tokens) = source {
-                tokens.follow_issuer().await;
+        let tasks = self.sources.iter().map(|source| async move {
+            match source {
+                Source::Tokens(tokens) => tokens.follow_issuer().await,
+                Source::Ldap(directory) => directory.monitor().await,
+                Source::Passwords(_) | Source::Service(_) => {}
             }
-        }
+        });
+        futures::future::join_all(tasks).await;
         std::future::pending().await
     }
 
@@ -247,8 +279,10 @@ impl AccessControl {
         if self.sources.is_empty() && credentials.certificate.is_none() && self.policy.get().is_open() {
             return Ok(None);
         }
+        let alias = credentials.certificate.as_ref().and_then(|shown| shown.alias.clone());
+        let peer = self.asks_rights().then(|| credentials.peer());
         let withdrawals = withdrawal.into_iter().chain(credentials.certificate.map(|shown| shown.withdrawal));
-        let client = Client { user: grant.user.clone(), ..credentials.claimed };
+        let client = Client { user: grant.user.clone(), alias, peer, ..credentials.claimed };
         Ok(Some(Box::new(Guard::new(Arc::clone(self), client, grant, withdrawals.collect()))))
     }
 
@@ -269,6 +303,7 @@ impl AccessControl {
                 Source::Passwords(passwords) => Box::pin(passwords.identify(credentials)).await,
                 Source::Tokens(tokens) => Box::pin(tokens.identify(credentials)).await,
                 Source::Service(service) => Box::pin(service.identify(credentials)).await,
+                Source::Ldap(directory) => Box::pin(directory.identify(credentials)).await,
             };
             match found {
                 Ok(Finding::Known(login)) => return Ok(login),
@@ -280,6 +315,11 @@ impl AccessControl {
         let unknown = if is_bare || reasons.is_empty() {
             LoginError::Anonymous
         } else {
+            if credentials.may_be_anonymous {
+                reasons.push(
+                    "to treat all clients of this listener as anonymous, set ignoreCredentials: true".into(),
+                );
+            }
             LoginError::Wrong(reasons.join("; "))
         };
         Err(outage.unwrap_or(unknown))
@@ -312,9 +352,9 @@ impl AccessControl {
     /// [`LoginError::Unavailable`].
     pub async fn ask(&self, client: &Client, request: Request<'_>) -> Result<bool, LoginError> {
         let Some(service) = &self.rights else { return Ok(false) };
-        match Box::pin(service.ask(client, request)).await {
+        match Box::pin(service.ask(client, request, &self.metrics)).await {
             Ok(Answer::Allow(_)) => Ok(true),
-            Ok(Answer::Deny) => Ok(false),
+            Ok(Answer::Deny | Answer::NoResult(_)) => Ok(false),
             Ok(Answer::Ignore) => Ok(self.policy.get().otherwise == Some(Permission::Allow)),
             Err(_) if self.mode == AclMode::Report => Ok(false),
             Err(error) => Err(error),
@@ -326,8 +366,14 @@ impl AccessControl {
     pub fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
         let Some(author) = will.author.as_deref().cloned() else { return true };
         let address = author.address.parse().ok();
-        let client =
-            Client { user: author.user, client_id: client_id.clone(), address, listener: author.listener };
+        let client = Client {
+            alias: None,
+            user: author.user,
+            client_id: client_id.clone(),
+            address,
+            listener: author.listener,
+            peer: None,
+        };
         let rights = self.policy.get().rights_of(&client, &Grant::default());
         let verdict = rights.decide(publishing(will));
         verdict.is_allowed

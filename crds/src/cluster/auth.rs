@@ -31,14 +31,17 @@ pub struct Auth {
     /// EMQX-compatible HTTP service for authentication and authorization. Set at least one of `login` and `rights`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<AuthHttp>,
+    /// Authentication with an LDAP bind. Set exactly one of `userDn` and `baseDn`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ldap: Option<Ldap>,
     /// Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default:
-    /// `passwordFiles`, `mosquitto`, `jwt`, `http`.
+    /// `passwordFiles`, `mosquitto`, `jwt`, `http`, `ldap`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 4))]
+    #[schemars(length(max = 5))]
     pub order: Vec<AuthSource>,
 }
 
-/// An authentication source: `passwordFiles`, `mosquitto`, `jwt` or `http`.
+/// An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuthSource {
@@ -50,6 +53,8 @@ pub enum AuthSource {
     Jwt,
     /// `http.login`.
     Http,
+    /// `ldap`.
+    Ldap,
 }
 
 /// Mosquitto password and ACL files.
@@ -76,7 +81,7 @@ pub struct Mosquitto {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Jwt {
-    /// URL of the issuer's JSON Web Key Set (JWKS).
+    /// URL of the issuer's JSON Web Key Set (JWKS) or OpenID Connect discovery document.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048))]
     pub jwks_url: Option<String>,
@@ -89,13 +94,16 @@ pub struct Jwt {
     /// HMAC secret that verifies HS256, HS384 and HS512 tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<FileSource>,
+    /// Decodes the content of `secretFile` from Base64. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_base64: Option<bool>,
     /// CONNECT field that contains the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<TokenPlace>,
     /// Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`.
-    /// Default: none.
+    /// A list accepts any of its values. A name can be a path, such as `realm_access.roles`. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub claims: BTreeMap<String, Text>,
+    pub claims: BTreeMap<String, TemplateValue>,
     /// Claim that contains the username. Default: `sub`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -167,10 +175,11 @@ pub struct HttpCall {
     /// Encoding of a POST body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<HttpEncoding>,
-    /// Request fields. Values can contain placeholders such as `${username}`. Default: one field for each
+    /// Request fields, which can be nested in JSON.
+    /// Values can contain placeholders such as `${username}`. Default: one field for each standard
     /// placeholder, with the placeholder's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub body: BTreeMap<String, Text>,
+    pub body: BTreeMap<String, TemplateValue>,
     /// Request headers. Values can contain placeholders. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, Text>,
@@ -194,4 +203,65 @@ pub enum HttpEncoding {
     Json,
     /// `application/x-www-form-urlencoded`.
     Form,
+}
+
+/// A string, or a list or map of values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TemplateValue(pub serde_json::Value);
+
+impl JsonSchema for TemplateValue {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "TemplateValue".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"x-kubernetes-preserve-unknown-fields": true})
+    }
+}
+
+/// Authentication with an LDAP bind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Ldap {
+    /// Server URL: `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`. Required.
+    #[schemars(length(min = 1, max = 2048))]
+    pub url: String,
+    /// Upgrades an `ldap://` connection to TLS. With `false`, passwords are sent in clear text. Default: `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_tls: Option<bool>,
+    /// CA certificates that verify the LDAP server. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<FileSource>,
+    /// Template for the DN of a user, such as `uid=${username},ou=people,dc=example,dc=com`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub user_dn: Option<String>,
+    /// DN of the subtree in which the broker searches for the user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub base_dn: Option<String>,
+    /// DN of the service account that searches `baseDn`. Default: an anonymous search.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub bind_dn: Option<String>,
+    /// Password of `bindDn`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind_password_file: Option<FileSource>,
+    /// Attribute that contains the username. Default: the first attribute of `userDn`, or `uid`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub user_attribute: Option<String>,
+    /// Additional LDAP filter that the user's entry must match. It can contain `${username}`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub filter: Option<String>,
+    /// Timeout of one authentication in seconds, 1 to 60. Default: 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 60))]
+    pub timeout_secs: Option<u16>,
+    /// Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub connections: Option<u16>,
 }

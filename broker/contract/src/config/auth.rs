@@ -1,10 +1,13 @@
 //! Who may connect, and where rights come from.
 
+mod spelling;
+
 use super::Listener;
 use super::sections::{is_default, plain_bool};
 use crate::rules::one_or_more;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -27,6 +30,9 @@ pub struct Auth {
     /// A service that is asked.
     #[serde(default, skip_serializing_if = "is_default")]
     pub http: Option<AuthHttp>,
+    /// An LDAP server.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ldap: Option<Ldap>,
     /// The sources to try first. The others follow as they stand in the file.
     #[serde(default, skip_serializing_if = "is_default")]
     pub order: Vec<AuthSource>,
@@ -44,6 +50,8 @@ pub enum AuthSource {
     Jwt,
     /// `auth.http.login`.
     Http,
+    /// `auth.ldap`.
+    Ldap,
 }
 
 impl Auth {
@@ -58,6 +66,7 @@ impl Auth {
             ),
             (AuthSource::Jwt, self.jwt.is_some()),
             (AuthSource::Http, self.http.as_ref().is_some_and(|http| http.login.is_some())),
+            (AuthSource::Ldap, self.ldap.is_some()),
         ];
         let mut sources: Vec<_> =
             all.into_iter().filter_map(|(source, is_set)| is_set.then_some(source)).collect();
@@ -100,6 +109,7 @@ impl<'de> Visitor<'de> for AuthKeys {
             Mosquitto,
             Jwt,
             Http,
+            Ldap,
             Order,
         }
         #[derive(Deserialize)]
@@ -117,6 +127,7 @@ impl<'de> Visitor<'de> for AuthKeys {
                 Key::Mosquitto => auth.mosquitto = map.next_value()?,
                 Key::Jwt => auth.jwt = map.next_value()?,
                 Key::Http => auth.http = map.next_value()?,
+                Key::Ldap => auth.ldap = map.next_value()?,
                 Key::Order => auth.order = map.next_value()?,
             }
             as_written.extend(auth.sources());
@@ -143,7 +154,7 @@ pub struct Mosquitto {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Jwt {
-    /// Where the issuer publishes its keys.
+    /// The issuer's JWKS endpoint or OpenID Connect discovery document.
     #[serde(default, skip_serializing_if = "is_default")]
     pub jwks_url: Option<String>,
     /// The authorities of `jwksUrl`. Default: those of the system.
@@ -155,12 +166,15 @@ pub struct Jwt {
     /// The secret for HS256, HS384 and HS512.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secret_file: Option<PathBuf>,
+    /// Whether `secretFile` is Base64-encoded.
+    #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
+    pub secret_base64: bool,
     /// The field of CONNECT that has the token.
     #[serde(default, skip_serializing_if = "is_default")]
     pub from: TokenPlace,
-    /// What claims must be, such as `iss` and `aud`. Values may have `${username}` and `${clientid}`.
+    /// Required claims, each with a value or a list of alternatives. Values may have `${username}` and `${clientid}`.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub claims: BTreeMap<String, String>,
+    pub claims: BTreeMap<String, Value>,
     /// The claim that names the user. Default: `sub`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub user_claim: Option<String>,
@@ -221,7 +235,7 @@ pub struct HttpCall {
     pub encoding: HttpEncoding,
     /// Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub body: BTreeMap<String, String>,
+    pub body: BTreeMap<String, Value>,
     /// Headers, with placeholders.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
@@ -249,6 +263,62 @@ pub enum HttpEncoding {
     Json,
     /// `application/x-www-form-urlencoded`.
     Form,
+}
+
+/// Authentication with an LDAP bind. Exactly one of `userDn` and `baseDn` is required.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Ldap {
+    /// Server URL: `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`. Required.
+    pub url: String,
+    /// Upgrades an `ldap://` connection to TLS. With `false`, passwords are sent in clear text. Default: `true`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub start_tls: Option<bool>,
+    /// CA certificates that verify the LDAP server. Default: public CAs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ca_file: Option<PathBuf>,
+    /// Template for the DN of a user, such as `uid=${username},ou=people,dc=example,dc=com`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub user_dn: Option<String>,
+    /// DN of the subtree in which the broker searches for the user.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub base_dn: Option<String>,
+    /// DN of the service account that searches `baseDn`. Default: an anonymous search.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bind_dn: Option<String>,
+    /// Password of `bindDn`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bind_password_file: Option<PathBuf>,
+    /// Attribute that contains the username. Default: the first attribute of `userDn`, or `uid`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub user_attribute: Option<String>,
+    /// Additional LDAP filter that the user's entry must match. It can contain `${username}`. Default: none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub filter: Option<String>,
+    /// Timeout of one authentication in seconds, 1 to 60. Default: 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout_secs: Option<u16>,
+    /// Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub connections: Option<u16>,
+}
+
+impl Ldap {
+    /// The only placeholder of `userDn` and `filter`.
+    pub const USERNAME: &str = "${username}";
+
+    /// Whether connections use LDAPS or `StartTLS`.
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        self.url.starts_with("ldaps:") || self.start_tls != Some(false)
+    }
+
+    /// The attribute that contains the username.
+    #[must_use]
+    pub fn attribute(&self) -> &str {
+        let of_dn = || Some(self.user_dn.as_ref()?.split_once('=')?.0.trim());
+        self.user_attribute.as_deref().or_else(of_dn).unwrap_or("uid")
+    }
 }
 
 /// What clients may publish and receive.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{
-    Acl, Auth, AuthHttp, Jwt, Listener, ListenerTls, Listeners, Mosquitto, Permission,
+    Acl, Auth, AuthHttp, Jwt, Ldap, Listener, ListenerTls, Listeners, Mosquitto, Permission,
 };
 use tidemill_contract::network::{Network, NetworkError};
 use tidemill_crds::{FileSource, MqttClusterSpec};
@@ -108,10 +108,12 @@ fn listener(wanted: &tidemill_crds::Listener, mounts: &mut Mounts) -> Result<Lis
         certificate_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.crt"),
         key_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.key"),
         ca_file: mounts.add_optional(tls.ca_file.as_ref()),
+        library: alike(tls.library),
         crl_file: mounts.add_optional(tls.crl_file.as_ref()),
         client_certificates: tls.client_certificates.map(alike),
         user_name: tls.user_name.map(alike),
-        ticket_key_file: Some(mounts.add_own(TICKET_KEY)),
+        ticket_key_file: matches!(tls.library, None | Some(tidemill_crds::TlsLibrary::Rustls))
+            .then(|| mounts.add_own(TICKET_KEY)),
     });
     Ok(Listener {
         name: wanted.name.clone(),
@@ -128,6 +130,8 @@ fn listener(wanted: &tidemill_crds::Listener, mounts: &mut Mounts) -> Result<Lis
             .map(Network::try_from)
             .collect::<Result<_, _>>()?,
         anonymous: wanted.anonymous,
+        ignore_credentials: wanted.ignore_credentials.unwrap_or_default(),
+        tcp_keep_alive_secs: wanted.tcp_keep_alive_secs,
     })
 }
 
@@ -145,6 +149,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             ca_file: mounts.add_optional(jwt.ca_file.as_ref()),
             keys_file: mounts.add_optional(jwt.keys_file.as_ref()),
             secret_file: mounts.add_optional(jwt.secret_file.as_ref()),
+            secret_base64: jwt.secret_base64.unwrap_or_default(),
             from: jwt.from.map(alike).unwrap_or_default(),
             claims: alike(jwt.claims),
             user_claim: jwt.user_claim,
@@ -162,6 +167,19 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
                 .collect(),
             timeout_secs: http.timeout_secs,
             cache_secs: http.cache_secs,
+        }),
+        ldap: wanted.ldap.map(|ldap| Ldap {
+            url: ldap.url,
+            start_tls: ldap.start_tls,
+            ca_file: mounts.add_optional(ldap.ca_file.as_ref()),
+            user_dn: ldap.user_dn,
+            base_dn: ldap.base_dn,
+            bind_dn: ldap.bind_dn,
+            bind_password_file: mounts.add_optional(ldap.bind_password_file.as_ref()),
+            user_attribute: ldap.user_attribute,
+            filter: ldap.filter,
+            timeout_secs: ldap.timeout_secs,
+            connections: ldap.connections,
         }),
         order: alike(wanted.order),
     };

@@ -104,6 +104,12 @@ fn chosen_openssl_cluster() -> MqttCluster {
     cluster
 }
 
+fn chosen_devices_cluster() -> MqttCluster {
+    let listener = json!({"name": "devices", "port": 1883, "anonymous": true,
+        "ignoreCredentials": true, "tcpKeepAliveSecs": 30});
+    crate::controller::fixtures::with(kafka_cluster(), json!({"listeners": [listener]}))
+}
+
 fn chosen_bridges_cluster() -> MqttCluster {
     let spec = serde_saphyr::from_str(include_str!("../../../tests/specs/bridges.yaml")).unwrap();
     crate::controller::fixtures::with(kafka_cluster(), spec)
@@ -143,7 +149,7 @@ fn ldap_clusters() -> [MqttCluster; 2] {
     [search, json!({"url": "ldaps://ldap.example", "userDn": "uid=${username},o=a"})].map(|ldap| {
         crate::controller::fixtures::with(
             kafka_cluster(),
-            json!({"auth": {"ldap": ldap, "jwt": jwt, "http": http}}),
+            json!({"auth": {"anonymous": true, "ldap": ldap, "jwt": jwt, "http": http}}),
         )
     })
 }
@@ -168,6 +174,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_access_cluster(),
         chosen_trusting_cluster(),
         chosen_openssl_cluster(),
+        chosen_devices_cluster(),
         chosen_streams_cluster(),
         chosen_bridges_cluster(),
         chosen_kafka_cluster(),

@@ -1,12 +1,18 @@
 //! Keys of listeners and of `auth` that need or exclude each other.
 
 use super::{Config, ConfigError, conflict, range};
-use crate::config::{AuthHttp, Jwt, Listener, TokenPlace};
+use crate::config::{AuthHttp, Jwt, Ldap, Listener, TlsLibrary, TokenPlace};
 
 impl Config {
     pub(super) fn check_access(&self) -> Result<(), ConfigError> {
         for (index, listener) in self.listeners.0.iter().enumerate() {
             check_listener(&format!("listeners[{index}]"), listener)?;
+            if listener.ignore_credentials && !self.auth.admits_anonymous(listener) {
+                return Err(conflict(
+                    format!("listeners[{index}].ignoreCredentials"),
+                    "requires anonymous: true",
+                ));
+            }
             let has_users = listener.takes_certificates() || !self.auth.sources().is_empty();
             if !has_users && !self.auth.admits_anonymous(listener) {
                 return Err(match listener.anonymous {
@@ -17,6 +23,13 @@ impl Config {
                     None => ConfigError::OpenListener {
                         key: format!("listeners[{index}].address"),
                         address: listener.address.clone(),
+                        cause: if listener.proxy_protocol {
+                            " (proxyProtocol is set, so a proxy can forward them)"
+                        } else if listener.trusted_proxies.is_empty() {
+                            ""
+                        } else {
+                            " (trustedProxies is set, so a proxy can forward them)"
+                        },
                     },
                 });
             }
@@ -39,6 +52,7 @@ impl Config {
                 ],
             )?;
         }
+        self.auth.ldap.iter().try_for_each(check_ldap)?;
         self.auth.jwt.iter().try_for_each(check_jwt)?;
         self.auth.http.iter().try_for_each(check_http)
     }
@@ -61,6 +75,11 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
                 "tls",
                 "https, mqtts and wss require tls.certificateFile and tls.keyFile",
             ),
+            (
+                listener.protocol.is_http() && listener.tcp_keep_alive_secs.is_some(),
+                "tcpKeepAliveSecs",
+                "requires the protocol mqtt, mqtts, ws or wss",
+            ),
             (!has_tls && listener.tls.is_some(), "tls", "requires the protocol https, mqtts or wss"),
             (!is_websocket && listener.path.is_some(), "path", "requires the protocol ws or wss"),
             (listener.path.as_ref().is_some_and(|path| !path.starts_with('/')), "path", "must start with /"),
@@ -81,6 +100,11 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
             ),
         ],
     )?;
+    // Linux accepts no higher value.
+    refuse_first(
+        key,
+        &[(listener.tcp_keep_alive_secs > Some(32_767), "tcpKeepAliveSecs", "must be 0 to 32767")],
+    )?;
     let Some(tls) = &listener.tls else { return Ok(()) };
     let needs_authority =
         tls.crl_file.is_some() || tls.client_certificates.is_some() || tls.user_name.is_some();
@@ -88,6 +112,12 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), ConfigError> {
         key,
         &[
             (tls.certificate_file.as_os_str().is_empty(), "tls.certificateFile", "is required"),
+            (
+                tls.ticket_key_file.is_some()
+                    && tls.library.is_some_and(|library| library != TlsLibrary::Rustls),
+                "tls.ticketKeyFile",
+                "requires the library rustls; remove it from a listener that uses OpenSSL",
+            ),
             (tls.key_file.as_os_str().is_empty(), "tls.keyFile", "is required"),
             (
                 needs_authority && tls.ca_file.is_none(),
@@ -107,6 +137,7 @@ fn check_jwt(jwt: &Jwt) -> Result<(), ConfigError> {
             (!has_keys, "jwt", "requires jwksUrl, keysFile or secretFile"),
             (!jwt.jwks_url.as_deref().is_none_or(is_url), "jwt.jwksUrl", URL),
             (jwt.ca_file.is_some() && jwt.jwks_url.is_none(), "jwt.caFile", "requires jwksUrl"),
+            (jwt.secret_base64 && jwt.secret_file.is_none(), "jwt.secretBase64", "requires secretFile"),
             (
                 jwt.trust_user_name && has_other_user,
                 "jwt.trustUserName",
@@ -127,6 +158,58 @@ fn check_http(http: &AuthHttp) -> Result<(), ConfigError> {
     )?;
     range("auth.http.timeoutSecs", http.timeout_secs.map_or(1, u64::from), 1..=60, "1 to 60")?;
     range("auth.http.cacheSecs", http.cache_secs.map_or(1, u64::from), 1..=86_400, "1 to 86400")
+}
+
+fn check_ldap(ldap: &Ldap) -> Result<(), ConfigError> {
+    let is_word = |text: &str, others: &str| {
+        !text.is_empty()
+            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || others.contains(letter))
+    };
+    let server = ldap.url.strip_prefix("ldap://").or_else(|| ldap.url.strip_prefix("ldaps://"));
+    let has_server = server.is_some_and(|server| is_word(server.trim_end_matches('/'), ".-_:[]"));
+    let is_template = |text: &str| !text.replace(Ldap::USERNAME, "").contains("${");
+    let is_user_dn = |dn: &str| is_template(dn) && dn.contains('=') && dn.contains(Ldap::USERNAME);
+    let is_filter = |filter: &str| {
+        is_template(filter)
+            && filter.starts_with('(')
+            && filter.matches('(').count() == filter.matches(')').count()
+    };
+    refuse_first(
+        "auth.ldap",
+        &[
+            (!has_server, "url", "must be ldap://HOST[:PORT] or ldaps://HOST[:PORT]"),
+            (
+                ldap.user_dn.is_some() == ldap.base_dn.is_some(),
+                "userDn",
+                "set exactly one of userDn and baseDn",
+            ),
+            (
+                !ldap.user_dn.as_deref().is_none_or(is_user_dn),
+                "userDn",
+                "must be a DN with ${username} as its only placeholder; for Active Directory, use baseDn",
+            ),
+            (
+                ldap.base_dn.as_ref().is_some_and(|dn| dn.contains("${")),
+                "baseDn",
+                "cannot contain placeholders; use userDn for a DN template",
+            ),
+            (ldap.bind_dn.is_some() && ldap.base_dn.is_none(), "bindDn", "requires baseDn"),
+            (
+                ldap.bind_dn.is_some() != ldap.bind_password_file.is_some(),
+                "bindDn",
+                "set both bindDn and bindPasswordFile, or neither",
+            ),
+            (!is_word(ldap.attribute(), "-"), "userAttribute", "must be an attribute name, such as uid"),
+            (
+                !ldap.filter.as_deref().is_none_or(is_filter),
+                "filter",
+                "must be an LDAP filter in parentheses, with no placeholder except ${username}",
+            ),
+            (ldap.ca_file.is_some() && !ldap.has_tls(), "caFile", "requires ldaps:// or startTls"),
+        ],
+    )?;
+    range("auth.ldap.timeoutSecs", ldap.timeout_secs.map_or(1, u64::from), 1..=60, "1 to 60")?;
+    range("auth.ldap.connections", ldap.connections.map_or(1, u64::from), 1..=256, "1 to 256")
 }
 
 const URL: &str = "must be an http:// or https:// URL with no password and no placeholder in the host";

@@ -75,6 +75,7 @@ impl Login {
             common_name: shown.common_name.clone(),
             subject: shown.subject.clone(),
             user: shown.user.clone(),
+            alias: shown.alias.clone(),
             withdrawal: Box::new(move || (shown.withdrawal)()),
         });
         let claimed = Client {
@@ -88,6 +89,8 @@ impl Login {
             claimed,
             password,
             certificate,
+            port: origin.port,
+            protocol: "HTTP",
             may_be_anonymous: origin.entrance.admits_anonymous,
         })
         .await

@@ -221,8 +221,11 @@ fn config_keys() -> Keys {
 /// Asks the parser, which says what it expected instead of a key `?`. So it needs no list that could be incomplete, and
 /// optional keys are found too. `document` puts something in the place of `path`.
 fn collect_config_keys(path: &str, document: &dyn Fn(Value) -> Value, keys: &mut Keys) {
-    let answer =
-        serde_json::from_value::<Config>(document(json!({"?": null}))).expect_err("no key has this name");
+    let Err(answer) = serde_json::from_value::<Config>(document(json!({"?": null}))) else {
+        assert!(WHOLE.contains(&path), "{path} takes unknown keys");
+        keys.insert(path.to_owned(), BTreeSet::new());
+        return;
+    };
     let answer = answer.to_string();
     let expected = answer.split_once(", expected ").map(|(_, expected)| expected).unwrap_or_default();
     // Names are between backticks.
