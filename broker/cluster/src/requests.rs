@@ -10,6 +10,8 @@ mod queue;
 use crate::directory::Directory;
 use crate::peer::lane::Crowding;
 use crate::peer::link::Link;
+use crate::peer::protocol::STREAM_HISTORY;
+use crate::peer::protocol::STREAM_WAKE;
 use crate::peer::table::LinkTable;
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
@@ -25,7 +27,7 @@ use tidemill_cluster_api::{RequestError, StreamHandler, StreamPeers, StreamResul
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::member::{Member, MemberId};
 use tidemill_core::partition::PartitionGroup;
-use tidemill_core::stream::call::PeerCall;
+use tidemill_core::stream::call::{PeerCall, Request as StreamRequest};
 use tokio::sync::{Semaphore, watch};
 
 /// Owner requests in progress, from all peers. Further requests are rejected.
@@ -152,7 +154,18 @@ impl StreamPeers for Requests {
     ) -> BoxFuture<'a, Result<StreamResult, RequestError>> {
         Box::pin(async move {
             let link = self.links.to(peer).ok_or(RequestError::Unreachable)?;
-            let (method, body) = stream::encode_request(call);
+            if stream::needs_history(call) && !link.protocol().has(STREAM_HISTORY) {
+                return Err(RequestError::Unimplemented);
+            }
+            let (method, body) =
+                if let PeerCall::Owner { address, request: StreamRequest::WatchKeys { version } } = call
+                    && !link.protocol().has(STREAM_WAKE)
+                {
+                    let request = StreamRequest::Watch { version: *version };
+                    stream::encode_request(&PeerCall::Owner { address: address.clone(), request })
+                } else {
+                    stream::encode_request(call)
+                };
             let response = Call::new(method, body).send(&link).await?;
             stream::decode_response(response).map_err(RequestError::from)
         })

@@ -13,10 +13,13 @@ pub mod rules;
 pub mod segment;
 pub mod timestamp;
 pub mod token;
+pub mod wake;
 
+mod filter_index;
 mod progress;
 mod ranges;
 mod scan;
+mod topic_index;
 
 #[cfg(test)]
 mod buffer_tests;
@@ -30,3 +33,5 @@ mod model_tests;
 mod recovery_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod wake_tests;

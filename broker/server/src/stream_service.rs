@@ -21,6 +21,8 @@ pub const RECEIVE_MAX: usize = 10_000;
 /// An answer takes no further message after so many bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long one receive of an MQTT subscription waits in storage format 2.
+pub const SUBSCRIPTION_WAIT: Duration = Duration::from_secs(600);
 
 /// The operations on streams that MQTT subscriptions need. Every future has its own timeout and may be dropped.
 pub trait StreamService: fmt::Debug + Send + Sync + 'static {
@@ -126,6 +128,8 @@ pub struct Received {
     pub is_repositioned: bool,
     /// Messages wait until the consumer ends others: of their key, or because it has too many.
     pub is_blocked: bool,
+    /// The consumer existed before the final read of this request, so that read did not use `last`.
+    pub is_last_ignored: bool,
 }
 
 #[derive(Debug, Clone)]

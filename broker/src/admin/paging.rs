@@ -21,11 +21,11 @@ pub struct Span {
     pub limit: usize,
 }
 
-/// The query parameters of the lists of sessions and groups.
+/// The query parameters of the lists of sessions, groups and consumers.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListQuery {
-    /// Selects the client IDs or group names that start with this value.
+    /// Selects the client IDs or names that start with this value.
     #[schemars(extend("default" = ""))]
     prefix: Option<String>,
     /// The maximum number of items on a page.

@@ -1,5 +1,7 @@
 //! `/v1/streams`: definitions, consumers, and the calls that `http` listeners serve, too.
 
+mod consumers;
+
 use super::AdminState;
 use super::connections::{STREAM_CONNECTIONS, Seat};
 use super::route::{Parameter, Route};
@@ -15,8 +17,8 @@ use std::sync::Arc;
 use tidemill_contract::streams::Stream;
 use tidemill_server::stream_service::{StreamService, StreamStatus};
 use tidemill_streams::http::{
-    AckRequest, AckResponse, Call, Caller, Failure, ReceiveRequest, ReceiveResponse, SendRequest,
-    SendResponse,
+    AckRequest, AckResponse, Call, Caller, Failure, HistoryRequest, HistoryResponse, ReceiveRequest,
+    ReceiveResponse, SendRequest, SendResponse,
 };
 use tidemill_streams::service::Streams;
 
@@ -42,8 +44,13 @@ const FAILURE: &str = "An error. `detail` contains the stream name and the cause
                        have a `Retry-After` header.";
 
 pub(super) fn routes() -> Vec<Route> {
-    let routes = [definition_routes(), recovery_routes(), message_routes()];
+    let routes = [definition_routes(), consumers::routes(), recovery_routes(), message_routes()];
     routes.into_iter().flatten().map(|route| route.default_problem(FAILURE)).collect()
+}
+
+/// The operations that `http` and `https` listeners serve too.
+pub(super) fn listener_routes() -> Vec<Route> {
+    message_routes().into_iter().map(|route| route.default_problem(FAILURE)).collect()
 }
 
 fn definition_routes() -> Vec<Route> {
@@ -78,6 +85,15 @@ fn definition_routes() -> Vec<Route> {
         .parameter(STREAM)
         .parameter(CONSUMER)
         .empty(204, "The consumer was deleted."),
+        Route::new(
+            Method::POST,
+            "/v1/streams/{stream}/purge",
+            purge,
+            "purgeStream",
+            "Delete all messages of a stream",
+        )
+        .parameter(STREAM)
+        .empty(204, "The messages were deleted. The definition and the consumers remain."),
     ]
 }
 
@@ -124,6 +140,10 @@ fn message_routes() -> Vec<Route> {
                 200,
                 "The messages after `last`, or the messages that are due for the consumer.",
             ),
+        Route::new(Method::POST, "/v1/streams/{stream}/history", call, "history", "Read messages backward")
+            .parameter(STREAM)
+            .body::<HistoryRequest>(json!({"filter": "chat/lobby", "max": 50}))
+            .json::<HistoryResponse<'static>>(200, "The newest messages before `before`."),
         Route::new(
             Method::POST,
             "/v1/streams/{stream}/ack",
@@ -179,6 +199,22 @@ async fn remove(state: Admin, name: Names<String>) -> Result<StatusCode, Failure
 async fn forget(state: Admin, names: Names<(String, String)>) -> Result<StatusCode, Failure> {
     let (name, consumer) = named(names)?;
     streams(&state).forget(&name, &consumer).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn purge(state: Admin, name: Names<String>, request: Request) -> Result<StatusCode, Failure> {
+    let name = named(name)?;
+    // A caller that sends a filter does not intend to delete everything.
+    let has_query = request.uri().query().is_some();
+    if has_query
+        || !axum::body::to_bytes(request.into_body(), 2)
+            .await
+            .is_ok_and(|body| body.is_empty() || body == "{}")
+    {
+        let detail = "purge deletes all messages and has no parameters; omit the body and the query";
+        return Err(Failure::invalid(detail).of_stream(&name));
+    }
+    streams(&state).purge(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

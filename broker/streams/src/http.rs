@@ -4,7 +4,11 @@ mod ack;
 mod bodies;
 mod caller;
 mod connection;
+mod encoding;
 mod failure;
+mod fields;
+mod gzip;
+mod history;
 pub mod moment;
 mod receive;
 mod send;
@@ -12,6 +16,8 @@ mod send;
 pub use ack::{AckRequest, AckResponse};
 pub use caller::Caller;
 pub use failure::{Failure, problem};
+pub use fields::position;
+pub use history::{HistoryRequest, HistoryResponse};
 pub use receive::{ReceiveRequest, ReceiveResponse};
 pub use send::{SendRequest, SendResponse};
 
@@ -45,6 +51,8 @@ pub struct StreamApi {
     pub services: Arc<Services>,
     pub streams: Arc<Streams>,
     bodies: Bodies,
+    /// Returns the OpenAPI document of the operations that listeners serve.
+    openapi: fn() -> &'static str,
 }
 
 /// What a path asks for.
@@ -58,20 +66,22 @@ pub struct Call {
 enum Verb {
     Send,
     Receive,
+    History,
     Ack,
 }
 
 impl Call {
     /// # Errors
     ///
-    /// [`Failure`] for any other path than those of the three calls.
+    /// [`Failure`] for any other path than those of the four calls.
     pub fn parse(path: &str) -> Result<Self, Failure> {
         let (stream, verb) = match path.strip_prefix("/v1/streams/").and_then(|rest| rest.split_once('/')) {
             Some((stream, "messages")) => (stream.to_owned(), Verb::Send),
             Some((stream, "receive")) => (stream.to_owned(), Verb::Receive),
+            Some((stream, "history")) => (stream.to_owned(), Verb::History),
             Some((stream, "ack")) => (stream.to_owned(), Verb::Ack),
             _ => {
-                let detail = "this port serves POST /v1/streams/NAME/messages, /receive and /ack";
+                let detail = "this port serves POST /v1/streams/NAME/messages, /receive, /history and /ack";
                 return Err(Failure::new(StatusCode::NOT_FOUND, detail));
             }
         };
@@ -84,8 +94,8 @@ impl Call {
 
 impl StreamApi {
     #[must_use]
-    pub fn new(services: Arc<Services>, streams: Arc<Streams>) -> Arc<Self> {
-        Arc::new(Self { services, streams, bodies: Bodies::new() })
+    pub fn new(services: Arc<Services>, streams: Arc<Streams>, openapi: fn() -> &'static str) -> Arc<Self> {
+        Arc::new(Self { services, streams, bodies: Bodies::new(), openapi })
     }
 
     /// Carries out a call. If it is dropped, the call may or may not have had its effect.
@@ -100,12 +110,17 @@ impl StreamApi {
         request: Request,
     ) -> Result<Response, Failure> {
         let Call { stream, verb } = call;
+        fields::check_query(request.uri().query().unwrap_or_default())
+            .map_err(|failure| failure.of_stream(stream))?;
+        let accepts_gzip = gzip::is_accepted(request.headers());
         let outcome = match verb {
             Verb::Send => Box::pin(send::answer(self, stream, caller, request)).await,
             Verb::Receive => Box::pin(receive::answer(self, stream, caller, request)).await,
+            Verb::History => Box::pin(history::answer(self, stream, caller, request)).await,
             Verb::Ack => Box::pin(ack::answer(self, stream, caller, request)).await,
         };
-        outcome.map_err(|failure| failure.of_stream(stream))
+        let response = outcome.map_err(|failure| failure.of_stream(stream))?;
+        Ok(if accepts_gzip { gzip::compress(response).await } else { response })
     }
 
     /// Reads a body that has no messages.

@@ -9,8 +9,10 @@ mod answer;
 mod archiver;
 mod block;
 mod cache;
+mod consumer_metrics;
 mod fetch;
 mod fold;
+mod history;
 mod loss;
 mod served;
 

@@ -1,14 +1,19 @@
 //! What HTTP and MQTT call at any broker: it appends, asks the owners of a stream's partitions, and merges their answers.
 //! All futures work on any runtime, have their own time limits, and may be dropped.
 
+mod admin;
 mod catalog_file;
+mod history;
 mod open_streams;
 mod owners;
 mod peers;
 mod receive;
 mod send;
+mod start;
 mod stream;
+mod waiters;
 
+pub use history::{HistoryPage, HistoryQuery};
 pub use owners::Owners;
 
 use crate::capture::Capture;

@@ -6,6 +6,7 @@ const query = new URLSearchParams(location.search)
 const at = (scheme, port) => `${scheme}://${location.hostname}:${Number(query.get(scheme) ?? port)}`
 const [HTTP, WS] = [at('http', 8085), at('ws', 8083)]
 const TOPIC = 'chat/lobby'
+const HISTORY_MAX = 50
 const SHOWN_MAX = 500
 const [state, log, failure, form, name, text] =
   ['state', 'log', 'failure', 'form', 'name', 'text'].map((id) => document.getElementById(id))
@@ -39,23 +40,20 @@ function show ({ timestamp, payload = '(not text)', userProperties = [] }) {
   if (isAtEnd) log.scrollTop = log.scrollHeight
 }
 
-/** The page keeps its own place: the timestamp of the last message, which is exact in a stream of one partition. */
 async function follow () {
-  let seen = new Date(Date.now() - 24 * 3600 * 1000).toISOString()
-  const onMessage = (message) => {
-    show(message)
-    seen = message.timestamp
-  }
   for (;;) {
     try {
-      let page = { last: seen, more: true }
-      while (page.more) {
-        page = await call('receive', { last: page.last, filter: TOPIC })
-        page.messages.forEach(onMessage)
+      let page = await call('history', { filter: TOPIC, max: HISTORY_MAX })
+      const { last, messages } = page
+      while (page.more && messages.length < HISTORY_MAX) {
+        page = await call('history', { filter: TOPIC, max: HISTORY_MAX - messages.length, before: page.before })
+        messages.unshift(...page.messages)
       }
+      log.replaceChildren()
+      messages.forEach(show)
       // The subscription begins where the history ends: no gap, and nothing twice.
       const onLive = () => { state.textContent = `Connected to ${TOPIC}` }
-      await subscribe(`${WS}/mqtt`, `$stream/chat/${TOPIC}`, page.last, { onLive, onMessage })
+      await subscribe(`${WS}/mqtt`, `$stream/chat/${TOPIC}`, last, { onLive, onMessage: show })
     } catch (error) {
       state.textContent = `Trying again: ${error.message}`
       await new Promise((resolve) => setTimeout(resolve, 1000))

@@ -5,7 +5,7 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] = &[HOLD, BRIDGES, APPEND_HINTS];
+const CAPABILITIES: &[&str] = &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
@@ -15,6 +15,12 @@ pub const BRIDGES: &str = "bridges";
 
 /// The broker accepts [`AppendHint`](crate::wire::link::AppendHint) frames.
 pub const APPEND_HINTS: &str = "append-hints";
+
+/// The broker reads streams backward, lists and resets consumers, and purges streams.
+pub const STREAM_HISTORY: &str = "stream-history";
+
+/// The broker serves the stream operation `watch_keys`.
+pub const STREAM_WAKE: &str = "stream-wake";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

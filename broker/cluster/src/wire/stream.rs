@@ -1,10 +1,12 @@
 //! The bodies of stream requests and responses.
 
 pub(crate) mod convert;
+pub mod history;
 
 use super::request::Empty;
 use super::routes::Digest;
 use bytes::Bytes;
+use history::{ConsumerRange, ConsumerReset, StreamConsumers, StreamHistory};
 
 /// The request of `stream.catalog`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -24,7 +26,7 @@ pub struct StreamRequest {
     pub stream: String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    #[prost(oneof = "StreamOperation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "StreamOperation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20")]
     pub operation: Option<StreamOperation>,
 }
 
@@ -48,6 +50,17 @@ pub enum StreamOperation {
     AcceptLoss(Empty),
     #[prost(message, tag = "11")]
     ConfirmRestore(Empty),
+    #[prost(message, tag = "12")]
+    History(ReadQuery),
+    #[prost(message, tag = "13")]
+    ListConsumers(ConsumerRange),
+    #[prost(message, tag = "14")]
+    ResetConsumer(ConsumerReset),
+    #[prost(message, tag = "15")]
+    Purge(Empty),
+    /// Needs the capability `stream-wake`.
+    #[prost(uint64, tag = "20")]
+    WatchKeys(u64),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -173,7 +186,7 @@ pub struct AppendedRecord {
 /// The response of both stream methods.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StreamResponse {
-    #[prost(oneof = "StreamOutcome", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "StreamOutcome", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 20")]
     pub outcome: Option<StreamOutcome>,
 }
 
@@ -201,6 +214,20 @@ pub enum StreamOutcome {
     TooManyConsumers(Empty),
     #[prost(message, tag = "11")]
     Corrupt(Corruption),
+    #[prost(message, tag = "12")]
+    History(StreamHistory),
+    #[prost(message, tag = "13")]
+    Consumers(StreamConsumers),
+    #[prost(message, tag = "20")]
+    Woken(WakeKeys),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WakeKeys {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub keys: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -223,6 +250,8 @@ pub struct StreamPage {
     pub is_repositioned: bool,
     #[prost(bool, tag = "9")]
     pub is_blocked: bool,
+    #[prost(bool, tag = "10")]
+    pub is_start_ignored: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -6,6 +6,7 @@ use super::key::Address;
 use super::receipt::{Receipt, Verdict};
 use super::timestamp::Timestamp;
 use super::token::{Position, Start};
+use super::wake::WakeKey;
 use crate::partition::Offset;
 use crate::topic::TopicFilter;
 use bytestring::ByteString;
@@ -31,6 +32,10 @@ pub enum Request {
     Watch {
         version: u64,
     },
+    /// Like `Watch`. The reply is [`Reply::Woken`], or [`Reply::Done`] if all requests must read again.
+    WatchKeys {
+        version: u64,
+    },
     Settle {
         consumer: ByteString,
         verdicts: Vec<(Receipt, Verdict)>,
@@ -47,6 +52,19 @@ pub enum Request {
     AcceptLoss,
     /// Deletes the files of the archive that the state does not know.
     ConfirmRestore,
+    /// Reads backward from the start of the query.
+    History(Query),
+    /// Lists the first consumers whose name is `from` or greater.
+    Consumers {
+        from: ByteString,
+        limit: usize,
+    },
+    Reset {
+        consumer: ByteString,
+        start: Start,
+    },
+    /// Deletes all messages.
+    Purge,
 }
 
 #[derive(Debug, Clone)]
@@ -88,6 +106,13 @@ pub enum Reply {
     Standing(Standing),
     /// Whether the request has changed anything.
     Changed(bool),
+    History(History),
+    Consumers(Vec<ConsumerStatus>),
+    /// The keys of the changes up to `version`.
+    Woken {
+        version: u64,
+        keys: Vec<WakeKey>,
+    },
 }
 
 #[derive(Debug, Clone, Default)]
@@ -97,12 +122,38 @@ pub struct Page {
     pub position: Position,
     pub delivered_ms: u64,
     pub version: u64,
-    /// When a message of the consumer comes back by itself.
+    /// When a waiting request must read again, for example because a visibility timeout ends.
     pub due_in_ms: Option<u64>,
     pub missed_until_ms: Option<u64>,
     pub has_more: bool,
     pub is_repositioned: bool,
     pub is_blocked: bool,
+    /// The consumer already existed. Protocol 3 does not transmit this field.
+    pub is_start_ignored: bool,
+}
+
+/// The result of a backward read of one partition.
+#[derive(Debug, Clone)]
+pub struct History {
+    /// The offers are sorted newest first. The next backward read starts at the position.
+    pub page: Page,
+    /// Where this read started.
+    pub end: Position,
+    /// All messages below the position of the page are older than this timestamp.
+    pub scanned_to: Timestamp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConsumerStatus {
+    pub name: ByteString,
+    /// All messages below this offset are finished. It has no meaning in a total of several partitions.
+    pub offset: Offset,
+    /// The number of records that were neither delivered nor skipped.
+    pub lag: u64,
+    pub unfinished: u64,
+    /// The highest attempt of an unfinished message.
+    pub attempt_max: u16,
+    pub used_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,9 +192,13 @@ variants!(PeerCall { 1 => Owner { address, request }, 2 => News { catalog, full 
 variants!(Request {
     1 => Read(query), 2 => Watch { version }, 3 => Settle { consumer, verdicts }, 4 => Reclaim { consumer },
     5 => Forget { consumer }, 6 => Timestamps(records), 7 => Standing, 8 => AcceptLoss, 9 => ConfirmRestore,
+    10 => History(query), 11 => Consumers { from, limit }, 12 => Reset { consumer, start }, 13 => Purge,
+    20 => WatchKeys { version },
 });
 variants!(Reply {
     1 => Done, 2 => Page(page), 3 => Ignored(ids), 4 => Timestamps(timestamps), 5 => Standing(standing), 6 => Changed(is),
+    7 => History(history), 8 => Consumers(consumers),
+    20 => Woken { version, keys },
 });
 variants!(Refusal { 1 => NotOwner, 2 => Unavailable(reason), 3 => Foreign, 4 => TooManyConsumers, 5 => Damaged { reason, behind } });
 variants!(Verdict { 1 => Ack, 2 => Retry { delay_ms }, 3 => Extend { by_ms }, 4 => Release });
@@ -159,8 +214,11 @@ fields!(Page {
     missed_until_ms,
     has_more,
     is_repositioned,
-    is_blocked
+    is_blocked;
+    is_start_ignored
 });
+fields!(History { page, end, scanned_to });
+fields!(ConsumerStatus { name, offset, lag, unfinished, attempt_max, used_ms });
 fields!(Offer { entry, attempt });
 fields!(Entry { offset, timestamp, message });
 fields!(Receipt { partition, offset, attempt, identity });

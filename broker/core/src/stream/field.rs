@@ -58,14 +58,17 @@ macro_rules! field {
     };
 }
 
-/// Implements [`Field`] for a struct.
+/// Implements [`Field`] for a struct. A field after a semicolon is not encoded, and is read as its default.
 #[macro_export]
 macro_rules! fields {
-    ($type:ident { $($name:ident),* $(,)? }) => {
+    ($type:ident { $($name:ident),* $(,)? $(; $skipped:ident)? }) => {
         $crate::stream::field::field!(
             $type,
             |value, writer| { $($crate::stream::field::Field::write(&value.$name, writer);)* },
-            |reader, _| Ok(Self { $($name: $crate::stream::field::Field::read(reader, stringify!($name))?),* })
+            |reader, _| Ok(Self {
+                $($name: $crate::stream::field::Field::read(reader, stringify!($name))?,)*
+                $($skipped: Default::default(),)?
+            })
         );
     };
 }

@@ -39,6 +39,10 @@ pub enum Part {
     Sent,
     /// A value that a bridge encodes: its remote session, or its positions in a Kafka topic.
     Bridge,
+    /// A Bloom filter of the topic index, by its first offset.
+    Topics(Offset),
+    /// An entry of the filter index, by its ID.
+    Filter(u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,8 @@ variants!(Part {
     6 => TrackedFrom, 7 => Unlisted(name), 8 => Gap(first), 9 => Shift(first), 10 => Notice(name),
     11 => Sent,
     12 => Bridge,
+    13 => Topics(first),
+    20 => Filter(id),
 });
 
 impl Part {

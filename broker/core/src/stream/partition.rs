@@ -1,8 +1,11 @@
 //! What the owner of one partition of a stream knows. It folds the log into timestamps and blocks, which any later owner
 //! would do alike, so nothing has to be committed before a timestamp is told.
 
+mod admin;
 mod buffer;
 mod files;
+mod filters;
+mod history;
 mod loss;
 mod notices;
 mod read;
@@ -16,6 +19,7 @@ pub use read::{Draft, Lack};
 use super::call::Standing;
 use super::entry::{Entry, Logged, Place, Run};
 use super::field::{Field, fields};
+use super::filter_index::FilterIndex;
 use super::key::Part;
 use super::manifest::{Block, Edges, Manifest, Source};
 use super::progress::Progress;
@@ -23,6 +27,7 @@ use super::repeats::{Appenders, RecentIds};
 use super::rules::{KeyRule, Rules};
 use super::segment::Segment;
 use super::timestamp::Timestamp;
+use super::topic_index::{Bloom, TopicIndex};
 use crate::binary::FormatError;
 use crate::partition::{Offset, Partition};
 use crate::record::{Record, is_of_newer_release};
@@ -92,6 +97,10 @@ pub struct StreamPartition {
     losses: Losses,
     notices: BTreeMap<ByteString, Notice>,
     buffer: BufferState,
+    topics: TopicIndex,
+    filters: FilterIndex,
+    /// By the monotonic clock.
+    expiry_checked_ms: u64,
 }
 
 impl StreamPartition {
@@ -117,6 +126,8 @@ impl StreamPartition {
             (Manifest::default(), RecentIds::default(), BTreeMap::new());
         let (mut files, mut losses, mut notices) = (Files::default(), Losses::default(), BTreeMap::new());
         let (mut tracked_from, mut buffer) = (None, BufferState::default());
+        let mut filters = FilterIndex::new((u64::from(identity) << 32) ^ now.unix_ms, rules.consumers_max);
+        let mut topics = TopicIndex::default();
         for (part, value) in entries {
             match part {
                 Part::TrackedFrom => tracked_from = Some(Offset::from_bytes(value)?),
@@ -126,6 +137,8 @@ impl StreamPartition {
                 Part::Notice(name) => notices.extend([(name, Notice::from_bytes(value)?)]),
                 Part::Sent => buffer.sent = Offset::from_bytes(value)?,
                 Part::Bridge => buffer.bridge_value = Some(value),
+                Part::Filter(id) => filters.restore(id, value, now.monotonic_ms)?,
+                Part::Topics(first) => topics.insert(first, Bloom::from_bytes(value)?),
                 Part::Head => head = Head::from_bytes(value)?,
                 Part::Block(first) => manifest.blocks.extend([(first, Block::from_bytes(value)?)]),
                 Part::Segment(first) => manifest.segments.extend([(first, Segment::from_bytes(value)?)]),
@@ -163,6 +176,9 @@ impl StreamPartition {
             losses,
             notices,
             buffer,
+            topics,
+            filters,
+            expiry_checked_ms: 0,
         })
     }
 
@@ -229,6 +245,7 @@ impl StreamPartition {
         }
         match record.and_then(|record| self.stamp(record, offset, append_time_ms)) {
             Some(entry) => {
+                self.match_filters(Some(&entry.message.topic), offset);
                 self.open.last = entry.timestamp;
                 self.open.messages += 1;
                 Arc::make_mut(&mut self.tail).entries.push(entry);
@@ -285,7 +302,8 @@ impl StreamPartition {
             self.discard_file(name);
         }
         self.drop_old_losses();
-        self.expire_consumers();
+        self.topics.trim(self.manifest.edges.start, &mut self.changed);
+        self.expire_idle();
     }
 
     /// The time by which things are deleted.

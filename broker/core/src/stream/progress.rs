@@ -1,6 +1,6 @@
 //! One consumer in one partition: one value, however many messages it has had.
 
-use super::call::{Offer, Taker};
+use super::call::{ConsumerStatus, Offer, Taker};
 use super::entry::{Entry, Guarantee};
 use super::field::{field, fields};
 use super::ranges::Ranges;
@@ -8,6 +8,8 @@ use super::receipt::{Receipt, Verdict};
 use super::rules::Rules;
 use super::scan::Scan;
 use crate::partition::Offset;
+use crate::topic::TopicFilter;
+use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -22,7 +24,12 @@ pub(super) struct Progress {
     open: BTreeMap<Offset, Open>,
     pub(super) used_ms: u64,
     held_back: HeldBack,
+    pub(super) waits_with: LastFilter,
 }
+
+/// The filter with which the consumer last waited. It is not stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct LastFilter(pub(super) Option<TopicFilter>);
 
 /// Spares a consumer from looking at the messages of closed keys again and again. It is not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -42,7 +49,8 @@ struct Open {
     is_out: bool,
 }
 
-fields!(Progress { seen, open, used_ms, held_back });
+fields!(Progress { seen, open, used_ms, held_back, waits_with });
+field!(LastFilter, |_value, _writer| (), |_reader, _| Ok(Self::default()));
 field!(HeldBack, |_value, _writer| (), |_reader, _| Ok(Self::default()));
 fields!(Open { key, attempt, until_ms, is_out });
 
@@ -88,6 +96,37 @@ impl Progress {
     /// Everything below has ended.
     pub(super) fn floor(&self) -> Offset {
         self.seen.first_free(0).min(self.open.keys().next().copied().unwrap_or(Offset::MAX))
+    }
+
+    pub(super) fn first_unscanned(&self) -> Offset {
+        self.seen.first_free(self.held_back.until)
+    }
+
+    /// Skips the messages in `offsets` that were never delivered.
+    pub(super) fn skip(&mut self, offsets: Range<Offset>) {
+        self.seen.insert(offsets);
+    }
+
+    /// `kept` has the offsets that retention has not deleted. `sparse` limits the number of messages in some ranges.
+    pub(super) fn status(
+        &self,
+        name: ByteString,
+        kept: Range<Offset>,
+        sparse: &[(Range<Offset>, u64)],
+    ) -> ConsumerStatus {
+        let unseen =
+            |offsets: &Range<Offset>| offsets.end.saturating_sub(offsets.start + self.seen.count(offsets));
+        let unused: u64 =
+            sparse.iter().map(|(offsets, messages)| unseen(offsets).saturating_sub(*messages)).sum();
+        let attempts = self.open.range(kept.start..).map(|(_, open)| open.attempt);
+        ConsumerStatus {
+            name,
+            offset: self.floor(),
+            lag: unseen(&kept).saturating_sub(unused),
+            unfinished: attempts.clone().count() as u64,
+            attempt_max: attempts.max().unwrap_or(0),
+            used_ms: self.used_ms,
+        }
     }
 
     pub(super) fn has_ended(&self, offsets: Range<Offset>) -> bool {

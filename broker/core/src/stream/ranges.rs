@@ -35,6 +35,14 @@ impl Ranges {
         self.ends.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
     }
 
+    /// How many numbers of `within` are in the set.
+    pub(super) fn count(&self, within: &Range<u64>) -> u64 {
+        self.ends
+            .iter()
+            .map(|(start, end)| within.end.min(*end).saturating_sub(within.start.max(*start)))
+            .sum()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.ends.len()
     }

@@ -1,7 +1,8 @@
 //! `POST /v1/streams/NAME/receive`.
 
+use super::encoding::{json_bytes, payload_text};
 use super::moment::rfc_3339;
-use super::{Caller, Failure, StreamApi, check_consumer, check_lease};
+use super::{Caller, Failure, StreamApi, check_consumer, check_lease, fields};
 use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
@@ -12,7 +13,6 @@ use std::io::{self, Write};
 use tidemill_contract::span::Span;
 use tidemill_core::stream::receipt::Receipt;
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::stream_service::{Consumer, Delivered, RECEIVE_MAX, Receive, Received, WAIT_MAX};
 use tokio::sync::SemaphorePermit;
@@ -21,8 +21,6 @@ use tokio_util::sync::CancellationToken;
 const MAX_DEFAULT: usize = 1_000;
 /// Of an answer that was waited for. New messages are in memory anyway, and all who wait share them.
 const NEWS_BYTES_MAX: usize = 512 << 10;
-/// About what a message takes in JSON beside its own bytes.
-const FRAME_BYTES: usize = 224;
 
 /// The position and the limits of a receive request.
 #[derive(Deserialize, JsonSchema)]
@@ -31,11 +29,13 @@ const FRAME_BYTES: usize = 224;
 pub struct ReceiveRequest {
     /// The consumer name, 1 to 256 bytes. Without this field, the broker stores no progress.
     consumer: Option<String>,
-    /// The position to read from: `earliest`, `latest`, a time in RFC 3339 format, the `timestamp` of a
-    /// message, or the `last` of a response.
+    /// The position to read from: `earliest`, `latest`, a time in RFC 3339 format, a Unix time, the
+    /// `timestamp` of a message, or the `last` of a response.
+    #[serde(default, deserialize_with = "fields::position")]
     #[schemars(extend("default" = "earliest"))]
     last: Option<String>,
     /// The maximum number of messages. With 0, the response contains only the position.
+    #[serde(default, deserialize_with = "fields::count")]
     #[schemars(range(max = RECEIVE_MAX), extend("default" = MAX_DEFAULT))]
     max: Option<usize>,
     /// How long to wait for the first message, up to `60s`. The default is `0s`.
@@ -65,6 +65,9 @@ pub struct ReceiveResponse<'a> {
     /// Present if messages are withheld until the consumer finishes other messages.
     #[schemars(skip_serializing_if = "std::ops::Not::not")]
     blocked: bool,
+    /// Present if the request has `last` and the consumer already existed. The consumer was not moved.
+    #[schemars(rename = "lastIgnored", skip_serializing_if = "std::ops::Not::not")]
+    last_ignored: bool,
     /// The messages, in send order.
     #[schemars(with = "Vec<StreamMessage<'static>>")]
     messages: &'a [Delivered],
@@ -72,16 +75,16 @@ pub struct ReceiveResponse<'a> {
 
 #[derive(JsonSchema)]
 #[schemars(inline)]
-struct Missed {
+pub(super) struct Missed {
     /// The time at which the gap ends.
     #[schemars(extend("format" = "date-time"))]
-    until: String,
+    pub(super) until: String,
 }
 
 /// A message that was received from a stream.
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
-struct StreamMessage<'a> {
+pub(super) struct StreamMessage<'a> {
     /// The ID to use in an acknowledgment.
     #[schemars(with = "String")]
     id: &'a Receipt,
@@ -100,10 +103,10 @@ struct StreamMessage<'a> {
     topic: &'a str,
     /// The MQTT client ID of the publisher, `http:USER` or `http`.
     publisher: &'a str,
-    /// The payload, if it is valid UTF-8.
+    /// The payload, if it is text.
     #[schemars(skip_serializing_if = "Option::is_none")]
     payload: Option<&'a str>,
-    /// The payload in Base64, if it is not valid UTF-8.
+    /// The payload in Base64, if it is not valid UTF-8 or has many control characters.
     #[schemars(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     /// The MQTT Content Type, if the message has one.
@@ -132,14 +135,18 @@ pub(super) async fn answer(
     let request: ReceiveRequest = api.read(request).await?;
     let gate = &api.services.gate;
     let generation = gate.generation();
-    caller.check_read(gate, stream).await?;
-    let receive = request.check()?;
+    let mut receive = request.check()?;
+    let filter = receive.filter.clone();
+    caller.check_read(gate, stream, filter.as_ref()).await?;
+    if let Some(consumer) = &mut receive.consumer {
+        consumer.name = caller.consumer_name(stream, filter.as_ref(), &consumer.name).into();
+    }
     let (received, _share) = tokio::select! {
         biased;
         received = fetch(api, stream, receive) => received?,
-        Err(failure) = caller.watch_read(gate, stream, generation) => return Err(failure),
+        Err(failure) = caller.watch_read(gate, stream, filter.as_ref(), generation) => return Err(failure),
     };
-    let bytes = received.messages.iter().map(|one| FRAME_BYTES + one.message.queue_bytes() * 4 / 3).sum();
+    let bytes = json_bytes(&received.messages);
     let response = ReceiveResponse::new(&received);
     Ok(api.bodies.write(bytes, |json| response.write(json).expect("memory takes every write")).await)
 }
@@ -153,7 +160,8 @@ async fn fetch<'a>(
     let (streams, at_once) = (&api.streams, CancellationToken::new());
     at_once.cancel();
     let (bytes_max, share) = api.bodies.share_of_reads();
-    let there = streams.receive_until(stream, Receive { bytes_max, ..receive.clone() }, &at_once).await?;
+    let mut there = streams.receive_until(stream, Receive { bytes_max, ..receive.clone() }, &at_once).await?;
+    there.is_last_ignored &= receive.last.is_some();
     let has_news = !there.messages.is_empty() || there.missed_until_ms.is_some() || there.is_repositioned;
     if has_news || receive.wait.is_zero() || receive.max == 0 {
         return Ok((there, share));
@@ -166,7 +174,7 @@ async fn fetch<'a>(
         // A broker that stops without a drain closes the connection, and responds with 503.
         return std::future::pending().await;
     }
-    Ok((received, None))
+    Ok((Received { is_last_ignored: there.is_last_ignored, ..received }, None))
 }
 
 impl ReceiveRequest {
@@ -188,8 +196,7 @@ impl ReceiveRequest {
             visibility_timeout: lease.map(Span::duration),
             is_alone: false,
         });
-        let filter = self.filter.map(TopicFilter::parse).transpose();
-        let filter = filter.map_err(|error| Failure::invalid(error).within("filter"))?;
+        let filter = fields::filter(self.filter)?;
         Ok(Receive { consumer, last: self.last, max, bytes_max: NEWS_BYTES_MAX, wait, filter })
     }
 }
@@ -202,6 +209,7 @@ impl<'a> ReceiveResponse<'a> {
             missed: received.missed_until_ms.map(|until_ms| Missed { until: rfc_3339(until_ms) }),
             repositioned: received.is_repositioned,
             blocked: received.is_blocked,
+            last_ignored: received.is_last_ignored,
             messages: &received.messages,
         }
     }
@@ -209,7 +217,7 @@ impl<'a> ReceiveResponse<'a> {
     /// Writes the JSON without `Serialize`, for speed. Field names, IDs and times are half of a typical
     /// response, and they need no escaping.
     fn write(self, json: &mut Vec<u8>) -> io::Result<()> {
-        let Self { last, more, missed, repositioned, blocked, messages } = self;
+        let Self { last, more, missed, repositioned, blocked, last_ignored, messages } = self;
         write_value(json, r#"{"last":"#, last)?;
         write_value(json, r#","more":"#, more)?;
         if let Some(Missed { until }) = missed {
@@ -221,20 +229,17 @@ impl<'a> ReceiveResponse<'a> {
         if blocked {
             json.write_all(br#","blocked":true"#)?;
         }
-        json.write_all(br#","messages":["#)?;
-        let mut times = Default::default();
-        for (index, delivered) in messages.iter().enumerate() {
-            json.extend((index > 0).then_some(b','));
-            StreamMessage::new(delivered, &mut times).write(json)?;
+        if last_ignored {
+            json.write_all(br#","lastIgnored":true"#)?;
         }
-        json.write_all(b"]}")
+        write_messages(json, messages)
     }
 }
 
 impl<'a> StreamMessage<'a> {
     fn new(delivered: &'a Delivered, [sent, taken]: &'a mut [LastTime; 2]) -> Self {
         let Delivered { id, timestamp, delivered_ms, message } = delivered;
-        let payload = str::from_utf8(&message.payload).ok();
+        let payload = payload_text(&message.payload);
         let properties = message.properties.as_deref();
         let pairs = properties.map(|properties| properties.user_properties.as_slice()).unwrap_or_default();
         Self {
@@ -275,6 +280,17 @@ impl<'a> StreamMessage<'a> {
         }
         json.write_all(b"}")
     }
+}
+
+/// Writes the last field of a response, and closes the object.
+pub(super) fn write_messages(json: &mut Vec<u8>, messages: &[Delivered]) -> io::Result<()> {
+    json.write_all(br#","messages":["#)?;
+    let mut times = Default::default();
+    for (index, delivered) in messages.iter().enumerate() {
+        json.extend((index > 0).then_some(b','));
+        StreamMessage::new(delivered, &mut times).write(json)?;
+    }
+    json.write_all(b"]}")
 }
 
 fn write_value(json: &mut Vec<u8>, before: &str, value: impl Serialize) -> io::Result<()> {

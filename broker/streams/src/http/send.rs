@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::admin::UserProperty;
+use tidemill_contract::span::Span;
 use tidemill_contract::streams::Deliveries;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PublishProperties, QoS};
@@ -63,6 +64,8 @@ struct Draft {
     payload_base64: Option<String>,
     /// The delivery guarantee. The default is the setting of the stream.
     deliveries: Option<Deliveries>,
+    /// The time to live, in whole seconds, such as `90s` or `1h`. It sets the MQTT Message Expiry Interval.
+    ttl: Option<Span>,
     /// The MQTT Content Type.
     content_type: Option<String>,
     /// The MQTT user properties.
@@ -232,11 +235,18 @@ impl Draft {
         let text = |text| mqtt_text("userProperties", text);
         let pairs = pairs.into_iter().map(|(name, value)| Ok((text(name)?, text(value)?)));
         Ok(PublishProperties {
+            message_expiry_secs: self.ttl.map(expiry_secs).transpose()?,
             content_type: self.content_type.take().map(|kind| mqtt_text("contentType", kind)).transpose()?,
             user_properties: pairs.collect::<Result<_, Failure>>()?,
             ..PublishProperties::default()
         })
     }
+}
+
+fn expiry_secs(ttl: Span) -> Result<u32, Failure> {
+    let secs =
+        u32::try_from(ttl.ms() / 1_000).ok().filter(|secs| *secs > 0 && ttl.ms().is_multiple_of(1_000));
+    secs.ok_or_else(|| Failure::invalid(format!("ttl: expected whole seconds from 1s to {}s", u32::MAX)))
 }
 
 /// A subscriber may close its connection at any other text (MQTT 5.0 section 1.5.4).

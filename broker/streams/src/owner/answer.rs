@@ -18,6 +18,7 @@ use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::rules::build_dead_letter;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Position, Start};
+use tidemill_core::stream::wake::WakeKey;
 use tokio::time::{Instant, timeout, timeout_at};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(15);
@@ -61,6 +62,24 @@ impl Served {
             Request::Timestamps(records) => return self.timestamps(records).await.map(Reply::Timestamps),
             Request::AcceptLoss => return Box::pin(self.accept_loss()).await.map(Reply::Changed),
             Request::ConfirmRestore => return Ok(Reply::Changed(archiver::confirm_restore(self).await?)),
+            Request::History(query) => return Box::pin(self.history(query)).await.map(Reply::History),
+            Request::Consumers { from, limit } => {
+                drop(timeout(PATIENCE, self.catch_up()).await);
+                let consumers = self.with(|partition| partition.consumers_from(from).take(*limit).collect());
+                return Ok(Reply::Consumers(consumers));
+            }
+            Request::Reset { consumer, start } => {
+                let position = self.locate(*start).await?;
+                self.with(|partition| partition.reset_consumer(consumer, position.offset))?;
+                self.wake_for(WakeKey::consumer(consumer));
+                self.commit().await;
+            }
+            Request::Purge => {
+                self.catch_up().await?;
+                self.with(|partition| partition.purge());
+                self.wake();
+                self.commit().await;
+            }
             Request::Standing => {
                 drop(timeout(PATIENCE, self.catch_up()).await);
                 let trouble = self.owner.monitor.trouble(&self.address);
@@ -77,20 +96,17 @@ impl Served {
                 self.commit().await;
                 return Ok(Reply::Ignored(ignored));
             }
-            Request::Watch { version } => {
-                // A consumer that waits must not expire.
-                let expiry = Duration::from_millis(self.with(|partition| partition.rules.consumer_expiry_ms));
-                drop(
-                    timeout(
-                        WATCH_WAIT.min(expiry / 4),
-                        self.version.subscribe().wait_for(|now| now != version),
-                    )
-                    .await,
-                )
+            Request::Watch { version } => self.changed(*version).await,
+            Request::WatchKeys { version } => {
+                self.changed(*version).await;
+                let wakes = self.wakes.lock();
+                if let Some(keys) = wakes.after(*version) {
+                    return Ok(Reply::Woken { version: wakes.version(), keys });
+                }
             }
             Request::Reclaim { consumer } => {
                 self.with(|partition| partition.reclaim(consumer));
-                self.wake();
+                self.wake_for(WakeKey::consumer(consumer));
             }
             Request::Forget { consumer } => {
                 if self.with(|partition| partition.forget(consumer)) {
@@ -101,7 +117,12 @@ impl Served {
         Ok(Reply::Done)
     }
 
+    async fn changed(&self, version: u64) {
+        drop(timeout(WATCH_WAIT, self.version.subscribe().wait_for(|now| *now != version)).await);
+    }
+
     async fn read(&self, query: &Query) -> Result<Page, Refusal> {
+        self.count(Count::Reads);
         let taken = timeout(TAKE_WAIT, self.take(query)).await;
         let (page, duties) =
             taken.map_err(|_| self.unavailable("the stream log or the archive timed out"))??;
@@ -121,7 +142,7 @@ impl Served {
     }
 
     /// Drafts the answer until it lacks nothing, or is good enough. Nothing is marked before this returns.
-    async fn take(&self, query: &Query) -> Result<(Page, Duties), Refusal> {
+    pub(super) async fn take(&self, query: &Query) -> Result<(Page, Duties), Refusal> {
         self.with(|partition| partition.handle_skip(query));
         let needs_end = self.with(|partition| partition.needs_end(query));
         if needs_end {
@@ -141,7 +162,11 @@ impl Served {
                         Some(place) if !is_final && draft.page.offers.is_empty() => Next::Needs(place),
                         Some(place) if !is_final => Next::Wants(place),
                         None if is_stale && !draft.page.has_more => Next::CatchUp,
-                        Some(_) | None => Next::Answer(Ok(partition.accept(draft))),
+                        Some(_) | None => {
+                            let (mut page, duties) = partition.accept(draft);
+                            partition.prepare_wait(query, &mut page);
+                            Next::Answer(Ok((page, duties)))
+                        }
                     },
                     Err(Lack::Run(place)) => Next::Needs(place),
                     Err(Lack::Refused(refusal)) => Next::Answer(Err(refusal)),
@@ -185,7 +210,7 @@ impl Served {
         if was_blocked
             || verdicts.iter().any(|(_, verdict)| matches!(verdict, Verdict::Retry { .. } | Verdict::Release))
         {
-            self.wake();
+            self.wake_for(WakeKey::consumer(consumer));
         }
         ignored
     }

@@ -1,7 +1,7 @@
 //! What people and peers are told of streams: troubles, which streams are full, and metrics.
 
 use parking_lot::Mutex;
-use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_core::stream::key::Address;
@@ -34,6 +34,7 @@ pub enum Count {
     NotCaptured,
     Delivered,
     Missed,
+    Reads,
     DeadLetters,
     Dropped,
     ArchiveReads,
@@ -42,11 +43,12 @@ pub enum Count {
     Swept,
 }
 
-const COUNTS: [(Count, &str, &str); 10] = [
+const COUNTS: [(Count, &str, &str); 11] = [
     (Count::Appended, "appended", "Messages that this broker stored in the stream."),
     (Count::NotCaptured, "not_captured", "Messages that the stream rejected; none of them was acknowledged."),
     (Count::Delivered, "delivered", "Messages that this broker returned to readers."),
     (Count::Missed, "missed", "Responses to readers whose next messages were deleted by retention."),
+    (Count::Reads, "reads", "Reads that this broker served as the owner of a stream partition."),
     (Count::DeadLetters, "dead_letters", "Messages published as dead letters."),
     (
         Count::Dropped,
@@ -65,6 +67,7 @@ pub struct Monitor {
     troubles: Arc<Troubles>,
     full: watch::Sender<BTreeSet<Address>>,
     counters: Vec<(Count, IntCounterVec)>,
+    pub(super) consumer_gauges: Vec<IntGaugeVec>,
 }
 
 impl Monitor {
@@ -81,7 +84,13 @@ impl Monitor {
             registry.register(Box::new(counter.clone()))?;
             counters.push((count, counter));
         }
-        Ok(Self { reasons: Mutex::default(), troubles, full: watch::Sender::default(), counters })
+        Ok(Self {
+            reasons: Mutex::default(),
+            troubles,
+            full: watch::Sender::default(),
+            consumer_gauges: super::consumer_metrics::register(registry)?,
+            counters,
+        })
     }
 
     #[must_use]

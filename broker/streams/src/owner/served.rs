@@ -6,7 +6,7 @@ use super::buffer::BufferPartition;
 use super::definition::{Defined, rules};
 use super::fetch::Fetcher;
 use super::monitor::{Count, Work};
-use super::{archiver, fold};
+use super::{archiver, consumer_metrics, fold};
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use tidemill_archive::Archive;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::partition::StreamPartition;
+use tidemill_core::stream::wake::{EPOCH_SHIFT, WakeHistory, WakeKey};
 use tidemill_owner::release::Release;
 use tidemill_owner::stream_state::Store;
 use tidemill_runtime::clock::to_calendar_ms;
@@ -36,6 +37,8 @@ pub(super) struct Served {
     pub(super) owner: Arc<StreamOwner>,
     pub(super) address: Address,
     pub(super) name: String,
+    /// The stream is the buffer of a bridge.
+    pub(super) is_buffer: bool,
     /// Names it in the cache.
     pub(super) number: u64,
     pub(super) epoch: OwnerEpoch,
@@ -47,6 +50,7 @@ pub(super) struct Served {
     pub(super) accepting: tokio::sync::Mutex<()>,
     /// Rises whenever a receive that waits may get something. That of a later owner is higher.
     pub(super) version: watch::Sender<u64>,
+    pub(super) wakes: Mutex<WakeHistory>,
     pub(super) ended: CancellationToken,
     pub(super) is_archive_away: AtomicBool,
     partition: Mutex<StreamPartition>,
@@ -70,10 +74,12 @@ impl Served {
         log: &Arc<dyn Log>,
         defined: &Defined,
     ) -> Arc<Self> {
+        let version = u64::from(epoch.0) << EPOCH_SHIFT;
         Arc::new(Self {
             owner: Arc::clone(owner),
             address: address.clone(),
             name: defined.stream.name.clone(),
+            is_buffer: defined.stream.buffer_of().is_some(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
             epoch,
             log: Arc::clone(log),
@@ -81,7 +87,8 @@ impl Served {
             blocks: BlockReader::default(),
             head: Mutex::default(),
             accepting: tokio::sync::Mutex::default(),
-            version: watch::Sender::new(u64::from(epoch.0) << 40),
+            version: watch::Sender::new(version),
+            wakes: Mutex::new(WakeHistory::new(version)),
             ended: CancellationToken::new(),
             is_archive_away: AtomicBool::new(false),
             partition: Mutex::new(partition),
@@ -104,6 +111,7 @@ impl Served {
                 sending,
                 self.tick(),
                 archiver::run(&self),
+                consumer_metrics::run(&self),
                 self.fetcher.read_ahead(&self)
             );
         };
@@ -119,6 +127,9 @@ impl Served {
         }
         let output = input(&mut partition);
         for run in partition.poll_closed() {
+            if !self.is_buffer {
+                partition.index_topics(&run);
+            }
             self.owner.cache.insert(self.number, run);
         }
         output
@@ -167,13 +178,14 @@ impl Served {
             let Some(defined) = self.defined() else { continue };
             let rules = rules(&defined.stream, self.owner.parts.state.entry_bytes_max());
             let (standing, seam) = self.with(|partition| {
-                partition.rules = rules;
+                partition.set_rules(rules);
                 partition.handle_tick();
                 if partition.has_changed() {
                     self.commit_wanted.notify_one();
                 }
                 (partition.standing(), partition.seam())
             });
+            self.wake_pending(None);
             self.fetcher.tick(self);
             self.blocks.tick(seam);
             let slack = if self.is_archive_away.load(Ordering::Relaxed) { 0 } else { BEHIND_BYTES_MAX };
@@ -215,8 +227,24 @@ impl Served {
         self.defined()?.archive
     }
 
+    /// Wakes all waiting requests.
     pub(super) fn wake(&self) {
-        self.version.send_modify(|version| *version += 1);
+        self.wake_for(WakeKey::ALL);
+    }
+
+    /// Wakes the requests with `key`, and those whose filter matches a new message.
+    pub(super) fn wake_for(&self, key: WakeKey) {
+        self.wake_pending(Some(key));
+    }
+
+    fn wake_pending(&self, key: Option<WakeKey>) {
+        let mut keys = self.with(StreamPartition::poll_woken);
+        keys.extend(key);
+        if !keys.is_empty() {
+            let mut wakes = self.wakes.lock();
+            wakes.push(keys);
+            self.version.send_replace(wakes.version());
+        }
     }
 
     pub(super) fn tell(&self, work: Work, reason: Option<impl ToString>) {

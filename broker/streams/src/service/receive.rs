@@ -1,17 +1,17 @@
 //! One receive: rounds over the partitions, with waits between them that take nothing.
 
+use super::start::parse_last;
 use super::stream::{Asking, WAITING_MAX};
 use crate::owner::monitor::Count;
-use futures::future::{join_all, select_all};
+use futures::future::join_all;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{Offer, Page, Query, Refusal, Reply, Request, Taker, keep_oldest};
 use tidemill_core::stream::receipt::Receipt;
-use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_core::stream::token::{Start, Token, TokenError};
+use tidemill_core::stream::token::{Start, Token};
 use tidemill_server::stream_service::{
-    ANSWER_BYTES_MAX, Delivered, RECEIVE_MAX, Receive, Received, StreamError, WAIT_MAX,
+    ANSWER_BYTES_MAX, Delivered, RECEIVE_MAX, Receive, Received, SUBSCRIPTION_WAIT, StreamError,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,8 @@ pub(super) async fn receive(
     let mut token = parse_last(request.last.as_deref().unwrap_or_default().trim(), partitions)
         .map_err(|error| asking.invalid(error))?;
     let mut query = build_query(asking, request)?;
-    let deadline = Instant::now() + request.wait.min(WAIT_MAX);
+    let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT);
+    let waiter = asking.stream.waiters.register(&query);
     loop {
         let said = if query.taker.is_some() {
             take(asking, &query, &token).await
@@ -64,26 +65,14 @@ pub(super) async fn receive(
             stream: asking.name(),
             reason: format!("the limit of {WAITING_MAX} waiting receive requests per partition is reached"),
         })?;
-        let changes = versions.into_iter().map(|(partition, version)| asking.change(partition, version));
-        let waiting = timeout_at(deadline.min(due.unwrap_or(deadline)), select_all(changes));
+        for (partition, version) in versions {
+            waiter.watch(asking.owners, asking.address(partition), version);
+        }
+        let waiting = timeout_at(deadline.min(due.unwrap_or(deadline)), waiter.woken());
         if stop.run_until_cancelled(waiting).await.is_none() {
             return Ok(received);
         }
     }
-}
-
-fn parse_last(last: &str, partitions: u16) -> Result<Token, TokenError> {
-    let time = || {
-        Some(Timestamp::before(
-            last.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().unwrap_or(0),
-        ))
-    };
-    let start = match last {
-        "" | "earliest" => Some(Start::Earliest),
-        "latest" => Some(Start::Latest),
-        _ => Timestamp::parse(last).or_else(time).map(Start::After),
-    };
-    start.map_or_else(|| Token::parse(last, partitions), |start| Ok(Token(vec![start; partitions.into()])))
 }
 
 fn build_query(asking: &Asking<'_>, request: &Receive) -> Result<Query, StreamError> {
@@ -170,6 +159,7 @@ async fn take(asking: &Asking<'_>, query: &Query, token: &Token) -> Vec<Said> {
         if let Some(Ok(page)) = said {
             page.missed_until_ms = page.missed_until_ms.or(seen.missed_until_ms);
             page.is_repositioned |= seen.is_repositioned;
+            page.is_start_ignored = seen.is_start_ignored;
             rest.most = rest.most.saturating_sub(page.offers.len());
             rest.bytes = rest
                 .bytes
@@ -210,13 +200,16 @@ fn pages_of(
     Ok(partitions.into_iter().zip(pages).collect())
 }
 
-fn merge(pages: Vec<(Partition, Page)>, token: &mut Token) -> Received {
+pub(super) fn merge(pages: Vec<(Partition, Page)>, token: &mut Token) -> Received {
     let mut received = Received { has_more: pages.len() < token.0.len(), ..Received::default() };
+    // A token that skips corrupt messages also applies to an existing consumer.
+    let skips = token.0.iter().any(|start| matches!(start, Start::Behind { .. }));
     for (partition, page) in pages {
         token.0[usize::from(partition.0)] = Start::At(page.position);
         received.has_more |= page.has_more;
         received.is_repositioned |= page.is_repositioned;
         received.is_blocked |= page.is_blocked;
+        received.is_last_ignored |= page.is_start_ignored && !skips;
         received.missed_until_ms = received.missed_until_ms.max(page.missed_until_ms);
         received.messages.extend(page.offers.into_iter().map(|Offer { entry, attempt }| Delivered {
             id: Receipt { partition, offset: entry.offset, attempt, identity: page.position.identity },

@@ -1,5 +1,8 @@
 //! The guarantees of streams, on one broker and on three.
 
+mod history;
+mod waiting;
+
 use crate::client::Client;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::{World, in_both_worlds, until};

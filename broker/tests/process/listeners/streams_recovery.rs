@@ -1,5 +1,7 @@
 //! Streams after a restore, a corruption or a lost segment, and what must stay the same across restarts.
 
+mod history;
+
 use super::site::{Folder, PATIENCE, Site, lasting, user};
 use super::streams_http::CHAT;
 use crate::http::{request, request_with};

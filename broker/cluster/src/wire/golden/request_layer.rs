@@ -68,6 +68,7 @@ fn stream_results() -> Vec<StreamResult> {
         has_more: true,
         is_repositioned: false,
         is_blocked: true,
+        is_start_ignored: false,
     };
     let standing = Standing {
         hot_messages: 1,
@@ -244,4 +245,15 @@ fn a_protocol_3_link_rejects_the_frames_of_protocol_4() {
     for frame in [Body::Request(Request::default()), Body::Response(Response::default())] {
         assert_eq!(v3::upgrade_frame(frame), Err(WireError::Version { version: 3 }));
     }
+}
+
+#[test]
+fn the_bodies_of_watch_keys_match_their_recording() {
+    let address = Address { stream: "s".into(), partition: Partition(6) };
+    let call = PeerCall::Owner { address, request: Operation::WatchKeys { version: 3 } };
+    let keys = vec![tidemill_core::stream::wake::WakeKey::UNFILTERED];
+    let reply = tidemill_core::stream::call::Reply::Woken { version: 4, keys };
+
+    assert_eq!(stream::encode_request(&call).1[..], [0x0a, 1, b's', 0x10, 6, 0xa0, 1, 3]);
+    assert_eq!(stream::encode_response(&Ok(reply))[..], [0xa2, 1, 12, 8, 4, 0x12, 8, 1, 0, 0, 0, 0, 0, 0, 0]);
 }

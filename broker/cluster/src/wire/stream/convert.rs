@@ -1,10 +1,11 @@
 //! Converts stream requests and results to and from their protobuf bodies.
 
+use super::history::{ConsumerRange, ConsumerReset, StreamConsumers};
 use super::{
     AppendedRecord, AppendedRecords, CorruptRange, Corruption, DeliveryId, DeliveryIds, PartitionStatus,
     ReadConsumer, ReadQuery, ReadStart, SettleAction, Settlement, Settlements, StartKind, StreamCatalog,
     StreamEntry, StreamOperation, StreamOutcome, StreamPage, StreamPosition, StreamRequest, StreamResponse,
-    StreamTimestamps,
+    StreamTimestamps, WakeKeys,
 };
 use crate::wire::method::Method;
 use crate::wire::request::Empty;
@@ -24,6 +25,7 @@ use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Position, Start};
+use tidemill_core::stream::wake::WakeKey;
 use tidemill_core::topic::TopicFilter;
 
 pub(crate) fn encode_request(call: &PeerCall) -> (Method, Bytes) {
@@ -41,6 +43,15 @@ pub(crate) fn encode_request(call: &PeerCall) -> (Method, Bytes) {
             (Method::STREAM_CATALOG, catalog.encode_to_vec().into())
         }
     }
+}
+
+/// Whether `call` needs the capability `stream-history`.
+pub(crate) fn needs_history(call: &PeerCall) -> bool {
+    let PeerCall::Owner { request, .. } = call else { return false };
+    matches!(
+        request,
+        Request::History(_) | Request::Consumers { .. } | Request::Reset { .. } | Request::Purge
+    )
 }
 
 /// Returns `None` for an operation that this release does not know.
@@ -68,6 +79,13 @@ pub(crate) fn encode_response(result: &StreamResult) -> Bytes {
         }
         Ok(Reply::Standing(standing)) => StreamOutcome::Status(standing.into()),
         Ok(Reply::Changed(changed)) => StreamOutcome::Changed(*changed),
+        Ok(Reply::History(history)) => StreamOutcome::History(history.into()),
+        Ok(Reply::Consumers(consumers)) => StreamOutcome::Consumers(StreamConsumers {
+            consumers: consumers.iter().map(Into::into).collect(),
+        }),
+        Ok(Reply::Woken { version, keys }) => {
+            StreamOutcome::Woken(WakeKeys { version: *version, keys: keys.iter().map(|key| key.0).collect() })
+        }
         Err(Refusal::NotOwner) => StreamOutcome::NotOwner(Empty {}),
         Err(Refusal::Unavailable(reason)) => StreamOutcome::Unavailable(reason.clone()),
         Err(Refusal::Foreign) => StreamOutcome::ForeignPosition(Empty {}),
@@ -90,6 +108,13 @@ pub(crate) fn decode_response(body: Bytes) -> Result<StreamResult, WireError> {
         }
         StreamOutcome::Status(status) => Ok(Reply::Standing(status.into())),
         StreamOutcome::Changed(changed) => Ok(Reply::Changed(changed)),
+        StreamOutcome::History(history) => Ok(Reply::History(history.try_into()?)),
+        StreamOutcome::Consumers(StreamConsumers { consumers }) => {
+            Ok(Reply::Consumers(convert_all(consumers)?))
+        }
+        StreamOutcome::Woken(WakeKeys { version, keys }) => {
+            Ok(Reply::Woken { version, keys: keys.into_iter().map(WakeKey).collect() })
+        }
         StreamOutcome::NotOwner(_) => Err(Refusal::NotOwner),
         StreamOutcome::Unavailable(reason) => Err(Refusal::Unavailable(reason)),
         StreamOutcome::ForeignPosition(_) => Err(Refusal::Foreign),
@@ -113,6 +138,7 @@ impl From<&Request> for StreamOperation {
         match request {
             Request::Read(query) => Self::Read(query.into()),
             Request::Watch { version } => Self::WatchVersion(*version),
+            Request::WatchKeys { version } => Self::WatchKeys(*version),
             Request::Settle { consumer, verdicts } => Self::Settle(Settlements {
                 consumer: consumer.to_string(),
                 settlements: verdicts.iter().copied().map(Settlement::from).collect(),
@@ -130,6 +156,15 @@ impl From<&Request> for StreamOperation {
             Request::Standing => Self::Status(Empty {}),
             Request::AcceptLoss => Self::AcceptLoss(Empty {}),
             Request::ConfirmRestore => Self::ConfirmRestore(Empty {}),
+            Request::History(query) => Self::History(query.into()),
+            Request::Consumers { from, limit } => {
+                Self::ListConsumers(ConsumerRange { from: from.to_string(), limit: *limit as u64 })
+            }
+            Request::Reset { consumer, start } => Self::ResetConsumer(ConsumerReset {
+                consumer: consumer.to_string(),
+                start: Some((*start).into()),
+            }),
+            Request::Purge => Self::Purge(Empty {}),
         }
     }
 }
@@ -141,6 +176,7 @@ impl TryFrom<StreamOperation> for Request {
         Ok(match operation {
             StreamOperation::Read(query) => Self::Read(query.try_into()?),
             StreamOperation::WatchVersion(version) => Self::Watch { version },
+            StreamOperation::WatchKeys(version) => Self::WatchKeys { version },
             StreamOperation::Settle(Settlements { consumer, settlements }) => {
                 Self::Settle { consumer: consumer.into(), verdicts: convert_all(settlements)? }
             }
@@ -157,6 +193,14 @@ impl TryFrom<StreamOperation> for Request {
             StreamOperation::Status(_) => Self::Standing,
             StreamOperation::AcceptLoss(_) => Self::AcceptLoss,
             StreamOperation::ConfirmRestore(_) => Self::ConfirmRestore,
+            StreamOperation::History(query) => Self::History(query.try_into()?),
+            StreamOperation::ListConsumers(ConsumerRange { from, limit }) => {
+                Self::Consumers { from: from.into(), limit: usize::try_from(limit).unwrap_or(usize::MAX) }
+            }
+            StreamOperation::ResetConsumer(ConsumerReset { consumer, start }) => {
+                Self::Reset { consumer: consumer.into(), start: required(start, "start")?.try_into()? }
+            }
+            StreamOperation::Purge(_) => Self::Purge,
         })
     }
 }
@@ -305,6 +349,7 @@ impl From<&Page> for StreamPage {
             has_more: page.has_more,
             is_repositioned: page.is_repositioned,
             is_blocked: page.is_blocked,
+            is_start_ignored: page.is_start_ignored,
         }
     }
 }
@@ -323,6 +368,7 @@ impl TryFrom<StreamPage> for Page {
             has_more: page.has_more,
             is_repositioned: page.is_repositioned,
             is_blocked: page.is_blocked,
+            is_start_ignored: page.is_start_ignored,
         })
     }
 }

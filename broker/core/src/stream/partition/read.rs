@@ -64,13 +64,20 @@ impl StreamPartition {
             return Err(Lack::Refused(Refusal::Foreign));
         }
         let known = self.progress_of(query);
-        match known {
+        let advanced = known.map(|progress| self.skip_unmatched(progress, query.filter.as_ref()));
+        match &advanced {
             Some(progress) => page.position.offset = progress.floor(),
             None if query.taker.is_some() && self.consumers.len() >= self.rules.consumers_max => {
                 return Err(Lack::Refused(Refusal::TooManyConsumers));
             }
             None => self.seek(query.start, &mut page, runs)?,
         }
+        if known.is_none()
+            && let Some(end) = self.unmatched_until(query.filter.as_ref(), page.position.offset)
+        {
+            (page.position.offset, page.position.ms) = (end.offset, end.ms);
+        }
+        page.is_start_ignored = known.is_some();
         let edges = self.manifest.edges;
         if page.position.offset < edges.missed_below {
             page.missed_until_ms = Some(edges.missed_until_ms);
@@ -95,7 +102,7 @@ impl StreamPartition {
                 consumer: None,
             });
         };
-        let mut progress = known.cloned().unwrap_or_default();
+        let mut progress = advanced.unwrap_or_default();
         progress.end(0..scan.page.position.offset);
         let ahead: Vec<_> = gaps.filter(|(gap, _)| !progress.has_ended(gap.clone())).collect();
         let mut duties = progress.take(&mut scan, taker, &self.rules);

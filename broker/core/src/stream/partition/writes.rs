@@ -11,8 +11,10 @@ impl StreamPartition {
     pub fn enable_v2(&mut self) {
         if !std::mem::replace(&mut self.is_v2, true) {
             self.changed.insert(Part::TrackedFrom);
+            self.changed.extend(self.filters.parts());
             self.changed.extend(self.files.unlisted.keys().copied().map(Part::Unlisted));
             self.changed.extend(self.notices.keys().cloned().map(Part::Notice));
+            self.changed.extend(self.topics.blooms.keys().copied().map(Part::Topics));
         }
     }
 
@@ -48,6 +50,8 @@ impl StreamPartition {
             Part::Segment(first) => self.manifest.segments.get(first).map(Field::to_bytes),
             Part::RecentIds(first) => self.ids.chunk(*first).map(Field::to_bytes),
             Part::Consumer(name) => self.consumers.get(name).map(Field::to_bytes),
+            Part::Filter(id) => self.filters.value(*id),
+            Part::Topics(first) => self.topics.blooms.get(first).map(Field::to_bytes),
             Part::Sent => Some(self.buffer.sent.to_bytes()),
             Part::Bridge => self.buffer.bridge_value.clone(),
             Part::TrackedFrom => Some(self.files.tracked_from.to_bytes()),

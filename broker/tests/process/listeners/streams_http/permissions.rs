@@ -1,0 +1,74 @@
+//! Permissions for a part of a stream.
+
+use super::*;
+
+const RULES: &str = "rules:
+  - {deny: all, users: eve, topics: $stream/chat}
+  - {allow: subscribe, topics: ['$stream/chat/chat/${username}/#', $stream/chat/chat/lobby]}
+  - {deny: all, users: bert, topics: '$stream/chat/chat/anna/#'}
+  - {allow: subscribe, users: [bert, mailer], topics: $stream/chat}
+  - {deny: all}";
+
+async fn start_with_inboxes() -> Site {
+    let folder = Folder::with(&[("users", &users(&["anna", "bert", "eve", "mailer"])), ("rules", RULES)]);
+    let site = start(folder, "protocol: http", &format!("{USERS}acl: {{files: rules}}")).await;
+    let batch =
+        ["bert", "anna", "lobby"].map(|name| json!({"topic": format!("chat/{name}"), "payload": name}));
+    assert_eq!(Wire::to(site.admin).post("messages", "", json!(batch)).status, 200);
+    site
+}
+
+fn payloads(reply: &Reply) -> Vec<&Value> {
+    reply.json["messages"].as_array().unwrap().iter().map(|one| &one["payload"]).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn http_mqtt_and_check_acl_allow_the_same_filters() {
+    let site = start_with_inboxes().await;
+    for (name, filter, is_allowed) in [
+        ("anna", Some("chat/anna/#"), true),
+        ("anna", Some("chat/bert"), false),
+        ("anna", Some("chat/+"), false),
+        ("anna", None, false),
+        ("eve", Some("chat/eve"), false),
+        ("bert", Some("chat/eve"), true),
+        ("bert", Some("+/anna"), false),
+        ("bert", None, false),
+        ("mailer", Some("chat/anna"), true),
+    ] {
+        let topic = ["$stream/chat/@latest"].into_iter().chain(filter).collect::<Vec<_>>().join("/");
+        let status = site.web().post("receive", &basic(name, PASSWORD), json!({"filter": filter})).status;
+        let code = site.enter(user(name)).await.ask_for(&topic).await;
+        let (exit, _) =
+            site.folder.run(&format!("check-acl --config config {name} c read {topic}"), "").await;
+
+        let expected = if is_allowed { (200, 1, 0) } else { (403, 0x87, 1) };
+        assert_eq!((status, code, exit), expected, "{name} {topic}");
+        let history = site.web().post("history", &basic(name, PASSWORD), json!({"filter": filter}));
+        assert_eq!(history.status, status, "{name} {topic}");
+    }
+    let mut anna = site.enter(user("anna")).await;
+    assert_eq!(anna.ask_for("$share/g/$stream/chat/chat/anna").await, 0x87);
+    anna.ask_for("$stream/chat/@earliest/chat/anna").await;
+    assert_eq!(anna.next_topic().await, "chat/anna");
+    site.replace("rules", "rules: [{allow: subscribe, topics: $stream/chat/chat/lobby}]").await;
+    assert_eq!(anna.farewell().await, 0x87);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_with_a_part_cannot_use_the_consumers_of_others() {
+    let site = start_with_inboxes().await;
+    let call = |name, verb, body| site.web().post(verb, &basic(name, PASSWORD), body);
+    let receive = |name, filter| call(name, "receive", json!({"consumer": "c", "filter": filter}));
+
+    let inbox = receive("anna", "chat/anna");
+    let id = &inbox.json["messages"][0]["id"];
+    let ack = call("anna", "ack", json!({"consumer": "c", "filter": "chat/anna", "acks": [id]}));
+
+    assert_eq!(payloads(&inbox), ["anna"]);
+    assert_eq!(ack.json, json!({"ignored": []}));
+    assert_eq!(call("anna", "ack", json!({"consumer": "c", "acks": [id]})).status, 403);
+    assert_eq!(payloads(&receive("anna", "chat/lobby")), ["lobby"]);
+    assert_eq!(payloads(&receive("bert", "chat/lobby")), ["lobby"]);
+    assert_eq!(payloads(&receive("mailer", "#")), ["bert", "anna", "lobby"]);
+}
