@@ -59,7 +59,8 @@ impl Folder {
         let unless = |key, text| if yaml.contains(key) { "" } else { text };
         let (listeners, admin) =
             (unless("listeners:", PLAIN), unless("admin:", "admin: {address: '127.0.0.1:0'}\n"));
-        self.write("config", &format!("{listeners}{admin}embedded: {{partitions: 1}}\n{yaml}"));
+        let embedded = unless("embedded:", "embedded: {partitions: 1}\n");
+        self.write("config", &format!("{listeners}{admin}{embedded}{yaml}"));
         let mut child = self.command("--config config").envs(variables.iter().copied()).spawn().unwrap();
         let (mut lines, (writer, mut log)) =
             (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(String::new()));
