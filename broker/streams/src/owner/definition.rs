@@ -12,7 +12,7 @@ use tidemill_store::Log;
 const ENTRIES_MAX: usize = 10_000;
 /// Twice what an entry of a consumer takes, because late acknowledgements may double their number.
 const ENTRY_BYTES: usize = 64;
-pub const CONSUMERS_MAX: usize = 10_000;
+pub const CONSUMERS_MAX: usize = 200_000;
 const BLOCK_BYTES: u64 = 1 << 20;
 const SEGMENT_BYTES: u64 = 32 << 20;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tidemill_core::binary::FormatError;
 use tidemill_core::partition::Offset;
 use tidemill_core::stream::partition::StreamPartition;
+use tidemill_core::stream::wake::WakeKey;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_store::truncation::stays_below;
 use tidemill_store::{ReadError, ReadEvent, StoredRecord};
@@ -126,7 +127,7 @@ async fn follow(served: &Served) -> bool {
                     break sleep(RETRY).await;
                 }
             }
-            served.wake();
+            served.wake_for(WakeKey::UNFILTERED);
             tokio::task::yield_now().await;
         }
     }

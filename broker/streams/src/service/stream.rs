@@ -1,13 +1,12 @@
 //! One stream at any broker, and the requests to the owners of its partitions.
 
+use super::waiters::Waiters;
 use super::{Owners, StreamParts};
 use crate::capture::{Capture, CaptureParts, Intake};
 use crate::owner::definition::{CONSUMERS_MAX, key_rule};
 use crate::owner::monitor::Count;
 use bytestring::ByteString;
-use futures::FutureExt;
-use futures::future::{BoxFuture, Shared, join_all, try_join_all};
-use parking_lot::Mutex;
+use futures::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,9 @@ use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::token::TokenError;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::backoff::Backoff;
+use tidemill_runtime::health::Affected;
 use tidemill_server::stream_service::{PartitionStatus, StreamError};
+use tidemill_store::congestion::DISK_FULL;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
@@ -28,9 +29,7 @@ const OWNER_WAIT: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 const STATUS_WAIT: Duration = Duration::from_secs(5);
 /// Receives that wait at one broker, for each partition that the stream has.
-pub(super) const WAITING_MAX: usize = 10_000;
-
-type Change = Shared<BoxFuture<'static, ()>>;
+pub(super) const WAITING_MAX: usize = CONSUMERS_MAX;
 
 pub(super) struct OpenStream {
     pub(super) made: MadeStream,
@@ -38,8 +37,7 @@ pub(super) struct OpenStream {
     pub(super) filters: Vec<TopicFilter>,
     pub(super) capture: Arc<Capture>,
     pub(super) waiting: Semaphore,
-    /// With the version that each waits to end. All receives share them.
-    changes: Mutex<BTreeMap<Partition, (u64, Change)>>,
+    pub(super) waiters: Waiters,
 }
 
 impl OpenStream {
@@ -70,7 +68,7 @@ impl OpenStream {
             filters,
             capture,
             waiting,
-            changes: Mutex::default(),
+            waiters: Waiters::default(),
         }
     }
 }
@@ -91,7 +89,7 @@ impl Asking<'_> {
         (0..self.stream.made.definition.partitions).map(Partition)
     }
 
-    fn address(&self, partition: Partition) -> Address {
+    pub(super) fn address(&self, partition: Partition) -> Address {
         Address { stream: self.stream.id.clone(), partition }
     }
 
@@ -113,24 +111,6 @@ impl Asking<'_> {
             .await
             .map(drop)
             .map_err(|refusal| self.error(refusal))
-    }
-
-    /// Completes when the partition may have something that it did not have at `version`.
-    pub(super) fn change(&self, partition: Partition, version: u64) -> Change {
-        let mut changes = self.stream.changes.lock();
-        let under_way = changes.get(&partition).filter(|(_, change)| change.peek().is_none());
-        if let Some((_, change)) = under_way.filter(|(watched, _)| *watched == version) {
-            return change.clone();
-        }
-        let (owners, address) = (Arc::clone(self.owners), self.address(partition));
-        // Its timers must not end with the thread of the first receive.
-        let watching =
-            self.owners.run(async move { owners.ask(&address, &Request::Watch { version }).await });
-        let change = watching.map(drop).boxed().shared();
-        if under_way.is_none_or(|(watched, _)| *watched < version) {
-            changes.insert(partition, (version, change.clone()));
-        }
-        change
     }
 
     pub(super) async fn settle(
@@ -191,20 +171,30 @@ impl Asking<'_> {
             segments,
             consumers,
             last_timestamp: last.map(|last| last.to_string()),
-            trouble,
+            trouble: trouble.or_else(|| self.store_issue()),
         }
+    }
+
+    /// Why the store of this broker does not write. Other reasons can contain addresses, which clients must not see.
+    fn store_issue(&self) -> Option<String> {
+        self.parts.logs.troubles().iter().find_map(|issue| {
+            let is_down = issue.affected == Affected::Storage && issue.since.elapsed() >= STATUS_WAIT;
+            let is_full = issue.reason.ends_with(DISK_FULL);
+            is_full.then_some(DISK_FULL).or(is_down.then_some("the store is unavailable")).map(str::to_owned)
+        })
+    }
+
+    fn unavailable(&self, reason: &str) -> StreamError {
+        let cause = self.store_issue().map(|issue| format!("{issue}; ")).unwrap_or_default();
+        StreamError::Unavailable { stream: self.name(), reason: format!("{cause}{reason}") }
     }
 
     pub(super) fn error(&self, refusal: Refusal) -> StreamError {
         let stream = self.name();
         match refusal {
             _ if self.stream.capture.intake() == Intake::Deleted => StreamError::Unknown { stream },
-            Refusal::NotOwner => {
-                StreamError::Unavailable { stream, reason: "a partition has no active owner".into() }
-            }
-            Refusal::Unavailable(reason) | Refusal::Damaged { reason, .. } => {
-                StreamError::Unavailable { stream, reason }
-            }
+            Refusal::NotOwner => self.unavailable("a partition has no active owner"),
+            Refusal::Unavailable(reason) | Refusal::Damaged { reason, .. } => self.unavailable(&reason),
             Refusal::Foreign => self.invalid(TokenError::Foreign),
             Refusal::TooManyConsumers => StreamError::TooMany {
                 stream,

@@ -62,6 +62,7 @@ impl StreamPartition {
     /// Somebody else has deleted the log below `start`. Readers meet that as damage. Only an owner that has
     /// committed since it found that may say so: for a former one it is the work of its successor.
     pub fn handle_trimmed(&mut self, start: Offset) {
+        self.match_filters(None, self.folded());
         self.close_block();
         self.handle_end(start);
         self.close_block();
@@ -150,6 +151,9 @@ impl StreamPartition {
         let (mut first, mut gap) = (offsets.start, Gap { end: offsets.end, until_ms });
         if offsets.is_empty() {
             return;
+        }
+        if offsets.end >= self.folded() {
+            self.match_filters(None, offsets.start);
         }
         let overlaps = |_: &Offset, other: &mut Gap| other.end > offsets.start;
         for (other_first, other) in self.losses.gaps.extract_if(..offsets.end, overlaps) {

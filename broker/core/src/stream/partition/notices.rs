@@ -27,7 +27,7 @@ impl StreamPartition {
             self.notices.insert(name.clone(), Notice { expired_ms: Some(now_ms), ..Notice::default() });
             self.changed.extend([Part::Consumer(name.clone()), Part::Notice(name)]);
         }
-        if self.consumers.len() < before {
+        if self.consumers.len() < before && self.notices.len() > self.rules.consumers_max {
             let expired = self.notices.iter().filter(|(name, _)| !self.consumers.contains_key(*name));
             let mut expired: Vec<_> =
                 expired.map(|(name, notice)| (notice.expired_ms, name.clone())).collect();

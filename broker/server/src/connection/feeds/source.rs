@@ -3,16 +3,15 @@
 use crate::access::Decision;
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
-use crate::stream_service::{Consumer, Receive, Received, StreamError, WAIT_MAX};
+use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError, WAIT_MAX};
 use bytestring::ByteString;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::policy::{Act, Request};
+use tidemill_access::reach::{stream_topic, subscribed_topic};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
-use tidemill_core::session::streams::{
-    MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, STREAM_PREFIX, StreamTarget,
-};
+use tidemill_core::session::streams::{MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, StreamTarget};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_runtime::backoff::Backoff;
 use tokio::time::Instant;
@@ -65,25 +64,27 @@ pub(super) struct Refusal {
 impl Source {
     /// Any other refusal than 0x87 says that the service for rights does not answer.
     pub(super) async fn check_right(&self, qos: QoS) -> Result<(), Refusal> {
-        let topic = &format!("{STREAM_PREFIX}{}", self.target.stream);
+        let topic = &subscribed_topic(&self.target);
         let request = Request { act: Act::Subscribe, topic, qos, retain: false };
+        let question = Request { topic: &stream_topic(&self.target.stream, None), ..request };
         loop {
-            let client =
-                match self.mailbox.with_guard(|guard| (guard.decide_stream(request), guard.client().clone()))
-                {
-                    None | Some((Decision::Allow, _)) => return Ok(()),
-                    Some((Decision::Deny, _)) => {
-                        return Err(Refusal::new(
-                            ReasonCode::NOT_AUTHORIZED,
-                            format!("not authorized to subscribe to {topic}"),
-                        ));
-                    }
-                    Some((Decision::Ask, client)) => client,
-                };
+            let client = match self
+                .mailbox
+                .with_guard(|guard| (guard.decide_stream(request, question), guard.client().clone()))
+            {
+                None | Some((Decision::Allow, _)) => return Ok(()),
+                Some((Decision::Deny, _)) => {
+                    return Err(Refusal::new(
+                        ReasonCode::NOT_AUTHORIZED,
+                        format!("not authorized to subscribe to {topic}"),
+                    ));
+                }
+                Some((Decision::Ask, client)) => client,
+            };
             let away =
                 |_| Refusal::new(ReasonCode::UNSPECIFIED_ERROR, "the authorization service is unavailable");
-            let is_allowed = self.services.gate.ask(&client, request).await.map_err(away)?;
-            self.mailbox.with_guard(|guard| guard.note_answer(request, is_allowed));
+            let is_allowed = self.services.gate.ask(&client, question).await.map_err(away)?;
+            self.mailbox.with_guard(|guard| guard.note_answer(question, is_allowed));
         }
     }
 
@@ -115,8 +116,7 @@ impl Source {
 
     /// Turns the start into positions, where a new consumer is made.
     pub(super) async fn fix_start(&self) -> Result<Received, StreamError> {
-        let start = self.target.start.as_deref().unwrap_or("latest");
-        let last = unix_time(start).unwrap_or_else(|| start.to_owned());
+        let last = self.target.start.as_deref().unwrap_or("latest").to_owned();
         let request = Receive { wait: Duration::ZERO, ..self.build_receive(Some(last), 0) };
         let never = CancellationToken::new();
         patiently(|| self.services.streams.receive_until(&self.target.stream, request.clone(), &never)).await
@@ -134,7 +134,7 @@ impl Source {
             last,
             max,
             bytes_max: self.mailbox.limits().bytes.div_ceil(2).min(TAKE_BYTES_MAX),
-            wait: WAIT_MAX,
+            wait: if self.services.streams.is_v2() { SUBSCRIPTION_WAIT } else { WAIT_MAX },
             filter: self.target.filter.clone(),
         }
     }
@@ -161,17 +161,6 @@ async fn patiently<T, F: Future<Output = Result<T, StreamError>>>(
             outcome => return outcome,
         }
     }
-}
-
-/// EMQX counts microseconds. A number that would then be before 1973 is taken for milliseconds, or else seconds.
-fn unix_time(text: &str) -> Option<String> {
-    let ms = match text.parse::<i64>().ok()? {
-        ..0 => return None,
-        secs @ 0..100_000_000_000 => secs * 1_000,
-        ms @ 100_000_000_000..100_000_000_000_000 => ms,
-        us => us / 1_000,
-    };
-    Some(jiff::Timestamp::from_millisecond(ms).ok()?.to_string())
 }
 
 impl Refusal {
