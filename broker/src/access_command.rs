@@ -2,20 +2,22 @@
 
 use ring::rand::SystemRandom;
 use std::fs::{self, File};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::expectation::{self, ANONYMOUS, acts_of};
 use tidemill_access::policy::{Act, Request};
+use tidemill_access::reach::Reach;
 use tidemill_access::{hash, password_file};
 use tidemill_contract::config::{AclMode, Config};
 use tidemill_core::packet::QoS;
-use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
 use tidemill_server::access::rule_files;
 use tidemill_server::reload::{FileError, read_text};
+
+const PASSWORD_BYTES_MAX: usize = 65_535;
 
 /// A command cannot be carried out; no file is changed.
 #[derive(Debug, thiserror::Error)]
@@ -80,8 +82,20 @@ fn ask_for_hash() -> Result<String, CommandError> {
         }
         password
     } else {
-        io::stdin().lines().next().transpose()?.unwrap_or_default().replace('\u{FEFF}', "")
+        io::stdin()
+            .lock()
+            .take(2 * PASSWORD_BYTES_MAX as u64)
+            .lines()
+            .next()
+            .transpose()?
+            .unwrap_or_default()
+            .replace('\u{FEFF}', "")
     };
+    if password.len() > PASSWORD_BYTES_MAX {
+        return Err(CommandError::Usage(
+            "the password exceeds the MQTT limit of 65535 bytes; provide it as one line",
+        ));
+    }
     if password.is_empty() {
         return Err(CommandError::Usage("the password is empty"));
     }
@@ -146,25 +160,25 @@ impl CheckAcl {
         }
         let policy = rule_files::read(config)?;
         let client = Client {
+            peer: None,
             user: (self.user != ANONYMOUS && !self.user.is_empty()).then(|| self.user.as_str().into()),
+            alias: None,
             client_id: self.client.as_str().into(),
             address: self.address,
             listener: self.listener.clone().unwrap_or_default().into(),
         };
         let rights = policy.rights_of(&client, &Grant::default());
         let target = SubscriptionTarget::parse(&self.topic.as_str().into())?;
-        let stream = stream_of(target.filter().as_str()).map(|name| format!("{STREAM_PREFIX}{name}"));
-        let needs_all = stream.is_some() || matches!(target, SubscriptionTarget::Shared(_));
+        let (reach, filter) = Reach::of(&target);
         let (qos, mut is_allowed) = (QoS::from_number(self.qos).unwrap_or(QoS::AtMostOnce), true);
         for &act in acts_of(&self.action).unwrap_or_default() {
-            let topic = match act {
-                Act::Publish => TopicName::parse(self.topic.as_str()).map(|_| self.topic.as_str())?,
-                Act::Subscribe | Act::Receive => stream.as_deref().unwrap_or(target.filter().as_str()),
+            let request = Request { act, topic: &filter, qos, retain: self.retain };
+            let verdict = match act {
+                Act::Publish => rights
+                    .decide(Request { topic: TopicName::parse(self.topic.as_str())?.as_str(), ..request }),
+                Act::Subscribe => reach.decide_subscription(&rights, request),
+                Act::Receive => reach.decide(&rights, request),
             };
-            let mut verdict = rights.decide(Request { act, topic, qos, retain: self.retain });
-            if verdict.is_allowed && act == Act::Subscribe && needs_all {
-                verdict = rights.gaps(topic, qos).next().unwrap_or(verdict);
-            }
             let unless = if verdict.rule.is_none() && policy.has_service {
                 ", unless auth.http.rights decides"
             } else {

@@ -23,8 +23,11 @@ fn schema() -> Value {
 #[test]
 fn every_schema_is_structural() {
     visit_schemas("", &schema(), &mut |path, schema| {
-        let of_number_or_text = schema["x-kubernetes-int-or-string"] == json!(true);
-        assert!(schema["type"].is_string() || of_number_or_text, "{path} has no type");
+        // Kubernetes allows a structural schema to omit the type with these two extensions.
+        let needs_no_type = ["x-kubernetes-int-or-string", "x-kubernetes-preserve-unknown-fields"]
+            .iter()
+            .any(|key| schema[key] == json!(true));
+        assert!(schema["type"].is_string() || needs_no_type, "{path} has no type");
         for key in ["$ref", "allOf", "anyOf", "oneOf", "not", "nullable", "definitions", "$defs"] {
             assert!(schema.get(key).is_none(), "{path} has {key}");
         }

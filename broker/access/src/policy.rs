@@ -168,7 +168,7 @@ impl Rights {
         let other = if sought == Permission::Allow { Permission::Deny } else { Permission::Allow };
         let position = |found: Option<(usize, &Rule)>| found.map_or(usize::MAX, |(position, _)| position);
         let mut found = None;
-        for permission in [Permission::Allow, Permission::Deny] {
+        for &permission in &[Permission::Allow, Permission::Deny] {
             let decides = |_, scope: Scope<'_>| match scope {
                 Scope::All => true,
                 Scope::Exactly(filter) => filter == request.topic,
@@ -176,7 +176,7 @@ impl Rights {
             };
             found = self.first(request, permission, Relation::Covers, position(found), decides).or(found);
         }
-        if request.topic.contains(['+', '#']) {
+        if request.topic.as_bytes().iter().any(|byte| matches!(byte, b'+' | b'#')) {
             let decides_part = |before, scope: Scope<'_>| {
                 let Scope::Filter(filter) = scope else { return false };
                 let Some(part) = overlap(filter, request.topic) else { return false };

@@ -1,7 +1,7 @@
 //! A length of time as people write it.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -11,9 +11,9 @@ const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_0
 const MS_MAX: u64 = 36_500 * 86_400_000;
 
 /// A duration of whole numbers with the units `ms`, `s`, `m`, `h` and `d`, such as `30s` or `1h30m`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(try_from = "String", into = "String")]
-#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d))+$"))]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, JsonSchema)]
+#[serde(into = "String")]
+#[schemars(try_from = "String", extend("pattern" = "^([0-9]+(ms|s|m|h|d))+$"))]
 pub struct Span(u64);
 
 /// The text is no [`Span`].
@@ -69,11 +69,23 @@ impl fmt::Display for Span {
     }
 }
 
-impl TryFrom<String> for Span {
-    type Error = SpanError;
+impl<'de> Deserialize<'de> for Span {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_string(SpanVisitor)
+    }
+}
 
-    fn try_from(text: String) -> Result<Self, SpanError> {
-        text.parse()
+struct SpanVisitor;
+
+impl de::Visitor<'_> for SpanVisitor {
+    type Value = Span;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a duration with a unit, such as \"20s\"")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Span, E> {
+        text.parse().map_err(E::custom)
     }
 }
 

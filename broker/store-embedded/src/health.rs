@@ -1,16 +1,23 @@
 //! Whether the storage is open, closed or has failed, as logs, readers and state share it.
 
 use futures::future::BoxFuture;
+use tidemill_runtime::health::Troubles;
 use tokio::sync::watch;
 
 pub(super) struct Health {
     closed: watch::Sender<bool>,
     failed: watch::Sender<Option<String>>,
+    /// The health issues of the state store.
+    pub(super) troubles: Troubles,
 }
 
 impl Health {
     pub(super) fn new() -> Self {
-        Self { closed: watch::Sender::new(false), failed: watch::Sender::new(None) }
+        Self {
+            closed: watch::Sender::new(false),
+            failed: watch::Sender::new(None),
+            troubles: Troubles::default(),
+        }
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -273,7 +273,9 @@ impl Logs for EmbeddedStorage {
 
     fn troubles(&self) -> Vec<Trouble> {
         let logs = self.logs.present();
-        logs.iter().filter_map(|(id, log)| Some(id.trouble(log.inner.intake.congestion.trouble()?))).collect()
+        let of_logs =
+            logs.iter().filter_map(|(id, log)| Some(id.trouble(log.inner.intake.congestion.trouble()?)));
+        of_logs.chain(self.parts.health.troubles.all()).collect()
     }
 
     fn register_metrics(&self, registry: &Registry) -> Result<(), prometheus::Error> {

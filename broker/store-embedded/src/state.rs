@@ -24,7 +24,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_runtime::health::{Affected, Trouble};
 use tidemill_store::AppendError;
+use tidemill_store::congestion::DISK_FULL;
 use tidemill_store::queue_index::{Index, IndexWrite};
 use tidemill_store::retained::RetainedVersion;
 use tidemill_store::state::{
@@ -350,6 +352,7 @@ impl Committer {
             if !full {
                 tracing::error!(directory = %self.directory.display(), "disk is full; state store writes are blocked");
                 self.parts.waits_for_space.set(1);
+                self.parts.health.troubles.report(Trouble::new(Affected::Appends, DISK_FULL));
             }
             full = true;
             if self.queue.pause(FULL_PAUSE) {
@@ -358,6 +361,7 @@ impl Committer {
             }
         }
         if full {
+            self.parts.health.troubles.end(Affected::Appends);
             self.parts.waits_for_space.set(0);
             tracing::info!(directory = %self.directory.display(), "disk space is available again");
         }

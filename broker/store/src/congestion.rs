@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 use tidemill_runtime::health::{Affected, Trouble};
 use tokio::sync::watch;
 
+/// The reason of the health issue while writes wait for disk space.
+pub const DISK_FULL: &str = "the disk is full";
+
 /// Waiting appends above which a log is congested.
 pub const RECORDS_HIGH: usize = 16_384;
 /// Waiting bytes above which a log is congested.
@@ -113,8 +116,7 @@ impl Congestion {
     /// What to report while appends wait. Under load some always do; it is a trouble if `since` is long ago.
     pub fn trouble(&self) -> Option<Trouble> {
         let load = self.load.lock();
-        let reason =
-            if load.stalled { "the disk is full" } else { "pending appends are not being committed" };
+        let reason = if load.stalled { DISK_FULL } else { "pending appends are not being committed" };
         let since = load.waits_since?;
         Some(Trouble { affected: Affected::Appends, since, reason: reason.to_owned() })
     }

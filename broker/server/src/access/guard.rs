@@ -8,6 +8,7 @@ use std::time::Instant;
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::known::KnownTopics;
 use tidemill_access::policy::{Act, Policy, Request, Rights};
+use tidemill_access::reach::Reach;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, Will, WillAuthor};
@@ -26,13 +27,6 @@ pub enum Decision {
     Deny,
     /// Call [`AccessControl::ask`], and tell the guard the answer.
     Ask,
-}
-
-/// How much of what a subscription brings the client must be allowed to receive.
-#[derive(PartialEq, Eq)]
-enum Reach {
-    Part,
-    Whole,
 }
 
 /// What follows from a denial by a rule, or by none.
@@ -195,23 +189,33 @@ impl Guard {
         self.rule_on(subscription, |guard, request, rule| guard.gate.refuse(&guard.client, request, rule))
     }
 
-    /// Whether the client may read the stream that `request` subscribes to. Its messages are not judged one by one. Tell
-    /// [`Self::note_answer`] what the service says, and call again.
-    pub fn decide_stream(&mut self, request: Request<'_>) -> Decision {
+    /// Whether the client may read the part of a stream that `request` subscribes to. Its messages are not checked one by
+    /// one. The service decides only `question`, which is about the whole stream. Pass its answer to
+    /// [`Self::note_answer`], and call again.
+    pub fn decide_stream(&mut self, request: Request<'_>, question: Request<'_>) -> Decision {
+        self.follow_rules();
         self.reads_streams = true;
         let refuse: Refuse = |guard, request, rule| guard.gate.refuse(&guard.client, request, rule);
-        let decision = self.rule_on_request(request, Reach::Whole, refuse);
+        let decision = self.rule_on_request(request, Reach::Stream, refuse);
         let Some(service) = self.gate.rights.as_ref().filter(|_| decision == Decision::Ask) else {
             return decision;
         };
-        match self.answer_to(request).filter(|(_, since)| since.elapsed() < service.answers_keep) {
+        match self.answer_to(question).filter(|(_, since)| since.elapsed() < service.answers_keep) {
             Some((true, _)) => Decision::Allow,
             Some((false, _)) => refuse(self, request, None),
             None => Decision::Ask,
         }
     }
 
+    /// Whether the rules decide the same for a part of a stream as for all of it.
+    #[must_use]
+    pub fn rules_treat_alike(&self, part: Request<'_>, whole: Request<'_>) -> bool {
+        let decide = |request| self.rule_on_request(request, Reach::Stream, |_, _, _| Decision::Deny);
+        decide(part) == decide(whole)
+    }
+
     fn rule_on(&mut self, subscription: &StoredSubscription, refuse: Refuse) -> Decision {
+        self.follow_rules();
         let reach = match subscription.target {
             SubscriptionTarget::Filter(_) => Reach::Part,
             SubscriptionTarget::Shared(_) => Reach::Whole,
@@ -219,16 +223,12 @@ impl Guard {
         self.rule_on_request(Self::subscribing(subscription), reach, refuse)
     }
 
-    fn rule_on_request(&mut self, request: Request<'_>, reach: Reach, refuse: Refuse) -> Decision {
-        self.follow_rules();
-        let verdict = self.rights.decide(request);
+    fn rule_on_request(&self, request: Request<'_>, reach: Reach, refuse: Refuse) -> Decision {
+        let verdict = reach.decide(&self.rights, request);
         let is_open = verdict.rule.is_none() && self.answers.is_some();
-        let mut denial = Some(verdict).filter(|verdict| !verdict.is_allowed && !is_open);
-        if reach == Reach::Whole {
-            denial = denial.or_else(|| {
-                self.rights.gaps(request.topic, request.qos).find(|gap| gap.rule.is_some() || !is_open)
-            });
-        }
+        let denial = Some(verdict).filter(|verdict| !verdict.is_allowed && !is_open).or_else(|| {
+            reach.gaps(&self.rights, request.topic, request.qos).find(|gap| gap.rule.is_some() || !is_open)
+        });
         match denial {
             Some(denial) => refuse(self, request, denial.rule),
             None if is_open => Decision::Ask,
@@ -261,6 +261,13 @@ impl Guard {
     /// Whether the rule that allowed the will was removed. The owner would assume that the service has allowed it.
     pub fn has_lost_will(&mut self, will: &Will) -> bool {
         self.follow_rules();
+        // The owner does not know the alias, so only this check applies the rules that name it.
+        if self.client.alias.is_some() {
+            let verdict = self.rights.decide(publishing(will));
+            if !verdict.is_allowed && (verdict.rule.is_some() || self.answers.is_none()) {
+                return self.gate.refuse(&self.client, publishing(will), verdict.rule) == Decision::Deny;
+            }
+        }
         self.answers.as_ref().is_some_and(|answers| !answers.has_allowed_will)
             && self.rights.decide(publishing(will)).rule.is_none()
             && self.gate.refuse(&self.client, publishing(will), None) == Decision::Deny
@@ -269,6 +276,13 @@ impl Guard {
     /// Who must still have the right when the will is sent; `None` if no file has a say in that.
     #[must_use]
     pub fn author_of(&self, will: &Will) -> Option<Box<WillAuthor>> {
+        // A stored will has no alias, so the owner would deny a will that only the alias permits.
+        if self.client.alias.is_some() && self.rights.decide(publishing(will)).is_allowed {
+            let stored = Client { alias: None, ..self.client.clone() };
+            if !self.gate.policy.get().rights_of(&stored, &self.grant).decide(publishing(will)).is_allowed {
+                return None;
+            }
+        }
         let of_login = Policy::default().rights_of(&self.client, &self.grant);
         let is_settled =
             self.gate.policy.get().files.is_empty() || of_login.decide(publishing(will)).rule.is_some();

@@ -1,6 +1,6 @@
 //! `POST /v1/streams/NAME/ack`.
 
-use super::{Caller, Failure, StreamApi, check_consumer, check_lease};
+use super::{Caller, Failure, StreamApi, check_consumer, check_lease, fields};
 use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -19,6 +19,8 @@ use tidemill_server::stream_service::RECEIVE_MAX;
 pub struct AckRequest {
     /// The consumer name.
     consumer: String,
+    /// The `filter` of the receive request. It is required if the user may read only a part of the stream.
+    filter: Option<String>,
     /// The IDs of processed messages. An ID from any attempt is valid, even after the visibility timeout.
     acks: Option<Vec<Id>>,
     /// The messages to redeliver.
@@ -76,9 +78,11 @@ pub(super) async fn answer(
     caller: &mut Caller,
     request: Request,
 ) -> Result<Response, Failure> {
-    let AckRequest { consumer, acks, retries, extend } = api.read(request).await?;
-    caller.check_read(&api.services.gate, stream).await?;
+    let AckRequest { consumer, filter, acks, retries, extend } = api.read(request).await?;
+    let filter = fields::filter(filter)?;
+    caller.check_read(&api.services.gate, stream, filter.as_ref()).await?;
     check_consumer(&consumer)?;
+    let consumer = caller.consumer_name(stream, filter.as_ref(), &consumer);
     let mut verdicts: Vec<_> = acks.into_iter().flatten().map(|Id(id)| (id, Verdict::Ack)).collect();
     for Retry { id, delay } in retries.into_iter().flatten() {
         if delay > Some(VISIBILITY_MAX) {

@@ -55,6 +55,14 @@ impl Bodies {
                 "unsupported content type; send Content-Type: application/json, for example with curl --json",
             ));
         }
+        // Some clients name a character set in this header, so only the body shows whether it is compressed.
+        let is_json = matches!(trimmed(&bytes).first(), None | Some(b'{' | b'['));
+        if head.headers.contains_key(header::CONTENT_ENCODING) && !is_json {
+            return Err(Failure::new(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                "unsupported Content-Encoding; send the request body without compression",
+            ));
+        }
         Ok(bytes)
     }
 

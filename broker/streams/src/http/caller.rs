@@ -2,12 +2,16 @@
 
 use super::Failure;
 use axum::http::StatusCode;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
 use std::convert::Infallible;
 use std::time::Duration;
 use tidemill_access::policy::{Act, Request};
+use tidemill_access::reach::stream_topic;
 use tidemill_core::packet::QoS;
 use tidemill_core::session::pace::Pace;
-use tidemill_core::session::streams::STREAM_PREFIX;
+use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::clock::calendar_ms;
 use tidemill_server::access::{AccessControl, Decision, Guard};
 use tidemill_server::connection::Services;
@@ -47,17 +51,34 @@ impl Caller {
         guard.may_publish(request).then_some(()).ok_or_else(|| forbidden(request))
     }
 
-    pub(super) async fn check_read(&mut self, gate: &AccessControl, stream: &str) -> Result<(), Failure> {
+    pub(super) async fn check_read(
+        &mut self,
+        gate: &AccessControl,
+        stream: &str,
+        filter: Option<&TopicFilter>,
+    ) -> Result<(), Failure> {
         let Some(guard) = &mut self.guard else { return Ok(()) };
-        let topic = &format!("{STREAM_PREFIX}{stream}");
-        let request = Request { act: Act::Subscribe, topic, qos: QoS::AtLeastOnce, retain: false };
+        let (topic, whole) = (stream_topic(stream, filter), stream_topic(stream, None));
+        let (request, question) = (subscribing(&topic), subscribing(&whole));
         loop {
-            match guard.decide_stream(request) {
+            match guard.decide_stream(request, question) {
                 Decision::Allow => return Ok(()),
                 Decision::Deny => return Err(forbidden(request)),
-                Decision::Ask => guard.note_answer(request, gate.ask(guard.client(), request).await?),
+                Decision::Ask => guard.note_answer(question, gate.ask(guard.client(), question).await?),
             }
         }
+    }
+
+    /// The stored name of a consumer. A caller that may read only a part of the stream gets separate consumers for each
+    /// filter. Otherwise it could receive, skip or acknowledge the messages of other users.
+    pub(super) fn consumer_name(&self, stream: &str, filter: Option<&TopicFilter>, name: &str) -> String {
+        let Some(guard) = &self.guard else { return name.to_owned() };
+        let (topic, whole) = (stream_topic(stream, filter), stream_topic(stream, None));
+        if guard.rules_treat_alike(subscribing(&topic), subscribing(&whole)) {
+            return name.to_owned();
+        }
+        let hash = digest(&SHA256, format!("{topic}\0{}", self.publisher()).as_bytes());
+        format!("{name}#{}", URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]))
     }
 
     /// Completes when the caller may not read any more what it could by the rules of `generation`.
@@ -65,13 +86,14 @@ impl Caller {
         &mut self,
         gate: &AccessControl,
         stream: &str,
+        filter: Option<&TopicFilter>,
         mut generation: u64,
     ) -> Result<Infallible, Failure> {
         while self.guard.is_some() {
             tokio::time::sleep(RIGHTS_EVERY).await;
             self.check_login()?;
             if std::mem::replace(&mut generation, gate.generation()) != generation {
-                self.check_read(gate, stream).await?;
+                self.check_read(gate, stream, filter).await?;
             }
         }
         std::future::pending().await
@@ -97,6 +119,10 @@ impl Caller {
             "limits.publishesPerSecond or limits.publishBytesPerSecond is reached",
         ))
     }
+}
+
+fn subscribing(topic: &str) -> Request<'_> {
+    Request { act: Act::Subscribe, topic, qos: QoS::AtLeastOnce, retain: false }
 }
 
 fn forbidden(request: Request<'_>) -> Failure {

@@ -36,11 +36,8 @@ const NEXT_WAIT: Duration = Duration::from_secs(75);
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// The most that is read at once, which bounds the headers.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-const PREFLIGHT: [(&str, &str); 3] = [
-    ("access-control-allow-methods", "POST"),
-    ("access-control-allow-headers", "authorization, content-type, idempotency-key"),
-    ("access-control-max-age", "600"),
-];
+const PREFLIGHT: [(&str, &str); 2] =
+    [("access-control-allow-methods", "POST"), ("access-control-max-age", "600")];
 
 /// Answers the requests of one connection, one after the other.
 struct RequestHandler {
@@ -110,7 +107,7 @@ async fn serve(
 fn move_here(channel: &mut Channel) -> io::Result<()> {
     let socket = match channel {
         Either::Left(socket) => socket,
-        Either::Right(stream) => stream.get_mut().0,
+        Either::Right(stream) => &mut stream.socket,
     };
     *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
     Ok(())
@@ -178,7 +175,10 @@ impl RequestHandler {
             return Err(Failure::unavailable(limit));
         }
         if request.method() == Method::OPTIONS {
-            return Ok((StatusCode::NO_CONTENT, PREFLIGHT).into_response());
+            return Ok(preflight(request.headers()));
+        }
+        if request.method() == Method::GET && request.uri().path() == "/v1/openapi.json" {
+            return Ok(([(header::CONTENT_TYPE, "application/json")], (self.api.openapi)()).into_response());
         }
         let call = Call::parse(request.uri().path())?;
         if request.method() != Method::POST {
@@ -190,11 +190,26 @@ impl RequestHandler {
         let origin = Origin { address, ..self.origin.clone() };
 
         self.wait.iter_mut().for_each(PendingLogin::handle_connect);
-        let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+        let authorization =
+            headers.get(header::AUTHORIZATION).filter(|_| !origin.entrance.ignores_credentials);
+        let authorization = authorization.map(HeaderValue::as_bytes).unwrap_or_default();
         let caller = self.login.renew(&self.api.services, &origin, authorization).await?;
         self.wait = None;
         self.api.answer(&call, caller, request).await
     }
+}
+
+/// Allows the headers that a page asks for, except the one that sets the client address.
+fn preflight(headers: &HeaderMap) -> Response {
+    let requested = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS).map(text).unwrap_or_default();
+    let others = requested
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty() && !name.eq_ignore_ascii_case("x-forwarded-for"));
+    let names: Vec<_> =
+        ["authorization", "content-type", "idempotency-key"].into_iter().chain(others).collect();
+    (StatusCode::NO_CONTENT, PREFLIGHT, [(header::ACCESS_CONTROL_ALLOW_HEADERS, names.join(", "))])
+        .into_response()
 }
 
 fn text(value: &HeaderValue) -> &str {

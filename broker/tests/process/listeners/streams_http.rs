@@ -1,5 +1,8 @@
 //! Streams over HTTP: documents, users, web pages and limits.
 
+mod input;
+mod permissions;
+
 use super::authority::Authority;
 use super::services::{Service, token};
 use super::site::{Folder, PASSWORD, Site, user, users};
@@ -61,7 +64,13 @@ impl Wire {
             head.push(self.take(1).expect("an answer comes")[0].into());
         }
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        let json = length.map(|length| serde_json::from_slice(&self.take(length).unwrap()).unwrap());
+        let json = length.map(|length| {
+            let body = self.take(length).unwrap();
+            if head.contains("content-encoding: gzip") {
+                return serde_json::from_reader(flate2::read::GzDecoder::new(&body[..])).unwrap();
+            }
+            serde_json::from_slice(&body).unwrap()
+        });
         Reply { status: head[9..12].parse().unwrap(), head, json: json.unwrap_or_default() }
     }
 }
@@ -116,6 +125,13 @@ async fn a_wrong_request_names_stream_and_cause_and_stores_nothing() {
         ("messages", &format!("[{}]", [HI; 1_001].join(",")), 413, "1000"),
         ("receive", r#"{"lats": ""}"#, 400, "lats"),
         ("receive", r#"{"last": "yesterday"}"#, 400, "last"),
+        ("receive", r#"{"last": "2026-12-24"}"#, 400, "no time zone; for UTC, write 2026-12-24T00:00:00Z"),
+        ("receive", r#"{"last": "2026-12-24 18:00"}"#, 400, "write 2026-12-24T18:00:00Z"),
+        ("receive", r#"{"last": true}"#, 400, "last: expected a string or a Unix time"),
+        ("receive", r#"{"wait": 20}"#, 400, r#"such as "20s""#),
+        ("receive", r#"{"max": "10"}"#, 400, "max: expected a whole number without quotes"),
+        ("receive?_=1&last=latest", "", 400, "last is not a query parameter"),
+        ("messages?deliveries=1", HI, 400, "JSON body"),
         ("receive", r#"{"wait": "61s"}"#, 400, "wait: "),
         ("receive", r#"{"max": 10001}"#, 400, "max: "),
         ("receive", r#"{"filter": "a/#/b"}"#, 400, "filter: "),
@@ -280,4 +296,12 @@ async fn the_limits_of_mqtt_hold_and_a_stop_ends_a_receive_that_waits() {
     site.stop().await;
     let reply = web.reply();
     assert!(reply.status == 503 && reply.head.contains("retry-after"), "{reply:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_listener_with_ignore_credentials_ignores_the_authorization_header() {
+    let folder = Folder::with(&[("users", &users(&["anna"]))]);
+    let site = start(folder, "protocol: http, anonymous: true, ignoreCredentials: true", USERS).await;
+
+    assert_eq!(site.web().post("messages", &basic("factory", "1234"), HI).status, 200);
 }

@@ -129,7 +129,8 @@ print(json.dumps(database.execute(sys.argv[1]).fetchall()))";
     const QUERY: &str =
         "SELECT DISTINCT ON (timestamp) timestamp::VARCHAR, partition, topic, decode(payload), deliveries,
         content_type, retain, time = uuid_extract_timestamp(timestamp), \"offset\" - min(\"offset\") OVER ()
-        FROM read_parquet('plant/chat/*/*.parquet') ORDER BY timestamp";
+        FROM read_parquet('plant/chat*/*/*.parquet', filename = true) \
+        WHERE split_part(parse_path(filename)[-3], '.', 1) = 'chat' ORDER BY timestamp";
     let (folder, mut chat) = start().await?;
     fill(&mut chat, 1, 100).await?;
     let message =
