@@ -187,7 +187,8 @@ fn decode_after_connect(
         input.advance(header.packet_len());
         return Ok(decoded);
     }
-    let (mut publish, payload) = decode::publish::decode(version, header.first_byte, body)?;
+    let first_byte = decode::publish::without_unused_flags(version, header.first_byte);
+    let (mut publish, payload) = decode::publish::decode(version, first_byte, body)?;
     let payload_start = header.packet_len() - payload.len();
     if payload.len() < SHARED_PAYLOAD_BYTES_MIN {
         publish.payload = Bytes::copy_from_slice(payload);

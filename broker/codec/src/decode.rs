@@ -32,12 +32,15 @@ pub(crate) fn check_first_byte(first_byte: u8, version: Option<Version>) -> Resu
             _ if first_byte == b'G' => {
                 Err(DecodeError::Protocol("HTTP request on a listener without WebSocket"))
             }
+            _ if matches!(first_byte, b'P' | b'\r') => Err(DecodeError::Protocol(
+                "the first packet is not CONNECT; if it is a PROXY header, set proxyProtocol: true on this listener",
+            )),
             _ => Err(DecodeError::Protocol("the first packet is not CONNECT")),
         };
     };
     let check_flags = |flags, expected| check_flags(version, flags, expected);
     match kind {
-        kind::PUBLISH => publish::check_flags(flags),
+        kind::PUBLISH => publish::check_flags(publish::without_unused_flags(version, flags)),
         kind::PUBREL | kind::SUBSCRIBE | kind::UNSUBSCRIBE => check_flags(flags, 0b0010),
         kind::PUBACK | kind::PUBREC | kind::PUBCOMP | kind::PINGREQ | kind::DISCONNECT => {
             check_flags(flags, 0)
@@ -77,7 +80,7 @@ pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Re
             Err(DecodeError::Malformed("PINGREQ with a body"))
         };
     }
-    if version.is_v5() { v5::decode(header, packet) } else { v3::decode(header, packet) }
+    if version.is_v5() { v5::decode(header, packet) } else { v3::decode(version, header, packet) }
 }
 
 pub(crate) fn ack_kind(kind: u8) -> Option<AckKind> {

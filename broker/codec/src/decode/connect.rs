@@ -11,6 +11,7 @@ use tidemill_core::packet::{Connect, PublishProperties, QoS, Version, Will};
 use tidemill_core::topic::TopicName;
 use tokio_util::codec::Decoder as _;
 
+const RESERVED: u8 = 0b0000_0001;
 const CLEAN_START: u8 = 0b0000_0010;
 const WILL: u8 = 0b0000_0100;
 const WILL_QOS_AND_RETAIN: u8 = 0b0011_1000;
@@ -48,18 +49,27 @@ pub(crate) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Re
     super::check_flags(version, header.first_byte & 0x0F, 0)?;
     let flags = check_shape(version, body)?;
     let mut frame = super::frame(packet);
+    // `rmqtt-codec` applies the rules of 3.1.1. The flags follow 9 bytes of protocol name and level.
+    if version == Version::V3_1
+        && let Some(byte) = frame.get_mut(header.header_len + 9)
+    {
+        *byte = flags;
+    }
     let connect =
         if version.is_v5() { decode_v5(&mut frame, header, flags)? } else { decode_v3(version, &mut frame)? };
     check_fields(&connect)?;
     Ok(connect)
 }
 
-/// Checks that the body has every field and nothing after the last one. Returns the flags.
+/// Checks that the body has every field and nothing after the last one. Returns the flags that are in use.
 fn check_shape(version: Version, body: &[u8]) -> Result<u8, DecodeError> {
     let mut reader = Reader::new(body);
     reader.field()?;
     reader.u8()?;
-    let flags = reader.u8()?;
+    let mut flags = reader.u8()?;
+    if version == Version::V3_1 {
+        flags &= if flags & WILL == 0 { !(RESERVED | WILL_QOS_AND_RETAIN) } else { !RESERVED };
+    }
     reader.u16()?;
     if version.is_v5() {
         skip_properties(&mut reader)?;
@@ -80,7 +90,10 @@ fn check_shape(version: Version, body: &[u8]) -> Result<u8, DecodeError> {
         return Err(DecodeError::Malformed("password without a username"));
     }
     for flag in [USER_NAME, PASSWORD] {
-        if flags & flag != 0 {
+        // MQTT 3.1 section 3.1 allows the packet to end although the flag is set.
+        if version == Version::V3_1 && reader.is_empty() {
+            flags &= !flag;
+        } else if flags & flag != 0 {
             reader.field()?;
         }
     }

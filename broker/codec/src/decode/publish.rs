@@ -16,6 +16,11 @@ pub(super) fn check_flags(flags: u8) -> Result<(), DecodeError> {
     }
 }
 
+/// MQTT 3.1 does not use DUP at QoS 0.
+pub(crate) fn without_unused_flags(version: Version, first_byte: u8) -> u8 {
+    if version == Version::V3_1 && first_byte & 0b0110 == 0 { first_byte & !0b1000 } else { first_byte }
+}
+
 /// Decodes a PUBLISH whose first byte was checked. The payload is returned as a slice and is empty in the packet.
 pub(crate) fn decode(
     version: Version,

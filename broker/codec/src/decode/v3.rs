@@ -7,20 +7,21 @@ use crate::wire::{FixedHeader, Reader, kind};
 use rmqtt_codec::v3;
 use tidemill_core::packet::{
     Disconnect, Packet, PacketId, ReasonCode, RetainHandling, Subscribe, SubscribeEntry, SubscriptionOptions,
-    Unsubscribe,
+    Unsubscribe, Version,
 };
 use tokio_util::codec::Decoder as _;
 
 /// Decodes DISCONNECT, SUBSCRIBE and UNSUBSCRIBE. Acknowledgements come here only if their length is wrong.
-pub(super) fn decode(header: FixedHeader, packet: &[u8]) -> Result<Packet, DecodeError> {
+pub(super) fn decode(version: Version, header: FixedHeader, packet: &[u8]) -> Result<Packet, DecodeError> {
     let body = packet.get(header.header_len..).unwrap_or_default();
     match header.kind() {
         kind::DISCONNECT if body.is_empty() => Ok(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))),
-        kind::SUBSCRIBE => {
+        // MQTT 3.1 does not use the upper bits of the requested QoS.
+        kind::SUBSCRIBE if version != Version::V3_1 => {
             check_options(body)?;
             translate(packet)
         }
-        kind::UNSUBSCRIBE => translate(packet),
+        kind::SUBSCRIBE | kind::UNSUBSCRIBE => translate(packet),
         _ => Err(DecodeError::Malformed("invalid length for the packet type")),
     }
 }

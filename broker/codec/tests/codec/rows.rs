@@ -40,6 +40,10 @@ pub(crate) const CONNECTS: &[Row] = &[
     ("5.0, empty client id without clean start", FIRST, b"\x10\x0d\0\x04MQTT\x05\0\0\x3c\0\0\0", OK),
     ("3.1.1, empty client id with clean session", FIRST, b"\x10\x0c\0\x04MQTT\x04\x02\0\x3c\0\0", OK),
     ("3.1.1, empty client id, clean session 0", FIRST, b"\x10\x0c\0\x04MQTT\x04\0\0\x3c\0\0", CLIENT_ID),
+    ("3.1, will QoS without will", FIRST, b"\x10\x0f\0\x06MQIsdp\x03\x0a\0\x3c\0\x01c", OK),
+    ("3.1, all unused flags", FIRST, b"\x10\x0f\0\x06MQIsdp\x03\x3b\0\x3c\0\x01c", OK),
+    ("3.1, username flag without username", FIRST, b"\x10\x0f\0\x06MQIsdp\x03\xc2\0\x3c\0\x01c", OK),
+    ("3.1, password flag without password", FIRST, b"\x10\x12\0\x06MQIsdp\x03\xc2\0\x3c\0\x01c\0\x01u", OK),
     ("3.1, empty client id", FIRST, b"\x10\x0e\0\x06MQIsdp\x03\x02\0\x3c\0\0", CLIENT_ID),
     ("will", FIRST, b"\x10\x13\0\x04MQTT\x04\x06\0\x3c\0\x01c\0\x01t\0\x01m", OK),
     (
@@ -143,6 +147,7 @@ pub(crate) const CONNECTS: &[Row] = &[
 
 pub(crate) const PUBLISHES: &[Row] = &[
     ("QoS 0", V3_1_1, b"\x30\x04\0\x01tm", OK),
+    ("3.1, DUP with QoS 0", V3_1, b"\x38\x04\0\x01tm", OK),
     ("QoS 1", V3_1, b"\x32\x06\0\x01t\0\x0am", OK),
     ("QoS 2, sent before, retained", V3_1_1, b"\x3d\x06\0\x01t\0\x0am", OK),
     ("empty payload", V3_1_1, b"\x30\x03\0\x01t", OK),
@@ -236,6 +241,8 @@ pub(crate) const SUBSCRIBES: &[Row] = &[
     ("5.0, empty filter", V5, b"\x82\x06\0\x0a\0\0\0\x01", FILTER),
     ("options are missing", V3_1_1, b"\x82\x05\0\x0a\0\x01t", MALFORMED),
     ("QoS 3", V3_1_1, b"\x82\x06\0\x0a\0\x01t\x03", MALFORMED),
+    ("3.1, unused bits of the QoS", V3_1, b"\x82\x06\0\x0a\0\x01t\x05", OK),
+    ("3.1, QoS 3", V3_1, b"\x82\x06\0\x0a\0\x01t\x03", MALFORMED),
     ("reserved bits of the QoS", V3_1_1, b"\x82\x06\0\x0a\0\x01t\x05", MALFORMED),
     ("reserved bits of the options", V5, b"\x82\x07\0\x0a\0\0\x01t\x41", MALFORMED),
     ("retain handling 3", V5, b"\x82\x07\0\x0a\0\0\x01t\x31", MALFORMED),
