@@ -2,10 +2,10 @@
 
 use crate::transport::frames::FrameReader;
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use httparse::{Request, Status};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use tidemill_contract::network::{Network, host_of, names_this_machine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -94,6 +94,9 @@ impl Upgrade {
                 *address = self.client_behind(*address, values(&request, "x-forwarded-for"));
                 self.judge(&request)
             }
+            Err(httparse::Error::TooManyHeaders) => Err(UpgradeError::BadRequest(
+                "the request has more than 100 headers; remove headers at the client or the proxy",
+            )),
             Err(_) => Err(UpgradeError::BadRequest(
                 "the request is not valid HTTP/1.1; check the URL scheme that the client uses",
             )),
@@ -114,11 +117,7 @@ impl Upgrade {
         if let Some(page) = values(request, "origin").find(|page| !self.pages.include(page, host)) {
             return Err(UpgradeError::Page(page.to_owned()));
         }
-        let key = values(request, "sec-websocket-key")
-            .next()
-            .filter(|_| values(request, "sec-websocket-version").eq(["13"]));
-        let key =
-            key.ok_or(UpgradeError::BadRequest("expected Sec-WebSocket-Key and Sec-WebSocket-Version: 13"))?;
+        let key = validated_key(request).map_err(UpgradeError::BadRequest)?;
         let proof =
             STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{KEY_SUFFIX}").as_bytes()));
         let offered: Vec<_> = values(request, "sec-websocket-protocol").collect();
@@ -134,17 +133,19 @@ impl Upgrade {
     }
 
     /// Each proxy appends its own client to `X-Forwarded-For`, so the list can be believed from its end up to the first stranger.
+    /// An entry that is not an address results in 0.0.0.0, so that the client does not get the permissions of the proxy.
     pub fn client_behind<'a>(
         &self,
         mut address: IpAddr,
         forwarded: impl DoubleEndedIterator<Item = &'a str>,
     ) -> IpAddr {
-        let parse =
-            |text: &str| text.parse().or_else(|_| text.parse::<SocketAddr>().map(|client| client.ip())).ok();
         let mut named = forwarded.rev();
         while self.proxies.iter().any(|proxy| proxy.contains(address))
-            && let Some(client) = named.next().and_then(parse)
+            && let Some(client) = named.next()
         {
+            let Ok(client) = client.parse::<IpAddr>().or_else(|_| host_of(client).parse()) else {
+                return Ipv4Addr::UNSPECIFIED.into();
+            };
             address = client.to_canonical();
         }
         address
@@ -156,7 +157,9 @@ impl Pages {
         match self {
             Self::OfThisMachine => names_this_machine(page),
             Self::OfSameHost => host_of(page).eq_ignore_ascii_case(host_of(host)),
-            Self::Named(pages) => pages.iter().any(|named| named == "*" || named.eq_ignore_ascii_case(page)),
+            Self::Named(pages) => pages.iter().any(|named| {
+                named == "*" || without_default_port(named).eq_ignore_ascii_case(without_default_port(page))
+            }),
         }
     }
 }
@@ -169,13 +172,50 @@ impl UpgradeError {
             Self::Path => "404 Not Found",
             Self::Page(_) => "403 Forbidden",
         };
+        let connection = if *self == Self::Silent { "Upgrade, close\r\nUpgrade: websocket" } else { "close" };
         let body = format!("{self}\n");
         format!(
-            "HTTP/1.1 {status}\r\nConnection: close\r\nSec-WebSocket-Version: 13\r\nContent-Type: text/plain\r\n\
+            "HTTP/1.1 {status}\r\nConnection: {connection}\r\nSec-WebSocket-Version: 13\r\nContent-Type: text/plain\r\n\
              X-Content-Type-Options: nosniff\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         )
     }
+}
+
+/// Checks the requirements of RFC 6455 section 4.2.1, and returns `Sec-WebSocket-Key`.
+fn validated_key<'a>(request: &'a Request<'_, '_>) -> Result<&'a str, &'static str> {
+    let only = |name| {
+        let mut all = values(request, name);
+        all.next().filter(|first| !first.is_empty() && all.next().is_none())
+    };
+    if request.version != Some(1) {
+        return Err("a WebSocket upgrade requires HTTP/1.1; in nginx, set proxy_http_version 1.1");
+    }
+    only("host").ok_or("a WebSocket upgrade requires exactly one Host header")?;
+    if !values(request, "connection").any(|option| option.eq_ignore_ascii_case("upgrade")) {
+        return Err("a WebSocket upgrade requires the header Connection: Upgrade; a proxy must also send it");
+    }
+    if only("sec-websocket-version") != Some("13") {
+        return Err("a WebSocket upgrade requires the header Sec-WebSocket-Version: 13");
+    }
+    only("sec-websocket-key").filter(|key| is_key(key)).ok_or("Sec-WebSocket-Key must be 16 bytes in base64")
+}
+
+/// The RFC requires 16 bytes, but deployed clients send 8, 15, 24 or 32.
+fn is_key(text: &str) -> bool {
+    const BASE64: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    BASE64.decode(text).is_ok_and(|key| key.len() >= 8)
+}
+
+/// Browsers omit the default port from `Origin`. Some client libraries include it.
+fn without_default_port(origin: &str) -> &str {
+    let port = match origin.split_once("://") {
+        Some((scheme, _)) if scheme.eq_ignore_ascii_case("http") => ":80",
+        Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => ":443",
+        _ => return origin,
+    };
+    origin.strip_suffix(port).unwrap_or(origin)
 }
 
 /// The entries of all headers of this name; one that is no text is empty.

@@ -25,6 +25,8 @@ pub enum FrameError {
     Closed,
     #[error("MQTT requires binary WebSocket frames, but the client sent a text frame")]
     Text,
+    #[error("the reason in the WebSocket close frame is not valid UTF-8")]
+    CloseReason,
     #[error("malformed WebSocket frame: {0}")]
     Malformed(&'static str),
 }
@@ -73,6 +75,7 @@ impl FrameReader {
             None | Some(FrameError::Closed) => 1_000,
             Some(FrameError::Malformed(_)) => 1_002,
             Some(FrameError::Text) => 1_003,
+            Some(FrameError::CloseReason) => 1_007,
         }
     }
 
@@ -92,7 +95,7 @@ impl FrameReader {
             match frame.opcode {
                 _ if frame.left > 0 => return Ok(()),
                 Opcode::Binary => {}
-                Opcode::Close => return Err(FrameError::Closed),
+                Opcode::Close => return Err(read_close(&self.control)),
                 Opcode::Pong => self.control.clear(),
                 Opcode::Ping => self.pings.push_back(std::mem::take(&mut self.control)),
             }
@@ -115,6 +118,9 @@ impl FrameReader {
             (126, 2) | (127, 8) => length.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
             _ => return Ok(None),
         };
+        if i64::try_from(left).is_err() {
+            return Err(FrameError::Malformed("the most significant bit of the length is set"));
+        }
         let opcode = match (first & !FINAL, self.is_continued) {
             (0, true) | (2, false) => Opcode::Binary,
             (1, _) => return Err(FrameError::Text),
@@ -144,6 +150,17 @@ impl Frame {
         rest.iter_mut().zip(self.mask).for_each(|(byte, mask)| *byte ^= mask);
         self.mask.rotate_left(rest.len());
         self.left -= payload.len() as u64;
+    }
+}
+
+/// Checks the payload of a close frame (sections 5.5.1 and 7.4).
+fn read_close(payload: &[u8]) -> FrameError {
+    match payload.split_first_chunk().map(|(status, reason)| (u16::from_be_bytes(*status), reason)) {
+        None if payload.is_empty() => FrameError::Closed,
+        Some((1_000..=1_003 | 1_007..=1_014 | 3_000..=4_999, reason)) => {
+            str::from_utf8(reason).map_or(FrameError::CloseReason, |_| FrameError::Closed)
+        }
+        _ => FrameError::Malformed("the close frame has an invalid status code"),
     }
 }
 

@@ -18,7 +18,8 @@ use tidemill_server::transport::frames::FrameReader;
 use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
-const REQUEST: &[u8] = b"GET /mqtt HTTP/1.1\r\nHost: [::1]:1\r\nOrigin: http://[::1]\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n\
+const REQUEST: &[u8] = b"GET /mqtt HTTP/1.1\r\nHost: [::1]:1\r\nOrigin: http://[::1]\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+    Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: a, mqtt\r\nX-Forwarded-For: 192.0.2.7, ::1\r\n\r\n";
 
 /// `whole` with a few places cut out, replaced or lengthened.
