@@ -12,6 +12,7 @@ use tidemill_cluster_api::{RequestError, RouteExchange, Validity};
 use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
+use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
@@ -40,6 +41,8 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn is_linked(&self, host: &Member) -> bool;
     /// Reports that the group is served with a higher epoch than its lease has.
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
+    /// Whether an attach may discard the session of another user. Logs the decision.
+    fn may_replace_session(&self, conflict: &Conflict) -> bool;
     /// Whether the client still has the right to publish its will.
     fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool;
     /// Publishes a will as a client would. Nothing depends on whether the future is polled.

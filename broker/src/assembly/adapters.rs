@@ -17,6 +17,7 @@ use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
+use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
@@ -208,6 +209,10 @@ impl OwnerContext for BrokerContext {
 
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch) {
         self.coordination.raise_epoch(group, epoch);
+    }
+
+    fn may_replace_session(&self, conflict: &Conflict) -> bool {
+        self.data_path.gate.may_replace_session(conflict)
     }
 
     fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {

@@ -7,6 +7,7 @@ mod gaps;
 mod groups;
 mod handover;
 mod losses;
+mod ownership;
 mod push;
 mod retained;
 mod streams;

@@ -27,13 +27,38 @@ pub struct WaitingAttach {
     pub(super) request: Box<AttachRequest>,
     /// Monotonic milliseconds.
     pub(super) deadline_ms: u64,
+    /// A removed user whose offline session this attach may discard.
+    removed_user: Option<ByteString>,
+}
+
+/// An attach whose client ID belongs to another user.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Conflict {
+    attach: WaitingAttach,
+    /// The user of the existing session.
+    pub session_user: ByteString,
+    /// Whether the existing session has a connection.
+    pub is_connected: bool,
+}
+
+impl Conflict {
+    #[must_use]
+    pub fn request(&self) -> &AttachRequest {
+        &self.attach.request
+    }
+
+    /// Only a clean start of an authenticated client can replace a session, and only while that session is offline.
+    #[must_use]
+    pub fn is_replaceable(&self) -> bool {
+        !self.is_connected && self.request().clean_start && self.request().user.is_some()
+    }
 }
 
 impl WaitingAttach {
     /// A request that has just arrived.
     #[must_use]
     pub fn new(ticket: Ticket, request: Box<AttachRequest>, now: Now) -> Self {
-        Self { ticket, request, deadline_ms: now.monotonic_ms.saturating_add(WAIT_MS) }
+        Self { ticket, request, deadline_ms: now.monotonic_ms.saturating_add(WAIT_MS), removed_user: None }
     }
 
     #[must_use]
@@ -84,10 +109,27 @@ impl<S: BuildHasher + Clone> Owner<S> {
             }
             return;
         }
-        if !self.is_of_user(&attach.request, now.unix_ms) {
-            return self.outbox.answer(attach.ticket, Err(OwnerError::NotAuthorized));
+        let user = self.user_of(&attach.request.client_id, now.unix_ms);
+        let Some(session_user) = user.filter(|user| Some(user) != attach.request.user.as_ref()) else {
+            return self.begin_attach(attach, now);
+        };
+        let is_connected = self.clients.attached(&attach.request.client_id).is_some();
+        if !is_connected && attach.removed_user.as_ref() == Some(&session_user) {
+            return self.begin_attach(attach, now);
         }
-        self.begin_attach(attach, now);
+        self.outbox.push(Effect::Conflict(Box::new(Conflict { attach, session_user, is_connected })));
+    }
+
+    /// Continues or rejects the attach of an [`Effect::Conflict`].
+    pub fn handle_conflict(&mut self, conflict: Conflict, is_user_removed: bool, now: Now) {
+        if is_user_removed && conflict.is_replaceable() {
+            self.handle_attach(
+                WaitingAttach { removed_user: Some(conflict.session_user), ..conflict.attach },
+                now,
+            );
+        } else {
+            self.outbox.answer(conflict.attach.ticket, Err(OwnerError::NotAuthorized));
+        }
     }
 
     fn admit(&mut self, attach: &WaitingAttach) -> Result<(), OwnerError> {
@@ -106,15 +148,13 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// A session belongs to its user, connected or not. One of nobody goes to the first user who comes for it, so that
     /// sessions survive when authentication is turned on.
-    fn is_of_user(&mut self, request: &AttachRequest, now_ms: u64) -> bool {
-        let admits = |user: &Option<ByteString>| user.is_none() || *user == request.user;
-        if let Some(attached) = self.clients.attached(&request.client_id) {
-            return admits(&attached.user);
+    fn user_of(&mut self, client_id: &str, now_ms: u64) -> Option<ByteString> {
+        if let Some(attached) = self.clients.attached(client_id) {
+            return attached.user.clone();
         }
-        let partition = self.partition_of(&request.client_id);
-        let session =
-            self.queues.served(partition).and_then(|queues| queues.sessions.get(&request.client_id));
-        session.is_none_or(|session| session.meta().is_expired(now_ms) || admits(&session.meta().user))
+        let partition = self.partition_of(client_id);
+        let meta = self.queues.served(partition)?.sessions.get(client_id)?.meta();
+        meta.user.clone().filter(|_| !meta.is_expired(now_ms))
     }
 
     fn begin_attach(&mut self, attach: WaitingAttach, now: Now) {

@@ -1,6 +1,6 @@
 //! What the owner wants done. The shell carries effects out in the order in which they come.
 
-use super::attach::WaitingAttach;
+use super::attach::{Conflict, WaitingAttach};
 use super::wills::DueWill;
 use crate::attach::group::GroupPath;
 use crate::attach::{ConnectionEpoch, Deliver, OwnerError, OwnerReply, QueueId, ReceiverId, Release};
@@ -31,6 +31,9 @@ pub enum Effect {
     /// Start an attach again that had to wait: hand it to [`Owner::handle_attach`](super::Owner::handle_attach) if
     /// somebody still waits for its answer, else drop it.
     Retry(Box<WaitingAttach>),
+    /// Check whether the user of a session was removed, and call
+    /// [`Owner::handle_conflict`](super::Owner::handle_conflict) at once.
+    Conflict(Box<Conflict>),
     /// Close a connection that a newer one replaces. `attach` names the request that waits until
     /// [`Owner::handle_taken_over`](super::Owner::handle_taken_over) is called.
     TakeOver { host: Member, client_id: ByteString, connection: ConnectionEpoch, attach: Option<Ticket> },

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, LinkNumber, OwnerReply};
 use tidemill_core::member::Member;
 use tidemill_core::message::Message;
+use tidemill_core::owner::attach::WaitingAttach;
 use tidemill_core::owner::effect::{Effect, Ticket};
 use tidemill_core::owner::wills::{DueWill, WillPublished};
 use tidemill_core::partition::Partition;
@@ -45,13 +46,10 @@ impl Group {
                 }
             }
             Effect::Confirm { ticket, client_id, reply } => self.confirm(&client_id, ticket, reply),
-            Effect::Retry(attach) => {
-                let now = self.now();
-                if self.answers.get(&attach.ticket()).is_some_and(|to| !to.is_closed()) {
-                    self.owner.handle_attach(*attach, now);
-                } else {
-                    self.answers.remove(&attach.ticket());
-                }
+            Effect::Retry(attach) => self.retry(*attach),
+            Effect::Conflict(conflict) => {
+                let (may_replace, now) = (self.parts.surroundings.may_replace_session(&conflict), self.now());
+                self.owner.handle_conflict(*conflict, may_replace, now);
             }
             Effect::TakeOver { host, client_id, connection, attach } => {
                 self.take_over(host, client_id, connection, attach);
@@ -105,6 +103,15 @@ impl Group {
                 info!(%client_id, "session expired");
                 self.parts.metrics.expired_sessions.inc();
             }
+        }
+    }
+
+    fn retry(&mut self, attach: WaitingAttach) {
+        let now = self.now();
+        if self.answers.get(&attach.ticket()).is_some_and(|to| !to.is_closed()) {
+            self.owner.handle_attach(attach, now);
+        } else {
+            self.answers.remove(&attach.ticket());
         }
     }
 

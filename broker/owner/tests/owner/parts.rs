@@ -16,6 +16,7 @@ use tidemill_core::attach::group::GroupPath;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, Delivery, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
+use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::PacketId;
 use tidemill_core::partition::{Partition, PartitionGroup};
@@ -261,6 +262,10 @@ impl OwnerContext for Around {
 
     fn is_linked(&self, _: &Member) -> bool {
         true
+    }
+
+    fn may_replace_session(&self, _: &Conflict) -> bool {
+        false
     }
 
     fn allows_will(&self, _client_id: &bytestring::ByteString, _will: &tidemill_core::packet::Will) -> bool {

@@ -61,11 +61,15 @@ impl Passwords {
         })
     }
 
+    pub(super) fn contains(&self, user: &str) -> bool {
+        self.files.iter().any(|file| file.get().contains_key(user))
+    }
+
     pub(super) async fn identify(&self, credentials: &Credentials<'_>) -> Result<Finding, LoginError> {
         let name = credentials.claimed.user.clone().unwrap_or_default();
         let found = self.files.iter().find_map(|file| Some((file.get().get(&*name).cloned()?, file.clone())));
         let Some((user, file)) = found else {
-            return Ok(Finding::Unknown("the user is not in the password file"));
+            return Ok(Finding::Unknown("the user is not in the password file".into()));
         };
         if !self.verify(&user, credentials.password.unwrap_or_default()).await {
             let fault = if credentials.password.is_some() { "wrong" } else { "missing" };

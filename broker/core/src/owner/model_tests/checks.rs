@@ -11,6 +11,7 @@ impl Model {
                     let is_heard = self.check_confirmed(ticket, &client_id, reply);
                     self.owner.handle_confirmed(&client_id, ticket, is_heard, self.now);
                 }
+                Effect::Conflict(conflict) => self.owner.handle_conflict(*conflict, false, self.now),
                 Effect::Retry(attach) => {
                     if self.asked[&attach.ticket()].is_gone {
                         self.asked.remove(&attach.ticket());

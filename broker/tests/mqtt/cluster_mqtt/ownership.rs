@@ -1,0 +1,24 @@
+//! The owner of a client ID decides whether the user of its session was removed.
+
+use super::{Client, Cluster, Connect, at, clean, session};
+
+#[tokio::test]
+async fn a_clean_start_at_another_broker_discards_the_session_of_a_removed_user() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let hash = tidemill_access::hash::hash_generated(b"secret", &[7; 16]);
+    std::fs::write(&file, format!("old:{hash}\nnew:{hash}\n")).unwrap();
+    let cluster = Cluster::start(&format!("auth: {{passwordFiles: '{}'}}\n", file.path().display())).await;
+    let of = |user: &str, connect| Connect {
+        user_name: Some(user.into()),
+        password: Some("secret".into()),
+        ..connect
+    };
+    let mut old = at(&cluster, 0, of("old", session(0, "pump"))).await;
+    let connack = async || Client::connect_with(cluster.address(1), of("new", clean(0, "pump"))).await.1.body;
+    assert_eq!(connack().await, [0, 5]);
+
+    std::fs::write(&file, format!("new:{hash}\n")).unwrap();
+    assert_eq!(old.receive_or_end().await, None);
+
+    assert_eq!(connack().await, [0, 0]);
+}
