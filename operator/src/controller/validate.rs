@@ -286,6 +286,20 @@ mod tests {
     }
 
     #[test]
+    fn the_device_settings_of_a_listener_reach_the_broker_config() {
+        let cluster = |anonymous: bool| {
+            let listener = json!({"name": "devices", "port": 1883, "anonymous": anonymous,
+                "ignoreCredentials": true, "tcpKeepAliveSecs": 0});
+            with(kafka_cluster(), json!({"listeners": [listener]}))
+        };
+
+        let listener = validate(&cluster(true)).unwrap().config.listeners.0.remove(0);
+
+        assert_eq!((listener.ignore_credentials, listener.tcp_keep_alive_secs), (true, Some(0)));
+        assert!(matches!(validate(&cluster(false)), Err(Refusal::Config(_))));
+    }
+
+    #[test]
     fn exactly_one_store_is_accepted() {
         let mut both = kafka_cluster();
         both.spec.embedded = embedded_cluster().spec.embedded;

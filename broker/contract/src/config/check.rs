@@ -88,7 +88,7 @@ pub enum ConfigError {
     },
     /// A listener is reachable from other machines, and the config does not say who may connect.
     #[error(
-        "{key} is {address}, which accepts remote clients without authentication: configure auth, or set \
+        "{key} is {address}, which accepts remote clients without authentication{cause}: configure auth, or set \
          auth.anonymous (--allow-anonymous)"
     )]
     OpenListener {
@@ -96,6 +96,8 @@ pub enum ConfigError {
         key: String,
         /// The address of the listener.
         address: String,
+        /// The proxy setting that exposes the listener, as a part of the message. Can be empty.
+        cause: &'static str,
     },
     /// An error in an entry of a list.
     #[error("{parent}.{error}")]

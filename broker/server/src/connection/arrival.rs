@@ -29,6 +29,9 @@ pub struct Arrival {
 pub struct ListenerInfo {
     pub name: ByteString,
     pub admits_anonymous: bool,
+    pub ignores_credentials: bool,
+    /// For clients without an MQTT keep alive. 0 disables TCP keep-alive.
+    pub tcp_keep_alive_secs: u16,
 }
 
 /// Where a client comes from.
@@ -37,6 +40,8 @@ pub struct Origin {
     pub entrance: Arc<ListenerInfo>,
     /// Behind a proxy, the one that the proxy names.
     pub address: IpAddr,
+    /// The source port of the TCP connection, which can be that of a proxy.
+    pub port: u16,
 }
 
 impl Origin {

@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use terms::{acceptance, check, check_room_for, client_id, granted_lifetime, lifetime, window};
+use terms::{
+    acceptance, check, check_room_for, client_id, granted_lifetime, lifetime, server_keep_alive, window,
+};
 use tidemill_access::client::Client;
 use tidemill_cluster_api::OwnerSideExt;
 use tidemill_codec::{Codec, DecodeError, DecodeLimits};
@@ -81,6 +83,9 @@ pub(super) enum HandshakeError {
     NoMemory,
     #[error("the client is not authorized to publish its will message")]
     Will,
+    /// `code` is sent to the client. MQTT 3.x has no return code for `cause`.
+    #[error("{}", reason_string(Answer::ConnAck, *.cause).unwrap_or_default())]
+    InvalidWill { cause: ReasonCode, code: ReasonCode },
     #[error("{}", reason_string(Answer::ConnAck, *.0).unwrap_or_default())]
     Refused(ReasonCode),
     /// The client accepts no packet as large as its CONNACK, so it gets no answer.
@@ -101,7 +106,7 @@ impl HandshakeError {
             Self::Login(error) => error.reason(),
             Self::NoMemory => ReasonCode::SERVER_BUSY,
             Self::Will => ReasonCode::NOT_AUTHORIZED,
-            Self::Refused(reason) => *reason,
+            Self::Refused(code) | Self::InvalidWill { code, .. } => *code,
             Self::ConnAckTooLarge => ReasonCode::PACKET_TOO_LARGE,
             Self::TakenOver => ReasonCode::SESSION_TAKEN_OVER,
         })
@@ -113,7 +118,7 @@ impl HandshakeError {
                 return None;
             }
             Self::Decode(error) => return codec.farewell(error),
-            Self::Refused(reason) => reason_string(Answer::ConnAck, *reason),
+            Self::Refused(cause) | Self::InvalidWill { cause, .. } => reason_string(Answer::ConnAck, *cause),
             Self::Limit(_) | Self::Will | Self::Login(LoginError::Anonymous) => Some(self.to_string().into()),
             // It would tell a stranger which users exist.
             Self::Login(_) => None,
@@ -168,7 +173,16 @@ impl Handshake<'_> {
         if let Some(limit) = self.wait.refusal() {
             return Err(HandshakeError::Limit(limit));
         }
-        check(self.services, connect).map_err(HandshakeError::Refused)?;
+        check(self.services, connect)?;
+        if self.origin.entrance.ignores_credentials {
+            (connect.user_name, connect.password) = (None, None);
+        }
+        // Other clients get no probes: a device can turn its radio off for its whole keep alive interval.
+        if connect.keep_alive_secs == 0
+            && server_keep_alive(self.services.settings().mqtt.maximum_keep_alive_secs, connect).is_none()
+        {
+            self.input.set_tcp_keep_alive(self.origin.entrance.tcp_keep_alive_secs)?;
+        }
         let client_id = client_id(connect).map_err(HandshakeError::Refused)?;
         let mut guard = self.log_in(connect, &client_id).await?;
         // This follows authentication, so that unauthenticated clients do not learn the names of bridges.
@@ -189,11 +203,13 @@ impl Handshake<'_> {
         connect: &Connect,
         client_id: &ByteString,
     ) -> Result<Option<Box<Guard>>, HandshakeError> {
-        let Origin { entrance, address } = self.origin;
+        let Origin { entrance, address, port } = self.origin;
         // Many clients send empty fields when they have no credentials.
         let user = connect.user_name.clone().filter(|name| !name.is_empty());
         let credentials = Credentials {
             claimed: Client {
+                alias: None,
+                peer: None,
                 user,
                 client_id: client_id.clone(),
                 address: Some(*address),
@@ -201,6 +217,8 @@ impl Handshake<'_> {
             },
             password: connect.password.as_deref().filter(|password| !password.is_empty()),
             certificate: self.certificate.take(),
+            port: *port,
+            protocol: "MQTT",
             may_be_anonymous: entrance.admits_anonymous,
         };
         tokio::select! {

@@ -3,12 +3,14 @@
 
 use crate::transport::Layered;
 use bytes::BytesMut;
+use socket2::{SockRef, TcpKeepalive};
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tidemill_codec::Codec;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::OwnedReadHalf;
@@ -17,6 +19,9 @@ use tokio::net::tcp::OwnedReadHalf;
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// A larger packet is collected in a buffer of its own instead of being copied with every read.
 const OWN_BUFFER_BYTES_MIN: usize = 16 * 1024;
+/// The connection fails after this many unanswered TCP keep-alive probes.
+const PROBES: u32 = 4;
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 thread_local! {
     static READ_BUFFER: Cell<BytesMut> = Cell::new(BytesMut::new());
@@ -45,6 +50,16 @@ impl Input {
             layered.unwrap_into(&[], &mut rest);
         }
         Self { socket, layered, rest, is_rest: false, is_drained: false }
+    }
+
+    /// Enables TCP keep-alive, unless `idle_secs` is 0.
+    pub(super) fn set_tcp_keep_alive(&self, idle_secs: u16) -> io::Result<()> {
+        if idle_secs == 0 {
+            return Ok(());
+        }
+        let idle = Duration::from_secs(idle_secs.into());
+        let probes = TcpKeepalive::new().with_time(idle).with_interval(idle.min(PROBE_INTERVAL_MAX));
+        SockRef::from(self.socket.as_ref()).set_tcp_keepalive(&probes.with_retries(PROBES))
     }
 
     pub(super) fn is_drained(&self) -> bool {

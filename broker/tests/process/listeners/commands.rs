@@ -79,7 +79,19 @@ async fn check_config_names_the_key_the_file_and_the_line() {
         ("admin: {tokenFile: f}", "short", "shorter than 16 bytes"),
         ("auth: {jwt: {secretFile: f}}", " \n", "the secret is empty"),
         (&listener("protocol: mqtts"), "", "listeners[0].tls: https, mqtts and wss require"),
-        (&listener("protocol: mqtt, proxyProtocol: true"), "", "accepts remote clients"),
+        (
+            &listener("protocol: mqtt, proxyProtocol: true"),
+            "",
+            "accepts remote clients without authentication (proxyProtocol is set",
+        ),
+        (&listener("protocol: ws, trustedProxies: [127.0.0.1]"), "", "(trustedProxies is set"),
+        (
+            &listener("protocol: mqtt, anonymous: false, ignoreCredentials: true"),
+            "",
+            "requires anonymous: true",
+        ),
+        (&listener("protocol: mqtt, tcpKeepAliveSecs: 32768"), "", "must be 0 to 32767"),
+        (&listener("protocol: http, tcpKeepAliveSecs: 1"), "", "requires the protocol mqtt"),
     ] {
         let answer = Folder::with(&[("config", config), ("f", file)]).run("check-config config", "").await;
         assert!(answer.0 == 1 && answer.1.contains(told), "{config}: {answer:?}");

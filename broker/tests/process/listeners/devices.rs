@@ -1,9 +1,11 @@
 //! What ordinary clients and people do.
 
-use super::site::{Folder, user};
-use crate::client::{Client, connect};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
-use tidemill_core::packet::Version;
+use super::site::{Folder, login, user, users};
+use super::wire::Wire;
+use crate::client::{Client, connect, will};
+use socket2::{SockFilter, SockRef};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use tidemill_core::packet::{Connect, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_3_1_client_may_set_flags_in_connect_and_repeat_packets_with_dup() {
@@ -94,4 +96,73 @@ async fn localhost_and_the_address_of_all_serve_both_families() {
         assert_eq!(from(Ipv4Addr::LOCALHOST.into()).await, 0);
         assert!(!has_ipv6 || from(Ipv6Addr::LOCALHOST.into()).await == 0x87);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn ignored_credentials_give_only_the_permissions_of_an_anonymous_client() {
+    let rules = "rules: [{allow: all, users: anna}, {allow: all, anonymous: true, topics: open}]";
+    let config = "auth: {passwordFiles: users, anonymous: true}\nacl: {files: rules}\nlisteners:
+- {name: a, protocol: mqtt, address: '127.0.0.1:0', ignoreCredentials: true}
+- {name: b, protocol: mqtt, address: '127.0.0.1:0'}";
+    let site = Folder::with(&[("users", &users(&["anna"])), ("rules", rules)]).serve(config).await;
+
+    for connect in [login("factory", "1234"), login("factory", ""), login("anna", "wrong"), user("anna")] {
+        let mut device = site.enter(connect).await;
+        assert_eq!([device.put("open").await, device.put("closed").await], [0, 0x87]);
+    }
+
+    assert_eq!(Wire::to(site.addresses[1]).connect(user("factory")), Some(0x86));
+    site.line_with("set ignoreCredentials: true").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn tcp_keep_alive_detects_a_dead_client_only_if_it_has_no_mqtt_keep_alive() {
+    let config = "listeners:
+- {name: a, protocol: mqtt, address: '127.0.0.1:0', tcpKeepAliveSecs: 1}
+- {name: b, protocol: mqtt, address: '127.0.0.1:0', tcpKeepAliveSecs: 0}";
+    let site = Folder::with(&[]).serve(config).await;
+    let mut watcher = site.enter(user("watcher")).await;
+    watcher.ask_for("#").await;
+
+    let _sockets = [("sleeping", 0, 600), ("disabled", 1, 0), ("dead", 0, 0)].map(
+        |(name, listener, keep_alive_secs)| {
+            let socket = TcpStream::connect(site.addresses[listener]).unwrap();
+            let connect = Connect { keep_alive_secs, will: will(name, 0), ..user(name) };
+            assert_eq!(Wire(Box::new(socket.try_clone().unwrap())).connect(connect), Some(0));
+            // The BPF instruction `ret 0` discards every incoming segment.
+            SockRef::from(&socket).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+            socket
+        },
+    );
+
+    assert!(site.line_with("connection_lost").await.contains(r#""client_id":"dead""#));
+    assert_eq!(watcher.next_topic().await, "dead");
+    site.until_counted("connections", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_rejected_will_of_a_3_x_client_is_logged_with_its_cause() {
+    let site = Folder::with(&[]).serve("").await;
+    let with_will = |topic| Connect { will: will(topic, 0), ..connect(Version::V3_1_1, "lamp") };
+
+    assert_eq!(site.answer(with_will("$SYS/broker/connection/plant/hall-1/state")).await, 0);
+    assert_eq!(site.answer(with_will("$SYS/lamp")).await, 5);
+
+    assert!(site.line_with("client refused").await.contains("the will topic is in $SYS"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_publish_to_sys_is_dropped_and_logged_and_the_connection_stays_open() {
+    let site = Folder::with(&[]).serve("").await;
+
+    for (version, code) in [(Version::V3_1_1, 0), (Version::V5, 0x90)] {
+        let mut client = site.enter(connect(version, "edge")).await;
+        client.ask_for("$SYS/edge").await;
+        client.publish("$SYS/edge", b"x", None).await;
+        assert_eq!(client.put("$SYS/edge").await, code);
+        assert_eq!(client.ping().await, []);
+    }
+
+    assert!(site.line_with("publish to $SYS dropped").await.contains(r#""topic":"$SYS/edge""#));
+    site.until_counted("messages_dropped_total{reason=\"sys_topic\"}", 4).await;
 }

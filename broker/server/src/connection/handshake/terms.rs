@@ -9,17 +9,18 @@ use tidemill_codec::Codec;
 use tidemill_core::attach::{AttachGrant, SessionLifetime};
 use tidemill_core::packet::{ConnAck, ConnAckProperties, Connect, Packet, ReasonCode, Version, Will};
 
-pub(super) fn check(services: &Services, connect: &Connect) -> Result<(), ReasonCode> {
+pub(super) fn check(services: &Services, connect: &Connect) -> Result<(), HandshakeError> {
     if connect.authentication_method.is_some() {
-        return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
+        return Err(HandshakeError::Refused(ReasonCode::BAD_AUTHENTICATION_METHOD));
     }
     if let Some(will) = &connect.will {
         // 3.x has no code for it; "not authorized" is final at least.
         let refusal = |reason| if connect.version.is_v5() { reason } else { ReasonCode::NOT_AUTHORIZED };
-        check_will(will, services).map_err(refusal)?;
+        check_will(will, services)
+            .map_err(|cause| HandshakeError::InvalidWill { cause, code: refusal(cause) })?;
     }
     if !services.validity.admits_clients() || services.is_stopping() {
-        return Err(ReasonCode::SERVER_UNAVAILABLE);
+        return Err(HandshakeError::Refused(ReasonCode::SERVER_UNAVAILABLE));
     }
     Ok(())
 }
@@ -106,7 +107,7 @@ pub(super) fn acceptance(
 }
 
 /// The keep alive that a 5.0 client must use instead of its own. A 3.x client cannot be told, so it keeps its own.
-fn server_keep_alive(maximum_secs: Option<u16>, connect: &Connect) -> Option<u16> {
+pub(super) fn server_keep_alive(maximum_secs: Option<u16>, connect: &Connect) -> Option<u16> {
     let is_allowed = |maximum_secs: &u16| (1..=*maximum_secs).contains(&connect.keep_alive_secs);
     maximum_secs.filter(|maximum_secs| connect.version.is_v5() && !is_allowed(maximum_secs))
 }
