@@ -95,7 +95,8 @@ impl TopicName {
     #[must_use]
     pub fn is_state_of_bridge(&self) -> bool {
         let rest = self.0.strip_prefix("$SYS/broker/connection/");
-        rest.and_then(|rest| rest.split_once('/')).is_some_and(|(_, last)| last == "state")
+        // The name is a client ID, which can contain `/`.
+        rest.is_some_and(|rest| rest.ends_with("/state"))
     }
 
     /// Whether it starts with `$`, so that wildcards at the first level do not match it (MQTT-4.7.2-1).

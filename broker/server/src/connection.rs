@@ -88,7 +88,7 @@ struct Connection {
     inbound: Inbound,
     cache: RouteCache,
     subscriptions: Subscriptions,
-    /// A PUBLISH that must wait: for an acknowledgement (3.x), the log, its rate or its right. Nothing is read meanwhile.
+    /// A PUBLISH that must wait: for an acknowledgement, the log, its rate or its right. Nothing is read meanwhile.
     held: Option<Box<PublishPacket>>,
     /// Completes when it can be tried again.
     relief: Option<BoxFuture<'static, ()>>,
@@ -347,7 +347,7 @@ impl Connection {
                 return true;
             }
         }
-        !self.registered.request.version.is_v5() && self.mailbox.is_window_full()
+        self.held.as_ref().is_some_and(|held| held.packet_id.is_some()) && self.mailbox.is_window_full()
     }
 
     /// One turn: handles buffered packets, or reads once if there are none, then writes to every mailbox that got

@@ -39,10 +39,12 @@ pub enum DropReason {
     SharedMemberLost,
     /// The client has no right to receive it.
     NotAuthorized,
+    /// A client published it to a topic in `$SYS`.
+    SysTopic,
 }
 
 impl DropReason {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::MailboxFull,
         Self::SlowClientClosed,
         Self::Expired,
@@ -54,6 +56,7 @@ impl DropReason {
         Self::NoSharedMember,
         Self::SharedMemberLost,
         Self::NotAuthorized,
+        Self::SysTopic,
     ];
 
     fn label(self) -> &'static str {
@@ -69,6 +72,7 @@ impl DropReason {
             Self::NoSharedMember => "no_shared_member",
             Self::SharedMemberLost => "shared_member_lost",
             Self::NotAuthorized => "not_authorized",
+            Self::SysTopic => "sys_topic",
         }
     }
 }

@@ -254,7 +254,7 @@ async fn a_client_that_wants_no_problem_information_gets_words_only_where_it_mus
         client.publish("$SYS/x", b"", Some(1)).await;
         let puback = client.receive().await;
         let suback = client.subscribe(&[(&too_deep, QoS::AtMostOnce)]).await;
-        client.publish("$SYS/x", b"", None).await;
+        client.publish(&too_deep, b"", None).await;
         let disconnect = client.receive().await;
 
         assert_eq!(contains(&puback, b"$SYS"), is_wanted, "{puback:?}");

@@ -84,8 +84,9 @@ async fn wildcards_at_the_first_level_do_not_match_dollar_topics_and_sys_is_not_
     client.publish("$SYS/x", b"3", Some(5)).await;
     let puback = client.receive().await;
     assert_eq!((puback.first_byte, &puback.body[..3]), (0x40, &[0, 5, 0x90][..]));
+    client.subscribe(&[("$SYS/x", QoS::AtMostOnce)]).await;
     client.publish("$SYS/x", b"4", None).await;
-    assert_eq!(client.receive().await.body[0], 0x90);
+    assert_eq!(client.ping().await, []);
 }
 
 #[tokio::test]

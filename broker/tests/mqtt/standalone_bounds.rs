@@ -113,7 +113,7 @@ async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges(
 }
 
 #[tokio::test]
-async fn a_5_0_client_beyond_its_receive_maximum_is_closed_and_a_3_x_client_waits() {
+async fn a_client_above_the_receive_maximum_waits() {
     let broker = Broker::start_with("limits: {receiveMaximum: 2}\n").await;
     let filter = TopicFilter::parse("d").unwrap();
     broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
@@ -121,24 +121,20 @@ async fn a_5_0_client_beyond_its_receive_maximum_is_closed_and_a_3_x_client_wait
     let mut v5 = Client::connect(broker.address(), Version::V5, "v5").await;
     let mut v3 = Client::connect(broker.address(), Version::V3_1_1, "v3").await;
 
-    for id in 1..=3 {
-        v5.publish("d", b"x", Some(id)).await;
-    }
-    let disconnect = v5.receive().await;
-    assert_eq!((disconnect.first_byte, disconnect.body[0]), (0xE0, 0x93));
-    assert_eq!(v5.receive_or_end().await, None);
     for id in 1..=5 {
+        v5.publish("d", b"x", Some(id)).await;
         v3.publish("d", b"x", Some(id)).await;
     }
     broker.until(|broker| broker.log.waiting_count() == 4).await;
 
     broker.log.is_holding.store(false, Ordering::SeqCst);
     broker.log.commit_waiting(false);
-    let mut acked = Vec::new();
-    while acked.len() < 5 {
-        acked.push(v3.receive().await.body[1]);
+    for mut client in [v5, v3] {
+        for id in 1..=5 {
+            let puback = client.receive().await;
+            assert_eq!((puback.first_byte, puback.body[1]), (0x40, id));
+        }
     }
-    assert_eq!(acked, [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ pub enum Opened {
     Again(Ticket, IncomingPublish),
     /// 5.0: the packet id belongs to a QoS 2 publish that is not released. Complete the ticket with 0x91.
     InUse(Ticket),
-    /// 5.0: the client exceeded the receive maximum. Close with 0x93. Reading from a 3.x client stops before that.
+    /// The window is full. The caller avoids this by waiting while [`AckWindow::is_full`].
     Full,
 }
 
@@ -47,9 +47,6 @@ pub struct ReadyAck {
 pub struct AckWindow {
     is_v5: bool,
     maximum: u16,
-    /// Publishes that count against the receive maximum of a 5.0 client. 3.x has no such limit: there can be one for each
-    /// packet id at QoS 2, and more at QoS 1.
-    quota_used: u32,
     /// Number of the first slot's ticket.
     first: u64,
     slots: VecDeque<Slot>,
@@ -69,26 +66,16 @@ struct Slot {
 struct Receipt {
     /// A slot will send its PUBREC, for the first or a repeated PUBLISH.
     has_slot: bool,
-    /// It was received on this connection, and counts against its receive maximum (MQTT 5.0 section 4.9).
-    is_counted: bool,
     /// Set while the outcome is unknown, until the client repeats the PUBLISH.
     uncertain: Option<IncomingPublish>,
 }
 
 impl AckWindow {
-    /// A window for `maximum` publishes, the receive maximum. For a 5.0 client a publish counts until it is complete. A 3.x
-    /// client does not know the limit, so only publishes without a first acknowledgement count: that one never depends on
-    /// packets that the client may have sent after them, so waiting for it cannot deadlock.
+    /// A window for `maximum` publishes, the receive maximum. A publish counts until its first acknowledgment, which
+    /// never depends on later packets of the client. The connection can therefore stop reading without a deadlock.
     #[must_use]
     pub fn new(version: Version, maximum: u16) -> Self {
-        Self {
-            is_v5: version.is_v5(),
-            maximum,
-            quota_used: 0,
-            first: 0,
-            slots: VecDeque::new(),
-            received: BTreeMap::new(),
-        }
+        Self { is_v5: version.is_v5(), maximum, first: 0, slots: VecDeque::new(), received: BTreeMap::new() }
     }
 
     /// A window for a resumed session: `received` are packet ids at QoS 2 that were not released on a former connection, and
@@ -100,7 +87,7 @@ impl AckWindow {
         received: &[PacketId],
         incoming: &BTreeMap<PacketId, IncomingPublish>,
     ) -> Self {
-        let receipt = |uncertain| Receipt { has_slot: false, is_counted: false, uncertain };
+        let receipt = |uncertain| Receipt { has_slot: false, uncertain };
         let uncertain = incoming.iter().map(|(id, publish)| (*id, receipt(Some(*publish))));
         let settled = received.iter().map(|id| (*id, receipt(None)));
         // If a packet id is in both lists, its outcome is known.
@@ -127,10 +114,9 @@ impl AckWindow {
         // MQTT 3.x has no reason code for this, so the publish is accepted.
         let is_in_use = self.is_v5 && self.received.contains_key(&packet_id);
         if qos == QoS::ExactlyOnce {
-            let receipt = Receipt { has_slot: true, is_counted: true, uncertain: None };
+            let receipt = Receipt { has_slot: true, uncertain: None };
             self.received.insert(packet_id, receipt);
         }
-        self.quota_used += 1;
         let ticket = self.push_slot(packet_id, qos, now);
         if is_in_use { Opened::InUse(ticket) } else { Opened::New(ticket) }
     }
@@ -161,11 +147,10 @@ impl AckWindow {
             self.slots = VecDeque::new();
         }
         if qos != QoS::ExactlyOnce {
-            self.quota_used -= 1;
             return Some(ReadyAck { kind: AckKind::PubAck, packet_id, reason, opened_at });
         }
         if reason.is_failure() {
-            self.forget(packet_id);
+            self.received.remove(&packet_id);
         } else if let Some(receipt) = self.received.get_mut(&packet_id) {
             receipt.has_slot = false;
         }
@@ -184,23 +169,14 @@ impl AckWindow {
         if !self.is_releasable(packet_id) {
             return false;
         }
-        self.forget(packet_id);
+        self.received.remove(&packet_id);
         true
     }
 
-    fn forget(&mut self, packet_id: PacketId) {
-        let receipt = self.received.remove(&packet_id);
-        self.quota_used -= u32::from(receipt.is_some_and(|receipt| receipt.is_counted));
-    }
-
-    /// Whether another publish would exceed the receive maximum (5.0), or has to wait (3.x).
+    /// Whether another publish has to wait.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        if self.is_v5 {
-            self.quota_used >= u32::from(self.maximum)
-        } else {
-            self.slots.len() >= usize::from(self.maximum)
-        }
+        self.slots.len() >= usize::from(self.maximum)
     }
 
     /// Number of publishes whose first acknowledgement was not sent.

@@ -17,7 +17,7 @@ pub struct Inbound {
 }
 
 /// Why a PUBLISH is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishRefusal {
     /// Answer this PUBLISH with the reason code; the connection stays open.
     #[error("publish rejected with {0}")]
@@ -25,6 +25,9 @@ pub enum PublishRefusal {
     /// Close the connection, in 5.0 with the reason code.
     #[error("connection closed with {0}")]
     Close(ReasonCode),
+    /// Drop the message and keep the connection. A bridge that forwards `$SYS` would otherwise reconnect endlessly.
+    #[error("the topic is in $SYS")]
+    SysTopic(TopicName),
 }
 
 impl Inbound {
@@ -59,7 +62,7 @@ impl Inbound {
     ) -> Result<Message, PublishRefusal> {
         let topic = self.resolve_topic(&publish)?;
         if topic.is_of_broker() {
-            return Err(self.refuse(publish.qos, ReasonCode::TOPIC_NAME_INVALID));
+            return Err(PublishRefusal::SysTopic(topic));
         }
         if !self.payload_format.allows(&publish.payload, publish.properties.as_deref()) {
             return Err(self.refuse(publish.qos, ReasonCode::PAYLOAD_FORMAT_INVALID));
@@ -187,14 +190,18 @@ mod tests {
 
         let close = |reason| Err(PublishRefusal::Close(reason));
         let name_invalid = ReasonCode::TOPIC_NAME_INVALID;
-        assert_eq!(topic_of(&mut inbound, qos1("$SYS/x")), Err(PublishRefusal::Answer(name_invalid)));
-        assert_eq!(topic_of(&mut inbound, publish("$SYS/x", None)), close(name_invalid));
+        let dropped = Err(PublishRefusal::SysTopic(TopicName::parse("$SYS/x").unwrap()));
+        assert_eq!(topic_of(&mut inbound, qos1("a/#")), Err(PublishRefusal::Answer(name_invalid)));
+        assert_eq!(topic_of(&mut inbound, publish("a/#", None)), close(name_invalid));
+        assert_eq!(topic_of(&mut inbound, qos1("$SYS/x")), dropped);
+        assert_eq!(topic_of(&mut inbound, publish("$SYS/x", None)), dropped);
         assert_eq!(topic_of(&mut inbound, qos1("$SYSTEM")), Ok("$SYSTEM".into()));
         let mut old = Inbound::new(Version::V3_1_1, 0);
-        assert_eq!(topic_of(&mut old, qos1("$SYS/x")), close(name_invalid));
+        assert_eq!(topic_of(&mut old, qos1("a/#")), close(name_invalid));
+        assert_eq!(topic_of(&mut old, qos1("$SYS/x")), dropped);
         let qos2 = |topic| PublishPacket { qos: QoS::ExactlyOnce, ..publish(topic, None) };
         assert_eq!(topic_of(&mut inbound, qos2("a")), Ok("a".into()));
-        assert_eq!(topic_of(&mut inbound, qos2("$SYS/x")), Err(PublishRefusal::Answer(name_invalid)));
+        assert_eq!(topic_of(&mut inbound, qos2("$SYS/x")), dropped);
     }
 
     #[test]

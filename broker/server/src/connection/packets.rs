@@ -2,6 +2,7 @@
 
 use super::{Connection, stall};
 use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
+use crate::metrics::{DropReason, shortened};
 use crate::router::PublishDone;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -65,12 +66,13 @@ impl Connection {
         let opened = packet_id.map(|id| self.mailbox.open_ticket(id, publish.qos, batch));
         // A repeated PUBLISH sets a topic alias like any other.
         let message = match self.message_of(publish, batch) {
-            // Where it cannot be told, it is dropped: a client that was closed would repeat it for ever.
-            Ok(message) if !self.may_publish(&message) => match opened {
-                None => return ControlFlow::Continue(()),
-                Some(_) if self.registered.request.version.is_v5() => Err(ReasonCode::NOT_AUTHORIZED),
-                Some(_) => Err(ReasonCode::SUCCESS),
-            },
+            Ok(message) if !self.may_publish(&message) => {
+                Err(self.code_of_dropped(ReasonCode::NOT_AUTHORIZED))
+            }
+            Err(PublishRefusal::SysTopic(topic)) => {
+                self.report_sys_publish(topic.as_str());
+                Err(self.code_of_dropped(ReasonCode::TOPIC_NAME_INVALID))
+            }
             // The log would refuse it; checked before anybody receives it.
             Ok(message) if self.is_too_large(&message) => {
                 return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
@@ -102,13 +104,25 @@ impl Connection {
             (_, Some(Opened::InUse(ticket))) => {
                 self.mailbox.complete(ticket, ReasonCode::PACKET_IDENTIFIER_IN_USE, batch);
             }
-            (_, Some(Opened::Repeated)) => {}
+            (_, Some(Opened::Repeated)) | (Err(_), None) => {}
             (_, Some(Opened::Full)) => {
                 return ControlFlow::Break(CloseReason::Broker(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED));
             }
-            (Err(reason), None) => return ControlFlow::Break(CloseReason::Broker(reason)),
         }
         ControlFlow::Continue(())
+    }
+
+    /// MQTT 3.x has no negative acknowledgment, and a disconnected client would resend the message endlessly.
+    fn code_of_dropped(&self, reason: ReasonCode) -> ReasonCode {
+        if self.registered.request.version.is_v5() { reason } else { ReasonCode::SUCCESS }
+    }
+
+    fn report_sys_publish(&self, topic: &str) {
+        self.services.metrics.count_drop(DropReason::SysTopic);
+        if let Some(left_out) = self.services.metrics.access().take_line("sys_topic") {
+            let (client_id, topic) = (shortened(&self.registered.request.client_id), shortened(topic));
+            tracing::info!(client_id, topic, left_out, "publish to $SYS dropped; use a topic outside $SYS");
+        }
     }
 
     fn message_of(&mut self, publish: PublishPacket, batch: &WriteBatch) -> Result<Message, PublishRefusal> {
@@ -134,7 +148,7 @@ impl Connection {
         record_bytes as u64 > u64::from(self.services.packet_bytes_max) + u64::from(RECORD_OVERHEAD_BYTES)
     }
 
-    /// Whether a PUBLISH must wait. A 3.x client is not told the receive maximum, so its publishes wait for room. Those
+    /// Whether a PUBLISH must wait. Publishes above the receive maximum wait for an acknowledgment. Those
     /// that need a congested log, store, stream or peer wait for it; a retained message at any QoS.
     fn must_wait(&mut self, publish: &PublishPacket) -> bool {
         let topic = || self.inbound.resolve_topic(publish).ok();
@@ -143,9 +157,7 @@ impl Connection {
             self.relief = Some(relief);
             return true;
         }
-        publish.qos != QoS::AtMostOnce
-            && !self.registered.request.version.is_v5()
-            && self.mailbox.is_window_full()
+        publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full()
     }
 
     /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.

@@ -117,8 +117,8 @@ async fn pubrel_with_reason_and_properties_releases() {
     assert_eq!(publisher.receive_ack().await, (PUBCOMP, 0x0102, 0));
 }
 
-async fn a_5_0_client_has_its_quota_from_publish_to_pubcomp() {
-    // MQTT-3.3.4-9, section 4.9
+async fn a_5_0_client_may_exceed_the_receive_maximum_before_it_releases() {
+    // A Mosquitto bridge does this after a reconnect.
     let broker = World::start_with("limits: {receiveMaximum: 2}\n").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     for id in [1, 2] {
@@ -134,8 +134,11 @@ async fn a_5_0_client_has_its_quota_from_publish_to_pubcomp() {
 
     publisher.publish_exactly_once("t", "too much", 5).await;
 
-    assert_eq!(publisher.receive().await.body.first(), Some(&0x93));
-    assert_eq!(publisher.receive_or_end().await, None);
+    assert_eq!(publisher.receive_ack().await.0, PUBREC);
+    for id in [2, 4, 5] {
+        publisher.ack(AckKind::PubRel, id).await;
+        assert_eq!(publisher.receive_ack().await, (PUBCOMP, id, 0));
+    }
 }
 
 async fn a_3_x_client_that_publishes_on_before_it_releases_is_served() {
@@ -214,7 +217,7 @@ in_both_worlds!(
     a_repeated_publish_is_answered_again_and_delivered_once,
     pubrel_is_always_answered,
     pubrel_with_reason_and_properties_releases,
-    a_5_0_client_has_its_quota_from_publish_to_pubcomp,
+    a_5_0_client_may_exceed_the_receive_maximum_before_it_releases,
     a_3_x_client_that_publishes_on_before_it_releases_is_served,
     a_pubrec_that_refuses_frees_the_packet_id,
     a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_in_3_x,

@@ -58,8 +58,8 @@ fn a_refusing_pubrec_frees_the_packet_id() {
 }
 
 #[test]
-fn a_5_0_quota_counts_until_pubcomp_and_a_3_x_bound_until_pubrec() {
-    for (version, expected) in [(Version::V5, true), (Version::V3_1_1, false)] {
+fn a_publish_counts_until_pubrec() {
+    for version in [Version::V5, Version::V3_1_1] {
         let mut window = AckWindow::new(version, 2);
         for number in 1..=2 {
             let ticket = new(window.open(id(number), QoS::ExactlyOnce, 0));
@@ -68,7 +68,7 @@ fn a_5_0_quota_counts_until_pubcomp_and_a_3_x_bound_until_pubrec() {
         }
         assert_eq!(acks(&mut window).len(), 2);
 
-        assert_eq!(window.is_full(), expected, "{version:?}");
+        assert!(!window.is_full(), "{version:?}");
         assert_eq!(window.open(id(2), QoS::ExactlyOnce, 0), Opened::Repeated, "a repeat needs no room");
         assert_eq!(acks(&mut window), [(AckKind::PubRec, 2, 0)]);
         assert!(window.release(id(1)));
@@ -181,8 +181,6 @@ struct Model {
     taken: BTreeSet<PacketId>,
     /// Of these, those with PUBREC.
     received: BTreeSet<PacketId>,
-    /// Publishes of this connection that are not complete.
-    counted: BTreeSet<PacketId>,
 }
 
 impl Model {
@@ -193,14 +191,11 @@ impl Model {
             match kind {
                 AckKind::PubRec if ack.reason.is_failure() => {
                     self.taken.remove(&packet_id);
-                    self.counted.remove(&packet_id);
                 }
                 AckKind::PubRec => {
                     self.received.insert(packet_id);
                 }
-                AckKind::PubAck => {
-                    self.counted.remove(&packet_id);
-                }
+                AckKind::PubAck => {}
                 AckKind::PubRel | AckKind::PubComp => panic!("{kind:?} is no first acknowledgement"),
             }
         }
@@ -212,17 +207,16 @@ impl Model {
         let packet_id = id(self.next_id + 1);
         match window.open(packet_id, qos, 0) {
             Opened::New(ticket) => {
-                assert!(self.counted.len() < maximum);
+                assert!(self.due.len() < maximum);
                 self.next_id += 1;
                 let kind = if qos == QoS::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
                 self.due.push((kind, packet_id, None));
                 self.tickets.push((ticket, packet_id, qos));
-                self.counted.insert(packet_id);
                 if qos == QoS::ExactlyOnce {
                     self.taken.insert(packet_id);
                 }
             }
-            Opened::Full => assert_eq!(self.counted.len(), maximum),
+            Opened::Full => assert!(self.due.len() >= maximum),
             unexpected @ (Opened::Repeated | Opened::Again(..) | Opened::InUse(_)) => {
                 panic!("{unexpected:?}")
             }
@@ -252,7 +246,6 @@ impl Model {
                 assert!(window.release(packet_id));
                 self.received.remove(&packet_id);
                 self.taken.remove(&packet_id);
-                self.counted.remove(&packet_id);
             }
             Step::Reconnect => {
                 // Without outcome: the client will publish it anew.
@@ -270,13 +263,12 @@ impl Model {
                 assert_eq!(received, self.taken.iter().copied().collect::<Vec<_>>());
                 assert_eq!(self.taken, self.received);
                 self.tickets.clear();
-                self.counted.clear();
                 *window = AckWindow::resume(Version::V5, maximum, &received, &BTreeMap::new());
             }
             Step::Repeat(_) | Step::Complete(..) | Step::Release(_) => {}
         }
         self.drain(window);
-        assert_eq!(window.is_full(), self.counted.len() >= usize::from(maximum));
+        assert_eq!(window.is_full(), self.due.len() >= usize::from(maximum));
     }
 }
 
