@@ -2,8 +2,8 @@
 
 use crate::rules::{Pattern, Rule};
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// A tree with so few filters keeps them all in its root, which saves memory.
 const UNINDEXED_MAX: usize = 4;
@@ -68,9 +68,42 @@ pub(crate) struct TopicTree {
 #[derive(Debug, Default)]
 struct Children {
     /// By the hash of the level. A collision only adds candidates.
-    literal: HashMap<u64, TopicTree>,
+    literal: HashMap<u64, TopicTree, BuildHasherDefault<Prehashed>>,
     /// By the number of `${username}` and `${clientid}` in the level. `+` has none.
-    variable: HashMap<[usize; 2], TopicTree>,
+    variable: Vec<([usize; 2], TopicTree)>,
+}
+
+/// The keys are already hashes. They come from rules, so a client cannot add colliding keys.
+#[derive(Default)]
+struct Prehashed(u64);
+
+impl Hasher for Prehashed {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("the keys are u64");
+    }
+
+    fn write_u64(&mut self, key: u64) {
+        // The table uses the highest bits, which FNV mixes poorly.
+        self.0 = key.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    }
+}
+
+/// Returns the FNV-1a hash of the first level, and the remaining levels.
+fn split_level(mut topic: &[u8]) -> (u64, Option<&[u8]>) {
+    let mut hash = 0xCBF2_9CE4_8422_2325_u64;
+    loop {
+        match topic {
+            [] => return (hash, None),
+            [b'/', rest @ ..] => return (hash, Some(rest)),
+            [byte, rest @ ..] => {
+                (hash, topic) = ((hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01B3), rest)
+            }
+        }
+    }
 }
 
 impl TopicTree {
@@ -99,9 +132,12 @@ impl TopicTree {
             let (children, empty) =
                 (node.children.get_or_insert_default(), Self { lowest, ..Self::default() });
             node = if level == "+" || level.contains('\0') {
-                children.variable.entry(MARKS.map(|mark| level.matches(mark).count())).or_insert(empty)
+                let (key, all) = (MARKS.map(|mark| level.matches(mark).count()), &mut children.variable);
+                let at = all.iter().position(|(other, _)| *other == key).unwrap_or(all.len());
+                all.extend((at == all.len()).then_some((key, empty)));
+                &mut all[at].1
             } else {
-                children.literal.entry(xxh3_64(level.as_bytes())).or_insert(empty)
+                children.literal.entry(split_level(level.as_bytes()).0).or_insert(empty)
             };
         }
         node.exact.push(entry);
@@ -110,7 +146,7 @@ impl TopicTree {
     /// The candidate with the lowest position for which `applies` is true.
     pub(crate) fn first(&self, query: Query<'_>, applies: &dyn Fn(&Entry) -> bool) -> Option<&Entry> {
         let mut search = Search { query, applies, found: None };
-        search.visit(self, Some(query.topic));
+        search.visit(self, Some(query.topic.as_bytes()));
         search.found
     }
 }
@@ -123,19 +159,19 @@ struct Search<'tree, 'query> {
 
 impl<'tree> Search<'tree, '_> {
     /// `rest` contains the remaining levels of the topic.
-    fn visit(&mut self, node: &'tree TopicTree, rest: Option<&str>) {
+    fn visit(&mut self, node: &'tree TopicTree, rest: Option<&[u8]>) {
         if node.lowest >= self.query.before {
             return;
         }
         self.check(&node.subtree);
-        if matches!(rest, None | Some("#")) {
+        if matches!(rest, None | Some(b"#")) {
             self.check(&node.exact);
         }
         let (Some(rest), Some(children)) = (rest, &node.children) else { return };
         let (level, after) = self.next_level(rest);
-        if self.query.relation == Relation::Overlaps && matches!(level, "+" | "#") {
+        if self.query.relation == Relation::Overlaps && matches!(rest, [b'+' | b'#', ..]) {
             children.literal.values().for_each(|child| self.visit(child, after));
-        } else if let Some(child) = children.literal.get(&xxh3_64(level.as_bytes())) {
+        } else if let Some(child) = children.literal.get(&level) {
             self.visit(child, after);
         }
         for ([users, client_ids], child) in &children.variable {
@@ -146,17 +182,21 @@ impl<'tree> Search<'tree, '_> {
         }
     }
 
-    fn next_level<'a>(&self, rest: &'a str) -> (&'a str, Option<&'a str>) {
-        match rest.bytes().position(|byte| byte == b'/') {
-            Some(slash) => (&rest[..slash], Some(&rest[slash + 1..])),
-            None => (rest, (rest == "#" && self.query.relation == Relation::Overlaps).then_some(rest)),
+    fn next_level<'a>(&self, rest: &'a [u8]) -> (u64, Option<&'a [u8]>) {
+        match (rest, self.query.relation) {
+            (b"#", Relation::Overlaps) => (0, Some(rest)),
+            _ => split_level(rest),
         }
     }
 
-    fn check(&mut self, entries: &'tree [Entry]) {
-        let mut earlier = entries.iter().take_while(|entry| entry.position < self.query.before);
-        if let Some(entry) = earlier.find(|entry| (self.applies)(entry)) {
-            (self.query.before, self.found) = (entry.position, Some(entry));
+    fn check(&mut self, mut entries: &'tree [Entry]) {
+        while let [entry, later @ ..] = entries
+            && entry.position < self.query.before
+        {
+            if (self.applies)(entry) {
+                (self.query.before, self.found) = (entry.position, Some(entry));
+            }
+            entries = later;
         }
     }
 }
