@@ -140,7 +140,7 @@ def main():
             cells = []
             for measure in (Broker.message, Broker.login, Broker.connection):
                 rounds = [[measure(broker, number) for broker in brokers] for number in range(ROUNDS)]
-                few, many = map(statistics.median, zip(*rounds))
+                few, many = map(statistics.median, zip(*rounds, strict=True))
                 has_failed |= many > 2 * few
                 cells.append(f"{few:.2f} / {many:.2f}")
             print("|", " | ".join([shape, *cells, " / ".join(one.startup for one in brokers)]), "|", flush=True)

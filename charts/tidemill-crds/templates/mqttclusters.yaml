@@ -311,11 +311,8 @@ spec:
                         properties:
                           body:
                             additionalProperties:
-                              description: A string value.
-                              maxLength: 4096
-                              minLength: 0
-                              type: string
-                            description: "Request fields. Values can contain placeholders such as `${username}`. Default: one field for each placeholder, with the placeholder's name."
+                              x-kubernetes-preserve-unknown-fields: true
+                            description: "Request fields, which can be nested in JSON. Values can contain placeholders such as `${username}`. Default: one field for each standard placeholder, with the placeholder's name."
                             type: object
                           encoding:
                             description: "Encoding of a POST body: `json` or `form`. Default: `json`."
@@ -350,11 +347,8 @@ spec:
                         properties:
                           body:
                             additionalProperties:
-                              description: A string value.
-                              maxLength: 4096
-                              minLength: 0
-                              type: string
-                            description: "Request fields. Values can contain placeholders such as `${username}`. Default: one field for each placeholder, with the placeholder's name."
+                              x-kubernetes-preserve-unknown-fields: true
+                            description: "Request fields, which can be nested in JSON. Values can contain placeholders such as `${username}`. Default: one field for each standard placeholder, with the placeholder's name."
                             type: object
                           encoding:
                             description: "Encoding of a POST body: `json` or `form`. Default: `json`."
@@ -430,11 +424,8 @@ spec:
                           rule: has(self.secretName) != has(self.configMapName)
                       claims:
                         additionalProperties:
-                          description: A string value.
-                          maxLength: 4096
-                          minLength: 0
-                          type: string
-                        description: "Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`. Default: none."
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: "Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`. A list accepts any of its values. A name can be a path, such as `realm_access.roles`. Default: none."
                         type: object
                       from:
                         description: "CONNECT field that contains the token: `password` or `username`. Default: `password`."
@@ -443,7 +434,7 @@ spec:
                         - username
                         type: string
                       jwksUrl:
-                        description: URL of the issuer's JSON Web Key Set (JWKS).
+                        description: URL of the issuer's JSON Web Key Set (JWKS) or OpenID Connect discovery document.
                         maxLength: 2048
                         minLength: 1
                         type: string
@@ -474,6 +465,9 @@ spec:
                         x-kubernetes-validations:
                         - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
+                      secretBase64:
+                        description: "Decodes the content of `secretFile` from Base64. Default: `false`."
+                        type: boolean
                       secretFile:
                         description: HMAC secret that verifies HS256, HS384 and HS512 tokens.
                         properties:
@@ -513,6 +507,109 @@ spec:
                     x-kubernetes-validations:
                     - message: jwt requires jwksUrl, keysFile or secretFile
                       rule: has(self.jwksUrl) || has(self.keysFile) || has(self.secretFile)
+                  ldap:
+                    description: Authentication with an LDAP bind. Set exactly one of `userDn` and `baseDn`.
+                    properties:
+                      baseDn:
+                        description: DN of the subtree in which the broker searches for the user.
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      bindDn:
+                        description: "DN of the service account that searches `baseDn`. Default: an anonymous search."
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      bindPasswordFile:
+                        description: Password of `bindDn`.
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be set
+                          rule: has(self.secretName) != has(self.configMapName)
+                      caFile:
+                        description: "CA certificates that verify the LDAP server. Default: public CAs."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be set
+                          rule: has(self.secretName) != has(self.configMapName)
+                      connections:
+                        description: "Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16."
+                        maximum: 256
+                        minimum: 1
+                        type: integer
+                      filter:
+                        description: "Additional LDAP filter that the user's entry must match. It can contain `${username}`. Default: none."
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      startTls:
+                        description: "Upgrades an `ldap://` connection to TLS. With `false`, passwords are sent in clear text. Default: `true`."
+                        type: boolean
+                      timeoutSecs:
+                        description: "Timeout of one authentication in seconds, 1 to 60. Default: 5."
+                        maximum: 60
+                        minimum: 1
+                        type: integer
+                      url:
+                        description: "Server URL: `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`. Required."
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      userAttribute:
+                        description: "Attribute that contains the username. Default: the first attribute of `userDn`, or `uid`."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      userDn:
+                        description: Template for the DN of a user, such as `uid=${username},ou=people,dc=example,dc=com`.
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                    required:
+                    - url
+                    type: object
                   mosquitto:
                     description: Unmodified Mosquitto password and ACL files. Set at least one of them.
                     properties:
@@ -578,16 +675,17 @@ spec:
                     description: "Enables the `MqttUser` resources that refer to this cluster. Default: `true`, or `false` if `anonymous` is true."
                     type: boolean
                   order:
-                    description: "Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default: `passwordFiles`, `mosquitto`, `jwt`, `http`."
+                    description: "Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default: `passwordFiles`, `mosquitto`, `jwt`, `http`, `ldap`."
                     items:
-                      description: "An authentication source: `passwordFiles`, `mosquitto`, `jwt` or `http`."
+                      description: "An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`."
                       enum:
                       - passwordFiles
                       - mosquitto
                       - jwt
                       - http
+                      - ldap
                       type: string
-                    maxItems: 4
+                    maxItems: 5
                     type: array
                   passwordFiles:
                     description: "Password files with one `user:hash` entry per line, at most 16. Default: none."
@@ -890,13 +988,28 @@ spec:
                               maxLength: 253
                               minLength: 1
                               type: string
+                            extensions:
+                              additionalProperties:
+                                description: Value of a SASL extension.
+                                maxLength: 1024
+                                minLength: 1
+                                type: string
+                              description: "SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud. Requires `OAUTHBEARER`. Default: none."
+                              maxProperties: 16
+                              type: object
                             mechanism:
-                              description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required."
+                              description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required."
                               enum:
                               - PLAIN
                               - SCRAM-SHA-256
                               - SCRAM-SHA-512
                               - OAUTHBEARER
+                              - AWS_MSK_IAM
+                              type: string
+                            region:
+                              description: AWS region of the MSK cluster. Required with `AWS_MSK_IAM`, and not allowed otherwise.
+                              maxLength: 32
+                              minLength: 1
                               type: string
                             scope:
                               description: "OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope."
@@ -904,7 +1017,7 @@ spec:
                               minLength: 1
                               type: string
                             secretName:
-                              description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
+                              description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. With `AWS_MSK_IAM`, it contains an AWS credentials file in the key `credentials`. Required, except with `AWS_MSK_IAM` and the IAM role of the pod.
                               maxLength: 253
                               minLength: 1
                               type: string
@@ -915,13 +1028,12 @@ spec:
                               pattern: ^https?://[^/]
                               type: string
                             username:
-                              description: "SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi."
+                              description: "SASL username. Only for `PLAIN` and SCRAM. Default: the name of the Secret, as with Strimzi."
                               maxLength: 253
                               minLength: 1
                               type: string
                           required:
                           - mechanism
-                          - secretName
                           type: object
                           x-kubernetes-validations:
                           - message: OAUTHBEARER requires tokenEndpoint and clientId
@@ -931,6 +1043,12 @@ spec:
                           - fieldPath: .username
                             message: username is not allowed with OAUTHBEARER; use clientId
                             rule: self.mechanism != 'OAUTHBEARER' || !has(self.username)
+                          - message: "extensions requires mechanism: OAUTHBEARER"
+                            rule: self.mechanism == 'OAUTHBEARER' || !has(self.extensions)
+                          - message: secretName is required unless the mechanism is AWS_MSK_IAM
+                            rule: self.mechanism == 'AWS_MSK_IAM' || has(self.secretName)
+                          - message: region is required with AWS_MSK_IAM, and not allowed otherwise
+                            rule: (self.mechanism == 'AWS_MSK_IAM') == has(self.region)
                         tls:
                           description: "Enables TLS for connections to the target. `{}` trusts public CAs. Default: inherited, or plaintext."
                           properties:
@@ -1293,13 +1411,28 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      extensions:
+                        additionalProperties:
+                          description: Value of a SASL extension.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        description: "SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud. Requires `OAUTHBEARER`. Default: none."
+                        maxProperties: 16
+                        type: object
                       mechanism:
-                        description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`. Required."
+                        description: "SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required."
                         enum:
                         - PLAIN
                         - SCRAM-SHA-256
                         - SCRAM-SHA-512
                         - OAUTHBEARER
+                        - AWS_MSK_IAM
+                        type: string
+                      region:
+                        description: AWS region of the MSK cluster. Required with `AWS_MSK_IAM`, and not allowed otherwise.
+                        maxLength: 32
+                        minLength: 1
                         type: string
                       scope:
                         description: "OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope."
@@ -1307,7 +1440,7 @@ spec:
                         minLength: 1
                         type: string
                       secretName:
-                        description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. Required.
+                        description: Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. With `AWS_MSK_IAM`, it contains an AWS credentials file in the key `credentials`. Required, except with `AWS_MSK_IAM` and the IAM role of the pod.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1318,13 +1451,12 @@ spec:
                         pattern: ^https?://[^/]
                         type: string
                       username:
-                        description: "SASL username. Not allowed with `OAUTHBEARER`. Default: the name of the Secret, as with Strimzi."
+                        description: "SASL username. Only for `PLAIN` and SCRAM. Default: the name of the Secret, as with Strimzi."
                         maxLength: 253
                         minLength: 1
                         type: string
                     required:
                     - mechanism
-                    - secretName
                     type: object
                     x-kubernetes-validations:
                     - message: OAUTHBEARER requires tokenEndpoint and clientId
@@ -1334,6 +1466,12 @@ spec:
                     - fieldPath: .username
                       message: username is not allowed with OAUTHBEARER; use clientId
                       rule: self.mechanism != 'OAUTHBEARER' || !has(self.username)
+                    - message: "extensions requires mechanism: OAUTHBEARER"
+                      rule: self.mechanism == 'OAUTHBEARER' || !has(self.extensions)
+                    - message: secretName is required unless the mechanism is AWS_MSK_IAM
+                      rule: self.mechanism == 'AWS_MSK_IAM' || has(self.secretName)
+                    - message: region is required with AWS_MSK_IAM, and not allowed otherwise
+                      rule: (self.mechanism == 'AWS_MSK_IAM') == has(self.region)
                   tls:
                     description: "Enables TLS for connections to Kafka. `{}` trusts public CAs. Default: plaintext."
                     properties:
@@ -1477,6 +1615,9 @@ spec:
                     anonymous:
                       description: "Allows clients to connect to this listener without credentials. Default: the value of `auth.anonymous`."
                       type: boolean
+                    ignoreCredentials:
+                      description: "Discards the username and password of every client. Requires anonymous access. Default: `false`."
+                      type: boolean
                     name:
                       description: "Unique name of the listener: at most 15 characters from a-z, 0-9 and '-'. The names `peers` and `admin` are reserved. Required."
                       maxLength: 15
@@ -1578,6 +1719,11 @@ spec:
                         rule: self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) || has(self.nodePort))
                       - message: loadBalancerSourceRanges and loadBalancerClass require the type LoadBalancer
                         rule: self.type == 'LoadBalancer' || !(has(self.loadBalancerSourceRanges) || has(self.loadBalancerClass))
+                    tcpKeepAliveSecs:
+                      description: "Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Not for `http` and `https`. Default: 300."
+                      maximum: 32767
+                      minimum: 0
+                      type: integer
                     tls:
                       description: TLS settings. Required for `mqtts`, `wss` and `https`, and not allowed otherwise.
                       properties:
@@ -1641,6 +1787,13 @@ spec:
                           x-kubernetes-validations:
                           - message: exactly one of secretName and configMapName must be set
                             rule: has(self.secretName) != has(self.configMapName)
+                        library:
+                          description: "TLS implementation of the listener: `rustls`, `openssl` or `opensslLegacy`. `openssl` also accepts CBC cipher suites, P-521 and 1024-bit RSA keys. `opensslLegacy` adds TLS 1.0, TLS 1.1 and SHA-1. Default: `rustls`."
+                          enum:
+                          - rustls
+                          - openssl
+                          - opensslLegacy
+                          type: string
                         secretName:
                           description: Name of the Secret with the server certificate in `tls.crt` and its private key in `tls.key`, for example from cert-manager. Certificate rotation needs no restart. Required.
                           maxLength: 253
