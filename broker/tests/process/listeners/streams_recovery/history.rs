@@ -86,9 +86,11 @@ async fn offsets_that_the_log_skips_after_a_kill_are_not_lag() {
     let site = site.kill().await.serve(&config).await;
     site.say("c").await;
 
-    site.call("receive", json!({"consumer": "c", "max": 1})).await;
+    site.call("receive", json!({"consumer": "c", "max": 0})).await;
 
-    assert_eq!(site.consumers("/c").await["lag"], 2);
+    assert_eq!(site.consumers("/c").await["lag"], 3);
+    assert_eq!(words(&site.call("receive", json!({"consumer": "c"})).await), "a b c");
+    assert_eq!(site.consumers("/c").await["lag"], 0);
     assert_eq!(words(&site.call("history", json!({})).await), "a b c");
 }
 
