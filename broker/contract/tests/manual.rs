@@ -80,16 +80,23 @@ fn broken(page: &Path, link: &str) -> Option<String> {
 #[test]
 fn every_config_in_the_manual_is_valid() {
     let yaml = pages().into_iter().flat_map(|(_, text)| blocks(&text, "yaml"));
-    // Others show an MqttCluster, rules, or a config of Prometheus, Compose or Argo CD.
+    // Others show an MqttCluster, rules, chart values, or a config of Prometheus, Compose or Argo CD.
     let of_broker = yaml.filter(|text| {
-        !["apiVersion:", "scrape_configs:", "rules:", "services:", "resource.customizations"]
-            .iter()
-            .any(|key| text.contains(key))
+        ![
+            "apiVersion:",
+            "scrape_configs:",
+            "rules:",
+            "services:",
+            "awsIdentityFor:",
+            "resource.customizations",
+        ]
+        .iter()
+        .any(|key| text.contains(key))
     });
 
     let configs: Vec<Config> = of_broker.map(|text| serde_saphyr::from_str(&text).unwrap()).collect();
 
-    assert!(configs.iter().all(|config| config.check() == Ok(())));
+    configs.iter().for_each(|config| assert_eq!(config.check(), Ok(())));
     assert!(configs.iter().any(|config| !config.shared_subscriptions.groups.is_empty()));
 }
 
