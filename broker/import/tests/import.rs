@@ -7,6 +7,8 @@ mod emqx;
 mod mosquitto;
 #[path = "import/mosquitto_config.rs"]
 mod mosquitto_config;
+#[path = "import/mosquitto_database.rs"]
+mod mosquitto_database;
 #[path = "import/others.rs"]
 mod others;
 

@@ -196,9 +196,10 @@ fn own_spelling(subject: &str) -> String {
 fn group_by_start(session: &Session) -> BTreeMap<u64, Vec<StoredSubscription>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for subscription in &session.subscriptions {
-        let first =
-            session.queue.iter().find(|(_, message)| subscription.target.filter().matches(&message.topic));
-        groups.entry(first.map_or(u64::MAX, |(number, _)| *number)).or_default().push(subscription.clone());
+        groups
+            .entry(session.start_of(subscription).unwrap_or(u64::MAX))
+            .or_default()
+            .push(subscription.clone());
     }
     if groups.is_empty() {
         groups.insert(u64::MAX, Vec::new());

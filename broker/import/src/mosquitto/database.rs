@@ -7,7 +7,7 @@ use super::snapshot::{Session, Snapshot};
 use crate::Malformed;
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
@@ -29,6 +29,8 @@ struct Reader {
     now_secs: u64,
     /// `None` for a message that cannot be imported.
     messages: BTreeMap<u64, Option<Arc<Message>>>,
+    /// The importable messages that no queue entry or retained entry has referred to yet.
+    unreferenced: BTreeSet<u64>,
     snapshot: Snapshot,
 }
 
@@ -49,7 +51,13 @@ impl Snapshot {
             let remedy = "to convert an older file, start and stop Mosquitto 2.0 with it";
             return Err(Malformed::at("header", format!("format {version} is not supported; {remedy}")));
         }
-        let mut reader = Reader { version, now_secs, messages: BTreeMap::new(), snapshot: Self::default() };
+        let mut reader = Reader {
+            version,
+            now_secs,
+            messages: BTreeMap::new(),
+            unreferenced: BTreeSet::new(),
+            snapshot: Self::default(),
+        };
         // Queue entries precede the subscriptions that they depend on, so they are read in a second pass.
         for reads_queues in [false, true] {
             let mut rest = file.clone();
@@ -62,6 +70,10 @@ impl Snapshot {
                     )
                 })?;
             }
+        }
+        // The file has no end marker, so this is the only indication of a truncation between two chunks.
+        for _ in reader.unreferenced {
+            reader.snapshot.omit("messages that are neither retained nor queued (the file may be truncated)");
         }
         Ok(reader.snapshot)
     }
@@ -79,7 +91,7 @@ impl Reader {
             CLIENT => self.read_client(chunk)?,
             SUBSCRIPTION => self.read_subscription(chunk)?,
             QUEUE_ENTRY => self.read_queue_entry(chunk)?,
-            RETAINED => match self.messages.get(&chunk.try_get_u64_le().ok()?).and_then(Option::as_deref) {
+            RETAINED => match self.resolve(chunk.try_get_u64_le().ok()?).as_deref() {
                 Some(message) => {
                     self.snapshot.retained.push(Arc::new(Message { retain: true, ..message.clone() }))
                 }
@@ -90,6 +102,12 @@ impl Reader {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Returns a message, and marks it as referenced.
+    fn resolve(&mut self, number: u64) -> Option<Arc<Message>> {
+        self.unreferenced.remove(&number);
+        self.messages.get(&number).cloned().flatten()
     }
 
     /// `None` if `time` is 0, which means that it is not set.
@@ -121,6 +139,7 @@ impl Reader {
             publish_time_ms: self.now_secs * 1000,
             skips_group_queues: false,
         });
+        self.unreferenced.extend(message.is_some().then_some(number));
         // The copy does not keep the whole file in memory.
         self.messages.insert(number, message.map(|message| Arc::new(message.to_compact())));
         Some(())
@@ -174,8 +193,7 @@ impl Reader {
         let (number, _packet_id) = (head.get_u64_le(), head.get_u16());
         let client_id = text(&mut chunk, head.get_u16())?;
         let [qos, state, flags, direction] = std::array::from_fn(|_| head.get_u8());
-        let (session, message) =
-            (self.snapshot.sessions.get_mut(&client_id), self.messages.get(&number).cloned().flatten());
+        let (message, session) = (self.resolve(number), self.snapshot.sessions.get_mut(&client_id));
         let omission = match (session, message) {
             _ if direction == 0 => "incoming QoS 2 messages that wait for PUBREL",
             _ if RECEIVED_STATES.contains(&state) => return Some(()),
