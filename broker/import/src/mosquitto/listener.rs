@@ -67,9 +67,13 @@ pub(super) fn take_drafts(lines: &mut Vec<Line>, notes: &mut Notes) -> Result<Ve
     for line in lines.extract_if(.., |line| is_among(line, &names)) {
         let is_in_file =
             |draft: &&mut Draft| draft.start.as_ref().is_some_and(|start| start.file == line.file);
+        let follows_included_listener = drafts.last_mut().is_some_and(|draft| !is_in_file(&draft));
         if line.name == "listener" {
             drafts.push(Draft { start: Some(line), ..Draft::default() });
         } else if let Some(draft) = drafts.iter_mut().rfind(is_in_file) {
+            if follows_included_listener {
+                notes.add(&line, "applied to the last listener of this file; Mosquitto may have ignored it, because it follows an included listener");
+            }
             draft.options.push(line);
         } else if drafts.is_empty() || default.start.is_some() {
             default.options.push(line);
@@ -182,7 +186,10 @@ impl Draft {
             if self.acl_file.as_ref().is_some_and(|file| may_use_client_id(Path::new(&file.value))) {
                 self.omit(&line, "clients could choose the value of %c; replace %c with %u in acl_file, which must be readable");
             } else {
-                self.notes.add(&line, "omitted: clients keep their own client ID");
+                self.notes.add(&line, "omitted: clients keep their own client ID; to resume an imported session, a client must send its username as its client ID");
+                if is_anonymous && !has_users {
+                    self.notes.add(&line, "the listener now also accepts clients without a username");
+                }
             }
         }
         if has_users || self.is_omitted {

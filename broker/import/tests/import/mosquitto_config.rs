@@ -98,3 +98,17 @@ fn users_and_rules_do_not_replace_those_of_another_listener() {
     assert_eq!(config["listeners"].as_array().unwrap().len(), 1);
     assert_notes(&report, &["6: password_file: omitted", "9: acl_file: omitted", "10: listener: omitted"]);
 }
+
+#[test]
+fn access_that_mosquitto_did_not_grant_is_reported() {
+    let (_, report) = convert("listener 1\nallow_anonymous true\nuse_username_as_clientid true");
+    assert_notes(&report, &["to resume an imported session", "accepts clients without a username"]);
+
+    let included = tempfile::tempdir().unwrap();
+    std::fs::write(included.path().join("a.conf"), "listener 2\npassword_file p").unwrap();
+    let (_, report) = convert(&format!(
+        "per_listener_settings true\nlistener 1\npassword_file p\ninclude_dir {}\nallow_anonymous true",
+        included.path().display()
+    ));
+    assert_notes(&report, &["5: allow_anonymous: applied to the last listener of this file"]);
+}
