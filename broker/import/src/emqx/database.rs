@@ -11,11 +11,13 @@ use std::collections::BTreeMap;
 const RULE: &str = "expected a permission (allow or deny), an action (publish, subscribe or all), a topic, \
      and optionally qos (0, 1 or 2) and retain (true, false or all)";
 
-/// An unknown field is an error, because an entry without a name applies to all clients.
+/// An unknown field or a null name is an error, because an entry without a name applies to all clients.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with rules, and username or clientid")]
 pub(super) struct Entry {
+    #[serde(default, deserialize_with = "non_null")]
     pub(super) clientid: Option<String>,
+    #[serde(default, deserialize_with = "non_null")]
     pub(super) username: Option<String>,
     pub(super) rules: Vec<Rule>,
 }
@@ -36,6 +38,10 @@ struct Page {
     data: Vec<Entry>,
 }
 
+fn non_null<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(input).map(Some)
+}
+
 /// An Erlang rule begins with an atom, and a JSON object begins with a string.
 pub(super) fn is_json(text: &str) -> bool {
     text.trim_start_matches(|letter: char| letter.is_whitespace() || "[{".contains(letter))
@@ -51,8 +57,10 @@ pub(super) fn translate(text: &str, into: &mut Translation) -> Result<(), Malfor
     } else {
         vec![parse_json(text)?]
     };
-    if document["meta"]["hasnext"] == true {
-        into.note("meta.hasnext", "EMQX has more pages of rules; pass each page with --acl");
+    let meta = &document["meta"];
+    let [count, page, limit] = ["count", "page", "limit"].map(|key| meta[key].as_u64().unwrap_or(0));
+    if meta["hasnext"].as_bool().unwrap_or(count > page.saturating_mul(limit)) {
+        into.note("meta", "EMQX has more pages of rules; pass each page with --acl");
     }
     add_entries(entries, into)
 }

@@ -184,3 +184,19 @@ fn passwords_that_are_hashed_in_parallel_all_work() {
 
     import("emqx --users", users).unwrap().assert_users(&["a", "b", "c"]);
 }
+
+#[test]
+fn a_null_name_does_not_apply_rules_to_all_clients() {
+    for key in ["username", "clientid"] {
+        let error = import("emqx --acl", format!(r#"[{{"{key}": null, "rules": []}}]"#)).unwrap_err();
+        assert!(error.contains("expected a string"), "{error}");
+    }
+}
+
+#[test]
+fn further_pages_are_reported_without_hasnext() {
+    for (page, notes) in [(1, &["more pages"][..]), (2, &[])] {
+        let text = format!(r#"{{"data": [], "meta": {{"count": 200, "limit": 100, "page": {page}}}}}"#);
+        import("emqx --no-match deny --acl", text).unwrap().assert_notes(notes);
+    }
+}
