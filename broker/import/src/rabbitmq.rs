@@ -7,7 +7,7 @@ use crate::translation::{Password, Translation, rule_named};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
-use routing_keys::filters_of;
+use routing_keys::{filters_for_user, filters_of};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tidemill_contract::rules::{Action, Rule};
@@ -110,8 +110,8 @@ pub(crate) fn translate(text: &str, plugin: &Plugin, into: &mut Translation) -> 
                         Rule { allow: vec![action], users: vec![user.name.clone()], ..rule_named(&place) };
                     into.add_rule(rule.clone(), &filters_of(keys, action));
                     if let Some(name) = &qualified {
-                        let keys = keys.replace("{username}", &regex::escape(&user.name));
-                        into.add_rule(Rule { users: vec![name.clone()], ..rule }, &filters_of(&keys, action));
+                        let filters = filters_for_user(keys, action, &user.name);
+                        into.add_rule(Rule { users: vec![name.clone()], ..rule }, &filters);
                     }
                 }
                 Ok(false) => {}

@@ -23,6 +23,18 @@ pub(super) fn filters_of(pattern: &str, action: Action) -> Vec<Filter> {
     filters.unwrap_or_else(|| vec![Filter::Foreign { text: pattern.to_owned(), reason }])
 }
 
+/// Replaces the username placeholder with `name`. A dot in the name is not a level separator.
+pub(super) fn filters_for_user(pattern: &str, action: Action, name: &str) -> Vec<Filter> {
+    let fill = |filter| match filter {
+        Filter::Exact(text) if text.contains(USER_NAME) && name.contains(['/', '+', '#', '$']) => {
+            Filter::Foreign { text, reason: "the username contains /, +, # or $" }
+        }
+        Filter::Exact(text) => Filter::template(&text.replace(USER_NAME, name)),
+        other @ (Filter::All | Filter::Foreign { .. }) => other,
+    };
+    filters_of(pattern, action).into_iter().map(fill).collect()
+}
+
 /// Expands groups and alternatives. A branch keeps `^` and `$`, and has `/` for a dot, `+` for a word and `#` for `.*`.
 fn branches(tree: &Ast, text: &str) -> Option<Vec<String>> {
     let single = |branch: &str| Some(vec![branch.to_owned()]);

@@ -143,3 +143,17 @@ fn a_user_of_rabbitmq_can_log_in_with_its_virtual_host() {
     ]);
     assert!(imported.report.contains("VHOST:USER"));
 }
+
+#[test]
+fn a_dot_in_a_rabbitmq_username_is_not_a_level_separator() {
+    let text = include_str!("../files/definitions.json").replace("\"/\"", "\"v\"");
+
+    import("rabbitmq --vhost v", text.replace("pump-7", "a.b")).unwrap().assert_rights(&[
+        ("a.b", Publish, "up/a.b/x", "yes"),
+        ("v:a.b", Publish, "up/a.b/x", "yes"),
+        ("v:a.b", Publish, "up/a/b/x", "no"),
+    ]);
+    import("rabbitmq --vhost v", text.replace("pump-7", "+"))
+        .unwrap()
+        .assert_rights(&[("v:+", Publish, "up/a/x", "no")]);
+}
