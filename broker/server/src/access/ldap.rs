@@ -1,14 +1,18 @@
 //! Authenticates users with an LDAP bind. Each login has its own connection, so no bind state is shared.
 
+mod connection;
 mod exchange;
+mod response;
 
 use super::web::{client_tls, root_cause};
 use super::{Credentials, Finding, Login, LoginError};
 use crate::reload::{Current, FileError, Reloads, read_secret};
-use exchange::{Exchange, Outcome, filter_for};
-use ldap3::{LdapConnAsync, LdapConnSettings, LdapError, StdStream};
+use connection::Connection;
+use exchange::{Exchange, Outcome, SUCCESS, filter_for};
 use reqwest::Url;
 use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +20,7 @@ use tidemill_contract::config::Ldap;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
 
 const KEY: &str = "auth.ldap";
 const TIMEOUT_SECS: u16 = 5;
@@ -42,7 +47,7 @@ impl Directory {
     pub(super) fn open(config: &Ldap, reloads: &Arc<Reloads>) -> Result<Box<Self>, FileError> {
         let url = Url::parse(&config.url).ok().filter(Url::has_host);
         let url = url.ok_or_else(|| FileError::new("auth.ldap.url", "the host or the port is not valid"))?;
-        ldap3::parse_filter(filter_for(config, "user")).map_err(|()| {
+        filter_for(config, "user").ok_or_else(|| {
             FileError::new("auth.ldap.filter", "expected an LDAP filter, such as (objectClass=person)")
         })?;
         let (ca_file, has_tls) = (config.ca_file.clone(), config.has_tls());
@@ -108,29 +113,32 @@ impl Directory {
 
     /// Dropping the future closes the connection.
     async fn exchange(&self, login: Option<(&str, &str)>) -> Result<Outcome, String> {
-        let (connection, ldap) = self.connect().await.map_err(|error| {
-            if let LdapError::LdapResult { result } = &error {
-                return format!("the server rejected StartTLS with result code {}; enable TLS on the server, or set startTls: false", result.rc);
-            }
-            format!("cannot connect to {}: {}", self.url, root_cause(&error))
-        })?;
+        let failure = |error| format!("cannot connect to {}: {}", self.url, root_cause(&error));
+        let ldap = self.connect().await.map_err(failure)?;
         let bind_password = self.bind_password.get();
-        let exchange = Exchange { ldap, config: &self.config, bind_password: &bind_password };
-        // The driver returns when the exchange is dropped. If it fails first, the pending operation fails too.
-        tokio::join!(exchange.run(login), connection.drive()).0
+        Exchange { ldap, config: &self.config, bind_password: &bind_password }.run(login).await
     }
 
-    async fn connect(&self) -> Result<(LdapConnAsync, ldap3::Ldap), LdapError> {
-        let port = self.url.port().unwrap_or(if self.url.scheme() == "ldaps" { 636 } else { 389 });
-        let socket =
-            TcpStream::connect(format!("{}:{port}", self.url.host_str().unwrap_or_default())).await?;
+    async fn connect(&self) -> io::Result<Connection> {
+        let is_ldaps = self.url.scheme() == "ldaps";
+        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let port = self.url.port().unwrap_or(if is_ldaps { 636 } else { 389 });
+        let socket = TcpStream::connect((host, port)).await?;
         socket.set_nodelay(true)?;
-        // The library ignores StartTLS for an ldaps URL.
-        let settings = LdapConnSettings::new()
-            .set_std_stream(StdStream::Tcp(socket.into_std()?))
-            .set_config(self.tls.get())
-            .set_starttls(self.config.has_tls());
-        LdapConnAsync::from_url_with_settings(settings, &self.url).await
+        let mut connection = Connection::new(socket);
+        if !self.config.has_tls() {
+            return Ok(connection);
+        }
+        let code = if is_ldaps { SUCCESS } else { connection.start_tls().await? };
+        if code != SUCCESS {
+            return Err(io::Error::other(format!(
+                "the server rejected StartTLS with result code {code}; enable TLS on the server, or set startTls: false"
+            )));
+        }
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        connection.socket =
+            Box::new(TlsConnector::from(self.tls.get()).connect(name, connection.socket).await?);
+        Ok(connection)
     }
 }
 

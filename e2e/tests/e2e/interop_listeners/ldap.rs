@@ -8,6 +8,7 @@ use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{HOST, Server, Site, output_of};
 use tidemill_e2e::wait::until;
 use tidemill_e2e::wire::Login;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 const PASSWORD: &str = "spring-tïde";
@@ -185,4 +186,34 @@ async fn logins_wait_for_a_free_connection() {
     assert_eq!(codes, [UNAVAILABLE; 20]);
     // Each connection lasts for one timeout, so most logins expire in the queue.
     assert!((1..20).contains(&silent.into_std().unwrap().incoming().map_while(Result::ok).count()));
+}
+
+#[tokio::test]
+async fn a_malformed_or_oversized_response_is_a_health_issue() {
+    let directory = Directory::create().await;
+    let reference = b"\x30\x05\x02\x01\x01\x73\x00";
+    for (response, cause) in [
+        (b"\x30\x00".to_vec(), "invalid or unexpected"),
+        (b"\x30\x05\x02\x01\x01\x78\x00".to_vec(), "invalid or unexpected"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec(), "invalid or unexpected"),
+        (b"\x30\x0c\x02\x01\x01\x78\x07\x0a\x01\x02\x04\x00\x04\x00".to_vec(), "rejected StartTLS"),
+        (b"\x30\x84\x7f\xff\xff\xff".to_vec(), "larger than 1 MiB"),
+        ([reference, &b"\x30\x83\x10\0\0"[..]].concat(), "larger than 1 MiB"),
+    ] {
+        let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+        let mut config = directory.search_config();
+        config["url"] = format!("ldap://{}", listener.local_addr().unwrap()).into();
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                // The broker can reset the connection at any time.
+                let _ = socket.read_u8().await;
+                let _ = socket.write_all(&response).await;
+                let _ = socket.read_to_end(&mut Vec::new()).await;
+            }
+        });
+        let broker = directory.broker(config).await;
+
+        assert_eq!(directory.log_in(&broker, "anna", PASSWORD).await, UNAVAILABLE);
+        wait_for_issue(&broker, cause, true).await;
+    }
 }

@@ -1,9 +1,12 @@
 //! The LDAP operations of one login. An `Err` means that the server is unavailable or that the config is wrong.
 
-use ldap3::{LdapError, LdapResult, Scope, SearchEntry, SearchOptions, SearchResult, dn_escape, ldap_escape};
+use super::connection::Connection;
+use super::response::Entry;
+use ldap3::asn1::Tag;
+use ldap3::{LdapResult, Scope, dn_escape, ldap_escape, parse_filter};
 use tidemill_contract::config::Ldap;
 
-const SUCCESS: u32 = 0;
+pub(super) const SUCCESS: u32 = 0;
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
 /// `noSuchObject` and `insufficientAccessRights`.
 const UNREADABLE: [u32; 2] = [32, 50];
@@ -20,7 +23,7 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Exchange<'a> {
-    pub(super) ldap: ldap3::Ldap,
+    pub(super) ldap: Connection,
     pub(super) config: &'a Ldap,
     pub(super) bind_password: &'a str,
 }
@@ -70,7 +73,7 @@ impl Exchange<'_> {
         }
     }
 
-    async fn find(&mut self, user: &str) -> Result<Vec<SearchEntry>, String> {
+    async fn find(&mut self, user: &str) -> Result<Vec<Entry>, String> {
         if let Some(dn) = &self.config.bind_dn
             && let Some(rejection) = self.bind(dn, self.bind_password).await?
         {
@@ -81,26 +84,24 @@ impl Exchange<'_> {
 
     /// Returns the reason if the server rejects the account.
     async fn bind(&mut self, dn: &str, password: &str) -> Result<Option<String>, String> {
-        let result = self.ldap.simple_bind(dn, password).await.map_err(interrupted)?;
-        match result.rc {
+        match self.ldap.bind(dn, password).await.map_err(|error| error.to_string())? {
             SUCCESS => Ok(None),
-            code if ACCOUNT_ERRORS.contains(&code) => Ok(Some(failure("bind", &result))),
-            _ => Err(failure("bind", &result)),
+            code if ACCOUNT_ERRORS.contains(&code) => Ok(Some(failure("bind", code))),
+            code => Err(failure("bind", code)),
         }
     }
 
-    async fn search(&mut self, base: &str, scope: Scope, user: &str) -> Result<Vec<SearchEntry>, String> {
-        let (filter, attributes) = (filter_for(self.config, user), [self.config.attribute().to_owned()]);
-        let ldap = self.ldap.with_search_options(SearchOptions::new().sizelimit(2));
-        let SearchResult(entries, result) =
-            ldap.search(base, scope, &filter, attributes).await.map_err(interrupted)?;
-        match result.rc {
+    async fn search(&mut self, base: &str, scope: Scope, user: &str) -> Result<Vec<Entry>, String> {
+        let Some(filter) = filter_for(self.config, user) else { return Ok(Vec::new()) };
+        let search = self.ldap.search(base, scope, filter, self.config.attribute());
+        let (code, entries) = search.await.map_err(|error| error.to_string())?;
+        match code {
             SUCCESS => {}
             SIZE_LIMIT_EXCEEDED if entries.len() > 1 => {}
             code if scope == Scope::Base && UNREADABLE.contains(&code) => {}
-            _ => return Err(failure("search", &result) + "; check baseDn and the permissions of bindDn"),
+            _ => return Err(failure("search", code) + "; check baseDn and the permissions of bindDn"),
         }
-        Ok(entries.into_iter().map(SearchEntry::construct).collect())
+        Ok(entries)
     }
 
     fn not_found(&self) -> Outcome {
@@ -111,25 +112,21 @@ impl Exchange<'_> {
     }
 }
 
-pub(super) fn filter_for(config: &Ldap, user: &str) -> String {
+pub(super) fn filter_for(config: &Ldap, user: &str) -> Option<Tag> {
     let user = ldap_escape(user);
     let additional = config.filter.as_deref().unwrap_or_default().trim().replace(Ldap::USERNAME, &user);
-    format!("(&({}={user}){additional})", config.attribute())
+    parse_filter(format!("(&({}={user}){additional})", config.attribute())).ok()
 }
 
 /// LDAP ignores case and extra spaces, but ACL rules do not. Without this, `EVE` would bypass a rule that denies `eve`.
-fn spelling(entry: &SearchEntry, user: &str) -> Option<String> {
+fn spelling(entry: &Entry, user: &str) -> Option<String> {
     let folded = user.to_lowercase();
-    let matching = entry.attrs.values().flatten().filter(|name| name.to_lowercase() == folded);
+    let matching = entry.values.iter().filter(|name| name.to_lowercase() == folded);
     matching.max_by_key(|name| *name == user).cloned()
 }
 
-/// Omits the diagnostic message, which can quote the client's input.
-fn failure(operation: &str, result: &LdapResult) -> String {
+fn failure(operation: &str, rc: u32) -> String {
+    // The text of a result begins with the code and its name.
+    let result = LdapResult { rc, matched: String::new(), text: String::new(), refs: vec![], ctrls: vec![] };
     format!("the LDAP {operation} failed with {}", result.to_string().split(',').next().unwrap_or_default())
-}
-
-/// The library reports only that its internal channel closed.
-fn interrupted(_: LdapError) -> String {
-    "the server closed the connection or sent an invalid response".to_owned()
 }
