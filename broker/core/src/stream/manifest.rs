@@ -10,7 +10,9 @@ use crate::binary::FormatError;
 use crate::partition::{Offset, Partition};
 use crate::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
+pub(super) const BLOCK_RECORDS_MAX: usize = 4_096;
 /// Tiny messages take far more memory than bytes of the log.
 const SEGMENT_MESSAGES_MAX: u64 = 1 << 18;
 
@@ -53,6 +55,12 @@ fields!(Edges { start, missed_below, missed_until_ms, seam, archived_ms });
 fields!(Segment { name, seal, messages, last });
 fields!(SegmentName { first, end, epoch, identity, number });
 fields!(Seal { bytes, checksum });
+
+/// Whether many of `offsets` are unused. The embedded log skips offsets after a crash that may have lost records.
+/// A block or segment has no message before such a range, so the lag of a consumer can be computed without reading it.
+pub(super) fn is_sparse(offsets: &Range<Offset>, messages: u64) -> bool {
+    offsets.end - offsets.start > messages + BLOCK_RECORDS_MAX as u64
+}
 
 impl Block {
     /// `records` are those that the log has of it.
@@ -176,6 +184,9 @@ impl Manifest {
         for block in self.blocks.values() {
             if bytes >= excess && block.last.ms().saturating_add(rules.hot_ms) > now_ms {
                 break;
+            }
+            if messages > 0 && is_sparse(&(block.first..block.end), block.messages) {
+                return Some(blocks);
             }
             bytes += block.bytes;
             messages += block.messages;

@@ -21,7 +21,7 @@ use super::entry::{Entry, Logged, Place, Run};
 use super::field::{Field, fields};
 use super::filter_index::FilterIndex;
 use super::key::Part;
-use super::manifest::{Block, Edges, Manifest, Source};
+use super::manifest::{BLOCK_RECORDS_MAX, Block, Edges, Manifest, Source, is_sparse};
 use super::progress::Progress;
 use super::repeats::{Appenders, RecentIds};
 use super::rules::{KeyRule, Rules};
@@ -41,7 +41,6 @@ use notices::Notice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const BLOCK_RECORDS_MAX: usize = 4_096;
 const HOUR_MS: u64 = 3_600_000;
 /// When the two clocks part by more, the wall clock has stepped.
 const STEP_MS: u64 = 5_000;
@@ -84,7 +83,7 @@ pub struct StreamPartition {
     appenders: Appenders,
     ids: RecentIds,
     consumers: BTreeMap<ByteString, Progress>,
-    /// Consumers for which the end of a message may free another.
+    /// Consumers whose waiting clients must read again after an acknowledgment request.
     blocked: BTreeSet<ByteString>,
     now: Now,
     /// By the monotonic clock.
@@ -240,6 +239,7 @@ impl StreamPartition {
             record => record.ok(),
         };
         let is_readable = record.is_some();
+        self.handle_end(offset);
         if self.open.bytes == 0 {
             self.opened_ms = self.now.monotonic_ms;
         }
@@ -274,6 +274,9 @@ impl StreamPartition {
     /// The log has no further record below `end`.
     pub fn handle_end(&mut self, end: Offset) {
         if end > self.open.end {
+            if self.open.messages > 0 && is_sparse(&(self.open.end..end), 0) {
+                self.close_block();
+            }
             self.open.end = end;
             Arc::make_mut(&mut self.tail).offsets.end = end;
             self.changed.extend([Part::Head, Part::Block(self.open.first)]);

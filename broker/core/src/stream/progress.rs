@@ -155,6 +155,12 @@ impl Progress {
         self.open.values_mut().for_each(|open| open.until_ms = 0);
     }
 
+    /// Whether `verdict` moves the end of a visibility timeout to an earlier time.
+    pub(super) fn is_shortened(&self, id: Receipt, verdict: Verdict, now_ms: u64) -> bool {
+        let Verdict::Extend { by_ms } = verdict else { return false };
+        self.open.get(&id.offset).is_some_and(|open| now_ms.saturating_add(by_ms) < open.until_ms)
+    }
+
     /// False if the verdict does not count.
     pub(super) fn settle(&mut self, id: Receipt, verdict: Verdict, rules: &Rules, now_ms: u64) -> bool {
         // A former owner may have offered it without storing that. Ids that are made up must not grow the value.

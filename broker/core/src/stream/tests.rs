@@ -233,3 +233,39 @@ fn a_consumer_looks_at_the_messages_of_a_closed_key_once() {
 
     assert_eq!((offsets(&page), page.is_blocked), (vec![3], true));
 }
+
+#[test]
+fn only_an_extension_that_shortens_the_timeout_wakes_the_consumer() {
+    let mut partition = partition(RULES, &[YEAR]);
+    ask(&mut partition, &taking("c", 1)).unwrap();
+    let id = Receipt { partition: Partition(0), offset: 0, attempt: 1, identity: IDENTITY };
+
+    let wakes = [HOUR, HOUR, 1].map(|by_ms| {
+        assert_eq!(partition.settle(&"c".into(), &[(id, Verdict::Extend { by_ms })]), []);
+        partition.poll_blocked(&"c".into())
+    });
+
+    assert_eq!(wakes, [false, false, true]);
+}
+
+#[test]
+fn lag_excludes_unused_offsets_in_the_log_and_in_the_archive() {
+    let offsets = [0, 1, 1 << 20, (1 << 20) + 1, 1 << 21, (1 << 21) + 1];
+    for rules in [RULES, ARCHIVING] {
+        let mut partition = partition(rules, &[]);
+        for offset in offsets {
+            partition.handle_record(logged(offset, 1, &record(offset, "t", ""))).unwrap();
+        }
+        while let Some((_, segment)) = partition.plan_segment(2, 3) {
+            partition.handle_archived(segment);
+        }
+        assert_eq!(partition.standing().segments > 0, rules.archive.is_some());
+
+        let lags = offsets.map(|delivered| {
+            partition.reset_consumer(&"c".into(), delivered + 1).unwrap();
+            partition.consumers_from(&"c".into()).next().unwrap().lag
+        });
+
+        assert_eq!(lags, [5, 4, 3, 2, 1, 0]);
+    }
+}

@@ -1,9 +1,10 @@
 //! Administration of a partition: the status of consumers, resetting a consumer, and purging.
 
-use super::{BLOCK_RECORDS_MAX, StreamPartition};
+use super::StreamPartition;
 use crate::partition::Offset;
 use crate::stream::call::{ConsumerStatus, Refusal};
 use crate::stream::key::Part;
+use crate::stream::manifest::is_sparse;
 use crate::stream::progress::Progress;
 use bytestring::ByteString;
 use std::ops::{Bound, Range};
@@ -18,16 +19,12 @@ impl StreamPartition {
         })
     }
 
-    /// The blocks and segments with many unused offsets, each with its message count. The embedded log skips offsets
-    /// after a crash that may have lost records.
+    /// The blocks and segments with many unused offsets, each with its message count.
     fn sparse_ranges(&self) -> Vec<(Range<Offset>, u64)> {
         let segments =
             self.manifest.segments.values().map(|one| (one.name.first..one.name.end, one.messages));
         let blocks = self.blocks_below(Offset::MAX).map(|one| (one.first..one.end, one.messages));
-        segments
-            .chain(blocks)
-            .filter(|(offsets, messages)| offsets.end - offsets.start > messages + BLOCK_RECORDS_MAX as u64)
-            .collect()
+        segments.chain(blocks).filter(|(offsets, messages)| is_sparse(offsets, *messages)).collect()
     }
 
     /// Replaces the consumer with a new one that starts at `offset`.

@@ -205,6 +205,9 @@ impl StreamPartition {
         };
         progress.used_ms = now_ms;
         self.changed.insert(Part::Consumer(consumer.clone()));
+        if verdicts.iter().any(|(id, verdict)| progress.is_shortened(*id, *verdict, now_ms)) {
+            self.blocked.insert(consumer.clone());
+        }
         let mut counts = |id: Receipt, verdict| {
             id.identity == self.identity
                 && id.offset < folded
@@ -213,7 +216,7 @@ impl StreamPartition {
         verdicts.iter().filter(|(id, verdict)| !counts(*id, *verdict)).map(|(id, _)| *id).collect()
     }
 
-    /// Whether a client of the consumer may be waiting for a message to end.
+    /// Whether a client of the consumer may be waiting for a message to end, or for a timeout that was shortened.
     pub fn poll_blocked(&mut self, consumer: &ByteString) -> bool {
         self.blocked.remove(consumer)
     }

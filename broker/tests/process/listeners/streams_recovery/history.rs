@@ -89,8 +89,10 @@ async fn offsets_that_the_log_skips_after_a_kill_are_not_lag() {
     site.call("receive", json!({"consumer": "c", "max": 0})).await;
 
     assert_eq!(site.consumers("/c").await["lag"], 3);
-    assert_eq!(words(&site.call("receive", json!({"consumer": "c"})).await), "a b c");
-    assert_eq!(site.consumers("/c").await["lag"], 0);
+    for (word, lag) in [("a", 2), ("b", 1), ("c", 0)] {
+        assert_eq!(words(&site.call("receive", json!({"consumer": "c", "max": 1})).await), word);
+        assert_eq!(site.consumers("/c").await["lag"], lag);
+    }
     assert_eq!(words(&site.call("history", json!({})).await), "a b c");
 }
 
