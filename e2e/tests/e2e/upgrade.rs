@@ -14,8 +14,10 @@ use tidemill_e2e::environment::{binary, kafka};
 use tidemill_e2e::outage::{self, Cluster, Fault, Setup};
 use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::streams::StreamClient;
+use tidemill_e2e::streams::{Refused, StreamClient};
 use tidemill_e2e::wait::until;
+
+const ROOMS: usize = 48;
 
 fn released() -> PathBuf {
     let directory =
@@ -202,12 +204,51 @@ async fn released_and_current_brokers_share_sessions_admin_requests_and_streams(
     expect_sessions_to_move(&cluster.brokers, &client_ids).await;
     expect_admin_requests(&cluster.brokers, &client_ids).await;
     expect_stream_requests(&cluster.brokers).await;
+    expect_waiting_readers(&cluster.brokers).await;
+    let client = StreamClient::new(cluster.brokers[1].admin(), "mixed");
+    for (method, path, body) in
+        [("POST", "/history", "{}"), ("GET", "/consumers", ""), ("POST", "/purge", "")]
+    {
+        let refused: Refused = client.call(method, path, body).await.unwrap_err().downcast().unwrap();
+        assert!(refused.status == 503 && refused.problem.contains("release"), "{refused}");
+    }
     for broker in &cluster.brokers {
         let log = broker.log().unwrap();
         for message in ["another release", "incompatible release", "protocol error"] {
             assert!(!log.contains(message), "{log}");
         }
     }
+
+    for number in [0, 2] {
+        replace(&mut cluster.brokers[number], &current(), false).await;
+    }
+    client.wait_until_served().await.unwrap();
+    let history = client.call("POST", "/history", r#"{"filter": "mixed/rooms/+"}"#).await.unwrap();
+    let history: Value = serde_json::from_slice(&history).unwrap();
+    assert_eq!(history["messages"].as_array().unwrap().len(), ROOMS);
+}
+
+/// A subscriber at each broker waits with a filter. The rooms are spread over the owners of both releases.
+async fn expect_waiting_readers(brokers: &[Broker]) {
+    let mut readers = Vec::new();
+    for (number, broker) in brokers.iter().enumerate() {
+        let (mut reader, _) =
+            RawClient::connect(broker.mqtt(), 5, &format!("phone-{number}"), true).await.unwrap();
+        assert_eq!(reader.subscribe("$stream/mixed/mixed/rooms/+", 1).await.unwrap(), 1);
+        readers.push(reader);
+    }
+    let deliveries = async {
+        for (room, broker) in (0..ROOMS).zip(brokers.iter().cycle()) {
+            let topic = format!("mixed/rooms/{room}");
+            let message = json!({ "topic": topic, "payload": topic });
+            StreamClient::new(broker.admin(), "mixed").send(&[message]).await.unwrap();
+            for reader in &mut readers {
+                assert_eq!(reader.next_delivery().await.unwrap().payload, topic.as_bytes());
+            }
+        }
+    };
+    // A reader that is not notified needs up to 10 s for each message.
+    tokio::time::timeout(Duration::from_secs(60), deliveries).await.unwrap();
 }
 
 /// Each session takes over its connection at every broker in turn, and receives a message from the next broker.
