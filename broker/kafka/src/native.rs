@@ -189,21 +189,13 @@ pub(crate) fn create_topics(
     })?;
     // SAFETY: the event is the response to the request above, and outlives the reads.
     unsafe {
-        let result = native::rd_kafka_event_CreateTopics_result(event.pointer());
-        if result.is_null() {
-            return Err(KafkaError::NoMessageReceived);
-        }
-        let mut count = 0;
-        let created = native::rd_kafka_CreateTopics_result_topics(result, &raw mut count);
-        let refusal = |topic| {
-            let code = RDKafkaErrorCode::from(native::rd_kafka_topic_result_error(topic));
-            (code != RDKafkaErrorCode::NoError).then(|| TopicRefusal {
-                topic: text(native::rd_kafka_topic_result_name(topic)),
-                code,
-                reason: text(native::rd_kafka_topic_result_error_string(topic)),
-            })
-        };
-        Ok(elements(created, count).filter_map(refusal).collect())
+        refusals(
+            native::rd_kafka_event_CreateTopics_result(event.pointer()),
+            native::rd_kafka_CreateTopics_result_topics,
+            native::rd_kafka_topic_result_name,
+            native::rd_kafka_topic_result_error,
+            native::rd_kafka_topic_result_error_string,
+        )
     }
 }
 
@@ -255,21 +247,13 @@ pub(crate) fn alter_topics(
     })?;
     // SAFETY: the event answers the request above and lives longer than what is read of it.
     unsafe {
-        let result = native::rd_kafka_event_IncrementalAlterConfigs_result(event.pointer());
-        if result.is_null() {
-            return Err(KafkaError::NoMessageReceived);
-        }
-        let mut count = 0;
-        let altered = native::rd_kafka_IncrementalAlterConfigs_result_resources(result, &raw mut count);
-        let refusal = |resource| {
-            let code = RDKafkaErrorCode::from(native::rd_kafka_ConfigResource_error(resource));
-            (code != RDKafkaErrorCode::NoError).then(|| TopicRefusal {
-                topic: text(native::rd_kafka_ConfigResource_name(resource)),
-                code,
-                reason: text(native::rd_kafka_ConfigResource_error_string(resource)),
-            })
-        };
-        Ok(elements(altered, count).filter_map(refusal).collect())
+        refusals(
+            native::rd_kafka_event_IncrementalAlterConfigs_result(event.pointer()),
+            native::rd_kafka_IncrementalAlterConfigs_result_resources,
+            native::rd_kafka_ConfigResource_name,
+            native::rd_kafka_ConfigResource_error,
+            native::rd_kafka_ConfigResource_error_string,
+        )
     }
 }
 
@@ -300,6 +284,37 @@ fn alteration(wanted: &Alteration) -> KafkaResult<Owned<native::rd_kafka_ConfigR
         }
     }
     Ok(resource)
+}
+
+/// Returns the rejected topics of an admin result. The other arguments are librdkafka's accessors for its type.
+///
+/// # Safety
+///
+/// `result` is null, or a live event of the type that `list` expects.
+unsafe fn refusals<T>(
+    result: *const native::rd_kafka_event_t,
+    list: unsafe extern "C" fn(*const native::rd_kafka_event_t, *mut usize) -> *mut *const T,
+    name: unsafe extern "C" fn(*const T) -> *const c_char,
+    error: unsafe extern "C" fn(*const T) -> native::rd_kafka_resp_err_t,
+    reason: unsafe extern "C" fn(*const T) -> *const c_char,
+) -> KafkaResult<Vec<TopicRefusal>> {
+    if result.is_null() {
+        return Err(KafkaError::NoMessageReceived);
+    }
+    // SAFETY: the event owns the array, its elements and their strings.
+    unsafe {
+        let mut count = 0;
+        let topics = list(result, &raw mut count);
+        let refusal = |topic| {
+            let code = RDKafkaErrorCode::from(error(topic));
+            (code != RDKafkaErrorCode::NoError).then(|| TopicRefusal {
+                topic: text(name(topic)),
+                code,
+                reason: text(reason(topic)),
+            })
+        };
+        Ok(elements(topics, count).filter_map(refusal).collect())
+    }
 }
 
 /// Lets `send` send a request, and waits for the answer.
