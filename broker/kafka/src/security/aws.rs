@@ -9,14 +9,18 @@ use jiff::Timestamp;
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use ring::{digest, hmac};
+use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::cloud::credentials::{AWS, decode, unsupported_profile};
 use tidemill_contract::cloud::{aws_endpoint, reason};
+use tidemill_contract::input_file;
 
 /// A signature is valid for 15 minutes, but the temporary credentials of a role can expire 5 minutes after a request.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(300);
+const POD_TOKEN_BYTES_MAX: u64 = 1 << 20;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// The settings of the mechanism `AWS_MSK_IAM`.
@@ -81,6 +85,7 @@ async fn process_key(
     if let Some(message) = unsupported_profile(&settings) {
         return Err(message.to_owned());
     }
+    check_role(&settings)?;
     // The HTTP client panics without a provider. An error means that one is installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder =
@@ -95,12 +100,54 @@ async fn process_key(
     let request = async { builder.build()?.credentials().get_credential().await };
     let cause = match tokio::time::timeout(REQUEST_MAX, request).await {
         Ok(Ok(credential)) => return Ok(AwsKey(credential)),
-        Ok(Err(error)) => reason::of(&error),
+        // A parser quotes the unexpected value, which can contain credentials.
+        Ok(Err(error)) => reason::of(&error).split(": invalid type").next().unwrap_or_default().to_owned(),
         Err(_) => format!("no response within {} s", REQUEST_MAX.as_secs()),
     };
     Err(format!(
         "no credentials ({cause}); assign an IAM role to the pod or machine, or configure an access key"
     ))
+}
+
+/// Checks the variables of the first configured source. The S3 client would skip an incomplete source and use the role of
+/// the machine. It would panic on an invalid URL or header.
+fn check_role(settings: &BTreeMap<String, String>) -> Result<(), String> {
+    const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+    const TASK: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+    const POD: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+    let required = |source: &str, name: &str| {
+        settings.get(name).ok_or_else(|| format!("{source} requires {name}; set both variables or neither"))
+    };
+    let (name, base) = if settings.contains_key("AWS_ACCESS_KEY_ID") {
+        return Ok(());
+    } else if settings.contains_key(WEB_IDENTITY) {
+        required(WEB_IDENTITY, "AWS_ROLE_ARN")?;
+        ("AWS_ENDPOINT_URL_STS", "")
+    } else if settings.contains_key(TASK) {
+        (TASK, "http://host")
+    } else if settings.contains_key(POD) {
+        let path = required(POD, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
+        let token = input_file::read(Path::new(path), POD_TOKEN_BYTES_MAX);
+        let token = token.map_err(|error| format!("cannot read the token file {path}: {error}"))?;
+        if token.iter().any(u8::is_ascii_control) {
+            return Err(format!("the token file {path} contains a newline or control character; remove it"));
+        }
+        (POD, "")
+    } else {
+        ("AWS_METADATA_ENDPOINT", "")
+    };
+    if settings.get(name).is_some_and(|value| !is_http_url(&format!("{base}{value}"))) {
+        return Err(format!("{name} is not a valid HTTP URL; correct or unset the variable"));
+    }
+    Ok(())
+}
+
+/// `Url` alone accepts spaces and wrong numbers of slashes, which the S3 client does not.
+fn is_http_url(text: &str) -> bool {
+    let rest = text.strip_prefix("http://").or(text.strip_prefix("https://"));
+    rest.is_some_and(|rest| !rest.starts_with('/'))
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/?[]@!$&'()*+,;=%".contains(&byte))
+        && reqwest::Url::parse(text).is_ok()
 }
 
 fn presign(credential: &AwsCredential, region: &str, time: Timestamp) -> String {
@@ -134,6 +181,8 @@ fn encode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustls::pki_types::PrivateKeyDer;
+    use std::io::{BufRead as _, BufReader, Write as _};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -159,6 +208,17 @@ mod tests {
     }
 
     /// Every endpoint of the credential chain is one local mock. The environment of the test process is not used.
+    /// An explicit proxy disables the proxy variables of the process.
+    fn with_mock(url: &str, variables: &[(&str, &str)]) -> impl Iterator<Item = (String, String)> + use<> {
+        let endpoints =
+            ["AWS_METADATA_ENDPOINT", "AWS_ENDPOINT_URL_STS", "AWS_PROXY_URL"].map(|name| (name, url));
+        let all = [&endpoints[..], &[("AWS_PROXY_EXCLUDES", "127.0.0.1")], variables].concat();
+        all.into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect::<BTreeMap<String, String>>()
+            .into_iter()
+    }
+
     async fn key_of_pod(status: &str, body: &str, profile: &str) -> Result<AwsKey, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
@@ -167,11 +227,9 @@ mod tests {
         let environment = [
             ("AWS_CONTAINER_CREDENTIALS_FULL_URI", url.as_str()),
             ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token.path().to_str().unwrap()),
-            ("AWS_METADATA_ENDPOINT", &url),
-            ("AWS_ENDPOINT_URL_STS", &url),
             ("AWS_PROFILE", profile),
         ];
-        let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let environment = with_mock(&url, &environment);
         let serve = async {
             let (mut connection, _) = listener.accept().await.unwrap();
             let mut request = String::new();
@@ -207,5 +265,79 @@ mod tests {
 
         assert!(error.contains("AccessDenied") && error.contains("assign an IAM role"), "{error}");
         assert!(!error.contains("hush"), "{error}");
+    }
+
+    async fn key_of_web_identity(status: &str, body: &str) -> Result<AwsKey, String> {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap().der().clone();
+        let tls = rustls::ServerConfig::builder().with_no_client_auth();
+        let tls = tls.with_single_cert(vec![certificate], PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+        let session = rustls::ServerConnection::new(Arc::new(tls.unwrap())).unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("https://{}/", listener.local_addr().unwrap());
+        let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        std::thread::spawn(move || {
+            let mut stream = rustls::StreamOwned::new(session, listener.accept().unwrap().0);
+            let lines = BufReader::new(&mut stream).lines().map(Result::unwrap);
+            let request: String = lines.take_while(|line| !line.is_empty()).collect();
+            assert!(request.contains("RoleArn=role&") && request.contains("Token=hush"), "{request}");
+            stream.write_all(response.as_bytes()).unwrap();
+            stream.flush().unwrap();
+        });
+        let token = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&token, "hush").unwrap();
+        let variables = [
+            ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().to_str().unwrap()),
+            ("AWS_ROLE_ARN", "role"),
+            ("AWS_ALLOW_INVALID_CERTIFICATES", "true"),
+        ];
+        process_key(with_mock(&url, &variables), "eu-central-1").await
+    }
+
+    #[tokio::test]
+    async fn a_web_identity_provides_the_key() {
+        let body = "<Response><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>a</AccessKeyId>\
+                    <SecretAccessKey>b</SecretAccessKey><SessionToken>c</SessionToken>\
+                    <Expiration>2999-01-01T00:00:00Z</Expiration>\
+                    </Credentials></AssumeRoleWithWebIdentityResult></Response>";
+        let expected = AwsKey::parse(b"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\nAWS_SESSION_TOKEN=c");
+
+        assert_eq!(key_of_web_identity("200 OK", body).await, Ok(expected.unwrap()));
+    }
+
+    #[tokio::test]
+    async fn sts_errors_contain_no_token() {
+        for (status, body, expected) in [
+            ("403 Forbidden", "<Code>AccessDenied</Code><T>hush</T>", "AccessDenied"),
+            ("200 OK", r#"{"Token":"hush"}"#, "Invalid AssumeRoleWithWebIdentity response"),
+        ] {
+            let error = key_of_web_identity(status, body).await.unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hush"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn invalid_role_variables_are_reported() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let with_space = format!("{url}a b");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pod = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", url.as_str());
+        let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
+        let web = ("AWS_WEB_IDENTITY_TOKEN_FILE", token.1);
+        let sts = ("AWS_ENDPOINT_URL_STS", with_space.as_str());
+
+        for (variables, content, expected) in [
+            (vec![pod], "t", "requires AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+            (vec![web], "t", "requires AWS_ROLE_ARN"),
+            (vec![pod, token], "t\n", "contains a newline"),
+            (vec![(pod.0, sts.1), token], "t", "FULL_URI is not a valid"),
+            (vec![web, ("AWS_ROLE_ARN", "role"), sts], "t", "STS is not a valid"),
+        ] {
+            std::fs::write(&file, content).unwrap();
+            let error = process_key(with_mock(&url, &variables), "eu-central-1").await.unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }
