@@ -371,7 +371,7 @@ fn admin_code(error: &KafkaError) -> Option<RDKafkaErrorCode> {
     if let KafkaError::AdminOp(code) = error { Some(*code) } else { None }
 }
 
-fn is_unsupported(error: &KafkaError) -> bool {
+pub(crate) fn is_unsupported(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code().or(admin_code(error));
     matches!(code, Some(RDKafkaErrorCode::UnsupportedFeature | RDKafkaErrorCode::UnsupportedVersion))
 }

@@ -5,7 +5,8 @@
 
 mod records;
 
-use crate::{Admin, ClientSettings, DescribeError, TopicCreation, TopicsError, TrimError};
+use crate::admin::is_unsupported;
+use crate::{Admin, ClientSettings, CreateError, DescribeError, TopicCreation, TopicsError, TrimError};
 use std::slice::from_ref;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
@@ -14,6 +15,7 @@ use tidemill_contract::topics::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+const UNREACHABLE: &str = "check that all Kafka brokers are reachable";
 
 /// The result of one step.
 #[derive(Debug)]
@@ -65,9 +67,11 @@ impl StoreCheck<'_> {
         temporary.retain(|topic| [names.log(), names.retained()].contains(&topic.name));
         match admin.create(&temporary).await {
             Ok(()) => self.use_temporary(&admin, &temporary, has_transactions).await,
+            Err(CreateError::Request(error)) if !is_unsupported(&error) => {
+                (self.report)("temporary topics", Outcome::Fail(creation_failure(error.into())));
+            }
             Err(error) => {
-                (self.report)("write and fencing", Outcome::Skip(format!("no temporary topics: {error}")));
-                self.use_cluster_log(&admin).await;
+                (self.report)("all steps that use temporary topics", Outcome::Skip(error.to_string()))
             }
         }
         self.clean_up(&admin, &temporary).await;
@@ -84,28 +88,37 @@ impl StoreCheck<'_> {
         has_passed
     }
 
-    /// Compares an existing topic, or validates the creation of a missing one.
+    /// Checks the settings and permissions of an existing topic, or validates the creation of a missing one.
     async fn cluster_topic(&self, admin: &Admin, topic: &Topic) -> Result<Outcome, String> {
-        let observed = admin.describe(from_ref(&topic.name)).await.map_err(|error| error.to_string())?;
+        let observed = admin.describe(from_ref(&topic.name)).await.map_err(describe_failure)?;
         if observed.is_empty() && self.creation == TopicCreation::Create {
-            admin.with_accepted_settings(topic).await.map_err(|error| error.to_string())?;
+            admin.with_accepted_settings(topic).await.map_err(creation_failure)?;
             return Ok(Outcome::Pass);
         }
         let report = compare_topics(from_ref(topic), &observed);
         TopicsError::check(&self.settings, &report).map_err(|error| error.to_string())?;
+        // Its ACLs can differ from those of the temporary topics.
+        self.read_end(&topic.name)?;
+        if [self.topics.log(), self.topics.index()].contains(&topic.name) {
+            check_trim(admin, &topic.name).await?;
+        }
         Ok(report.shortfall(&self.settings.connection_of_tools()).map_or(Outcome::Pass, Outcome::Warn))
     }
 
     /// The first of `topics` has the settings of the log.
     async fn use_temporary(&self, admin: &Admin, topics: &[Topic], has_transactions: bool) {
         let outcome =
-            new_topics(admin, topics).await.unwrap_or_else(|error| Outcome::Fail(error.to_string()));
+            new_topics(admin, topics).await.unwrap_or_else(|error| Outcome::Fail(describe_failure(error)));
         (self.report)("retention, compaction and replicas of new topics", outcome);
         let log = &topics[0].name;
         let settings = [("retention.ms", "-1".to_owned())].into();
         let altered = admin.alter(&[Alteration { topic: log.clone(), settings, reasons: Vec::new() }]).await;
-        let manual = |error| Outcome::Warn(format!("{error}; an administrator must make later changes"));
-        (self.report)("alter topics", altered.map_or_else(manual, |()| Outcome::Pass));
+        let outcome = match altered {
+            Ok(()) => Outcome::Pass,
+            Err(error @ CreateError::Request(_)) => Outcome::Fail(creation_failure(error)),
+            Err(error) => Outcome::Warn(format!("{error}; an administrator must make later changes")),
+        };
+        (self.report)("alter topics", outcome);
         if !has_transactions {
             (self.report)("write, fencing and read", Outcome::Skip("transactions failed".to_owned()));
         }
@@ -115,17 +128,6 @@ impl StoreCheck<'_> {
             trimmed = self.delete_first_record(admin, log).await;
         }
         self.step("DeleteRecords", trimmed);
-    }
-
-    /// The steps that need no records of their own.
-    async fn use_cluster_log(&self, admin: &Admin) {
-        let log = self.topics.log();
-        if admin.topic_ids(from_ref(&log)).await.is_ok_and(|found| !found.is_empty()) {
-            self.step("read", self.read_end(&log));
-            self.step("DeleteRecords", check_trim(admin, &log).await);
-        } else {
-            (self.report)("read and DeleteRecords", Outcome::Skip(format!("{log} is not available")));
-        }
     }
 
     /// A failed creation can also leave topics.
@@ -145,7 +147,10 @@ impl StoreCheck<'_> {
 }
 
 async fn transaction_state(admin: &Admin, wanted: &[Topic]) -> Outcome {
-    let observed = admin.describe(&[TRANSACTION_STATE.to_owned()]).await.unwrap_or_default();
+    let observed = match admin.describe(&[TRANSACTION_STATE.to_owned()]).await {
+        Err(error @ DescribeError::Request(_)) => return Outcome::Fail(describe_failure(error)),
+        described => described.unwrap_or_default(),
+    };
     let problems = compare_topics(wanted, &observed).problems;
     if !problems.is_empty() {
         Outcome::Fail(format!("{}; see Replication in docs/kafka.md", problems.join("; ")))
@@ -195,6 +200,21 @@ async fn new_topics(admin: &Admin, topics: &[Topic]) -> Result<Outcome, Describe
 async fn check_trim(admin: &Admin, topic: &str) -> Result<(), String> {
     admin.check_trim(topic).await.map_err(|error| match error {
         TrimError::Unsupported => format!("{error}, so the log would grow without limit; use another store"),
-        TrimError::Forbidden { .. } | TrimError::Request(_) => error.to_string(),
+        TrimError::Forbidden { .. } => error.to_string(),
+        TrimError::Request(_) => format!("{error}; {UNREACHABLE}"),
     })
+}
+
+fn describe_failure(error: DescribeError) -> String {
+    match error {
+        DescribeError::Request(_) => format!("{error}; {UNREACHABLE}"),
+        DescribeError::Forbidden { .. } | DescribeError::Unsupported => error.to_string(),
+    }
+}
+
+fn creation_failure(error: CreateError) -> String {
+    match error {
+        CreateError::Request(_) => format!("{error}; {UNREACHABLE}"),
+        CreateError::Topic { .. } | CreateError::Alteration { .. } => error.to_string(),
+    }
 }

@@ -229,6 +229,9 @@ async fn the_rights_that_the_manual_names_are_enough_and_without_them_the_broker
         let missing = format!("it needs {operation} on topic mq.demo.{topic}");
         let is_told = |status: &BrokerStatus| status.troubles.iter().any(|it| it.reason.contains(&missing));
         broker.wait_for_status(&missing, is_told).await.unwrap();
+        if operation != "Write" {
+            managed::assert_check(&section, 1, &[&missing, "FAIL topic mq.demo.index"]).await;
+        }
         change(&["--add"]).await;
         if operation == "Delete" {
             broker.wait_for_status("the log can be trimmed", |status| !is_told(status)).await.unwrap();

@@ -1,6 +1,6 @@
 //! The steps that write, read and delete records. They use the same clients as the store.
 
-use super::{Outcome, StoreCheck, TIMEOUT};
+use super::{Outcome, StoreCheck, TIMEOUT, UNREACHABLE};
 use crate::{
     Admin, Fetch, Isolation, ReaderOptions, TransactionalProducer, assigned_consumer, meet_leader,
     missing_right, watermark_probe, watermarks,
@@ -26,7 +26,9 @@ impl StoreCheck<'_> {
                 &error,
                 "Write",
                 &self.topics.log(),
-                &format!("{NO_TRANSACTIONS}; check its transaction.state.log.* settings"),
+                &format!(
+                    "{UNREACHABLE} and support transactions; check their transaction.state.log.* settings"
+                ),
             )
         })
     }
@@ -64,7 +66,7 @@ impl StoreCheck<'_> {
 
     fn fence(&self, previous: &TransactionalProducer, topic: &str) -> Result<(), String> {
         let written = previous.write([record(topic, b"aborted")], TIMEOUT);
-        written.map_err(|error| explain(&error, "Write", topic, NO_TRANSACTIONS))?;
+        written.map_err(|error| explain(&error, "Write", topic, UNREACHABLE))?;
         self.producer()?;
         match previous.commit(TIMEOUT) {
             Ok(()) => Err(format!("a fenced producer committed its transaction; {NO_TRANSACTIONS}")),
@@ -113,7 +115,7 @@ impl StoreCheck<'_> {
             }
             Ok(records)
         };
-        read().map_err(|error| explain(&error, "Read", topic, "check that all Kafka brokers are reachable"))
+        read().map_err(|error| explain(&error, "Read", topic, UNREACHABLE))
     }
 
     pub(super) async fn delete_first_record(&self, admin: &Admin, topic: &str) -> Result<(), String> {

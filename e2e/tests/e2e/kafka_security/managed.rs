@@ -5,6 +5,7 @@ use crate::kafka_bridges::fixture::{Fixture, exactly_once, numbers, send_numbers
 use crate::kafka_bridges::topic::Topic;
 use rdkafka::consumer::Consumer as _;
 use serde_json::json;
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 use tidemill_contract::config::Kafka;
@@ -14,7 +15,10 @@ use tidemill_e2e::environment::binary;
 use tidemill_e2e::kafka::{ApiKey, KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_e2e::watched::Watched;
-use tidemill_kafka::{Admin, ClientSettings, TopicsError, TransactionalProducer, watermark_probe};
+use tidemill_kafka::{
+    Admin, ClientSettings, Outcome, StoreCheck, TopicCreation, TopicsError, TransactionalProducer,
+    watermark_probe,
+};
 use tidemill_store_kafka::KafkaSettings;
 use tokio::sync::OnceCell;
 
@@ -173,4 +177,34 @@ async fn the_check_does_not_affect_a_running_broker() {
     let probe = watermark_probe(&ClientSettings::new(&section, None), 1 << 20).unwrap();
     let metadata = probe.fetch_metadata(None, PATIENCE).unwrap();
     assert_eq!(metadata.topics().iter().filter(|topic| topic.name().starts_with("running.")).count(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_fails_a_step_of_the_check() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let section = kafka.config("frozen").unwrap();
+    let store = KafkaSettings::new(&section, None, Topics::new("frozen"), 1 << 20).unwrap();
+    let timed_out = RefCell::new(Vec::new());
+    let report = |name: &str, outcome: Outcome| {
+        println!("{name}: {outcome:?}");
+        match name {
+            "transactions" | "topic frozen.retained" => kafka.freeze(1).unwrap(),
+            _ => kafka.thaw(1).unwrap(),
+        }
+        if matches!(outcome, Outcome::Fail(reason) if reason.ends_with("brokers are reachable")) {
+            timed_out.borrow_mut().push(name.to_owned());
+        }
+    };
+    let check = StoreCheck {
+        numbers: store.topic_numbers(),
+        settings: store.client,
+        topics: store.topics,
+        creation: TopicCreation::Create,
+        run: 1,
+        report: &report,
+    };
+
+    check.run().await;
+
+    assert_eq!(timed_out.take(), ["__transaction_state", "temporary topics"]);
 }
