@@ -72,6 +72,10 @@ impl Layered {
         if let Err(error) = layers.unwrap_into(wrapped, plain) {
             layers.end.get_or_insert(error);
         }
+        // A client that requests renegotiation waits for the alert that rejects it.
+        if let Some(tls) = &mut layers.tls {
+            let _ = tls.send((*self.socket).as_ref());
+        }
         // A client that does not read gets no pongs.
         while let Some(ping) = layers.frames.as_mut().and_then(FrameReader::take_ping)
             && layers.send(&self.socket).is_ok()

@@ -4,6 +4,7 @@ use super::tls::s_client;
 use super::tls_site::{ISSUED, P256, P521, certificate, config, create, expect, joined, openssl};
 use bytes::BytesMut;
 use serde_json::json;
+use std::io::Write;
 use std::time::Duration;
 use tidemill_e2e::broker::{READY_LIMIT, free_port, get};
 use tidemill_e2e::site::{HOST, Site, interop_file, output_of};
@@ -252,5 +253,24 @@ async fn a_slow_handshake_succeeds_and_a_stalled_one_is_logged() {
         let logged = || async { Ok(broker.log()?.find("did not finish the TLS handshake within 60 s")) };
         until("the timeout", Duration::from_secs(120), logged).await.unwrap();
         assert!(stalled.read_u8().await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn renegotiation_is_rejected_without_delay() {
+    // After 10 s without CONNECT, the broker closes the connection, which also sends the alert.
+    const LIMIT: Duration = Duration::from_secs(9);
+    let site = create(P256).await;
+    for library in LIBRARIES {
+        let broker = site.broker(config(&site, json!({"library": library}))).await.unwrap();
+        let (stdin, mut commands) = std::io::pipe().unwrap();
+        commands.write_all(b"R\n").unwrap();
+        let mut client =
+            site.command(&format!("openssl s_client -tls1_2 -connect {HOST}:{}", broker.mqtt().port));
+
+        let output = tokio::time::timeout(LIMIT, output_of(client.stdin(stdin))).await.expect(library);
+
+        let output = output.unwrap_or_else(|error| error.to_string());
+        assert!(output.contains("no renegotiation"), "{library}: {output}");
     }
 }
