@@ -34,11 +34,17 @@ impl Answer {
                 r#"expected a JSON object whose "result" is "allow", "deny" or "ignore""#.to_owned(),
             )
         };
+        let body = body.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(body);
         let document: Value = match serde_json::from_slice(body) {
             Ok(document) => document,
             // Other text is not read as a form, because it can quote a username such as `x&result=allow`.
             Err(_) if is_form(content_type) || body.starts_with(b"result=") => {
-                form_urlencoded::parse(body.trim_ascii()).collect()
+                let fields = form_urlencoded::parse(body.trim_ascii());
+                // A service that does not escape such a username returns two results.
+                if fields.filter(|(name, _)| name == "result").count() > 1 {
+                    return Ok(Self::Deny);
+                }
+                fields.collect()
             }
             // Truncated JSON, or the error page of a proxy.
             Err(_) if matches!(body.trim_ascii(), [b'{' | b'<', ..]) => return Err(invalid()),

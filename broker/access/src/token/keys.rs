@@ -80,7 +80,8 @@ impl Published {
     ///
     /// [`KeysError`]: keep the previous keys.
     pub fn parse(bytes: &[u8]) -> Result<Self, KeysError> {
-        let document: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        let json = bytes.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(bytes);
+        let document: Value = serde_json::from_slice(json).unwrap_or_default();
         if let Some(entries) = document["keys"].as_array() {
             return Ok(Self::Keys(of_jwks(entries).keys));
         }

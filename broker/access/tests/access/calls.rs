@@ -1,6 +1,7 @@
 //! Request templates and responses of services that were written for EMQX.
 
 use tidemill_access::call::{Answer, Call, CallError, CallTemplate, LOGIN, Values};
+use tidemill_access::token::keys::Published;
 use tidemill_contract::yaml::parse_config;
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -72,4 +73,23 @@ fn a_response_without_a_result_is_not_an_outage() {
         let answer = format!("{:?}", Answer::parse(status, content_type, body.as_bytes()));
         assert!(answer.starts_with(expected), "{status} {body}: {answer}");
     }
+}
+
+#[test]
+fn a_form_with_two_results_denies() {
+    for body in ["result=deny&user=x&result=allow", "user=x&result=allow&result=ignore"] {
+        assert!(matches!(Answer::parse(200, FORM, body.as_bytes()), Ok(Answer::Deny)), "{body}");
+    }
+}
+
+#[test]
+fn a_response_can_begin_with_a_byte_order_mark() {
+    let marked = |body: &str| format!("\u{FEFF}{body}").into_bytes();
+    let answer = |body| Answer::parse(200, "", &marked(body));
+
+    assert!(matches!(answer(r#"{"result":"allow"}"#), Ok(Answer::Allow(_))));
+    assert!(matches!(answer("result=deny"), Ok(Answer::Deny)));
+    assert!(matches!(answer("<html>"), Err(CallError::Answer(_))));
+    let discovery = Published::parse(&marked(r#"{"issuer":"a","jwks_uri":"/keys"}"#));
+    assert!(matches!(discovery, Ok(Published::Discovery { .. })));
 }
