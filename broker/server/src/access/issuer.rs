@@ -91,11 +91,13 @@ impl Issuer {
         // Returns after the second fetch from now at the latest.
         loop {
             let (began, failure) = fetched.borrow_and_update().clone();
-            match (self.verify_now(token, terms)?, failure) {
-                (Some(claims), _) => return Ok(Some(claims)),
-                (None, _) if began < asked => self.wanted.notify_one(),
-                (None, Some(failure)) => return Err(LoginError::Unavailable(format!("{KEY}: {failure}"))),
-                (None, None) => return Ok(None),
+            match (self.verify_now(token, terms), failure) {
+                // The issuer can also change its name and keep its keys.
+                (Ok(None) | Err(_), _) if began < asked => self.wanted.notify_one(),
+                (Ok(None), Some(failure)) => {
+                    return Err(LoginError::Unavailable(format!("{KEY}: {failure}")));
+                }
+                (outcome, _) => return outcome,
             }
             fetched.changed().await.expect("the issuer has the sender");
         }

@@ -83,6 +83,20 @@ async fn keys_are_discovered_through_a_redirect_and_withdrawn_on_sighup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_issuer_can_change_its_name_and_keep_its_keys() {
+    let (discovery, jwks) = tokio::join!(Service::start(), Service::start());
+    discovery.says(200, json!({"issuer": "old", "jwks_uri": jwks.url}));
+    jwks.publishes_key(1);
+    let site = Folder::with(&[]).serve(&format!("auth: {{jwt: {{jwksUrl: '{}'}}}}", discovery.url)).await;
+    let issued_by = |issuer: &str| site.answer(login("anna", &token(1, &json!({"iss": issuer}))));
+    assert_eq!(issued_by("old").await, 0);
+
+    discovery.says(200, json!({"issuer": "new", "jwks_uri": jwks.url}));
+
+    assert_eq!([issued_by("new").await, issued_by("old").await], [0, 0x86]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_base64_secret_is_decoded() {
     let secret = [0xfb; 32];
     let encoded = STANDARD.encode(secret);
