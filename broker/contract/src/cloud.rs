@@ -1,5 +1,6 @@
 //! What archives and Kafka clients share to authenticate to a cloud provider.
 
+pub mod aws_role;
 pub mod credentials;
 pub mod reason;
 

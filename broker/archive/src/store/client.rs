@@ -11,7 +11,7 @@ use std::str::FromStr;
 use std::sync::Once;
 use std::time::Duration;
 use tidemill_contract::cloud::credentials::{self, Form};
-use tidemill_contract::cloud::{aws_endpoint, reason};
+use tidemill_contract::cloud::{aws_endpoint, aws_role, reason};
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::streams::{Scheme, StreamArchive};
 
@@ -22,7 +22,10 @@ pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built 
     // The HTTP client panics without a provider. An error means that there is one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let location = config.location().ok_or_else(|| away("the URL scheme is not supported"))?;
-    let recipe = Recipe { config, credentials, authority: location.authority };
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect();
+    let recipe = Recipe { config, credentials, environment, authority: location.authority };
     match location.scheme {
         Scheme::S3 => recipe.build_s3(),
         Scheme::Google => recipe.build_google(),
@@ -37,6 +40,7 @@ pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built 
 struct Recipe<'a> {
     config: &'a StreamArchive,
     credentials: Option<&'a str>,
+    environment: Vec<(String, String)>,
     authority: &'a str,
 }
 
@@ -107,12 +111,12 @@ impl Recipe<'_> {
     }
 
     fn settings<Key: FromStr>(&self, form: &Form) -> Result<Vec<(Key, String)>, StoreError> {
-        let environment = std::env::vars_os()
-            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let settings = form
-            .combine(environment, self.credentials)
+            .combine(self.environment.iter().cloned(), self.credentials)
             .map_err(|error| FileError::Content(error).in_file_of(self.config))?;
-        if let Some(message) = credentials::unsupported_profile(&settings) {
+        aws_role::check(&settings).map_err(away)?;
+        let profile = credentials::unsupported_profile(&settings).map(str::to_owned);
+        if let Some(message) = profile.or_else(|| aws_role::incomplete(&settings)) {
             static LOGGED: Once = Once::new();
             LOGGED.call_once(|| tracing::warn!("archive: {message}"));
         }
@@ -200,12 +204,31 @@ mod tests {
     }
 
     #[test]
+    fn an_invalid_role_url_is_rejected_and_an_incomplete_source_is_skipped() {
+        let settings = |name: &str| {
+            let environment = vec![(name.to_owned(), "http://127.0.0.1/a b".to_owned())];
+            Recipe { config: &StreamArchive::default(), credentials: None, environment, authority: "bucket" }
+                .settings::<AmazonS3ConfigKey>(&credentials::AWS)
+        };
+
+        let error = settings("AWS_METADATA_ENDPOINT").unwrap_err().to_string();
+
+        assert!(error.contains("AWS_METADATA_ENDPOINT is not a valid"), "{error}");
+        assert!(settings("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_ok());
+    }
+
+    #[test]
     fn a_google_external_account_is_rejected_with_the_alternatives() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, r#"{"type": "external_account"}"#).unwrap();
         let builder =
             GoogleCloudStorageBuilder::new().with_application_credentials(file.path().to_string_lossy());
-        let recipe = Recipe { config: &StreamArchive::default(), credentials: None, authority: "bucket" };
+        let recipe = Recipe {
+            config: &StreamArchive::default(),
+            credentials: None,
+            environment: Vec::new(),
+            authority: "bucket",
+        };
 
         let error = recipe.finish_google(builder).unwrap_err().to_string();
 

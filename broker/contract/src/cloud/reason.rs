@@ -14,6 +14,8 @@ pub fn of(error: &(dyn Error + 'static)) -> String {
 /// A URL may have a signature, and the document of a refusal may repeat the request with its token. Names of files and
 /// durations go too, so that one cause has one text.
 fn shorten(text: &str) -> String {
+    // A parser quotes the unexpected value, which can contain credentials.
+    let text = text.split(": invalid type").next().unwrap_or_default();
     let after_request = text.split_once("Error performing ").and_then(|(_, rest)| rest.split_once(" - "));
     let head =
         after_request.map_or(text, |(_, outcome)| outcome).split(['<', '\n']).next().unwrap_or_default();

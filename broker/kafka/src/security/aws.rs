@@ -9,18 +9,14 @@ use jiff::Timestamp;
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use ring::{digest, hmac};
-use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::cloud::credentials::{AWS, decode, unsupported_profile};
-use tidemill_contract::cloud::{aws_endpoint, reason};
-use tidemill_contract::input_file;
+use tidemill_contract::cloud::{aws_endpoint, aws_role, reason};
 
 /// A signature is valid for 15 minutes, but the temporary credentials of a role can expire 5 minutes after a request.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(300);
-const POD_TOKEN_BYTES_MAX: u64 = 1 << 20;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// The settings of the mechanism `AWS_MSK_IAM`.
@@ -85,7 +81,7 @@ async fn process_key(
     if let Some(message) = unsupported_profile(&settings) {
         return Err(message.to_owned());
     }
-    check_role(&settings)?;
+    aws_role::incomplete(&settings).map_or_else(|| aws_role::check(&settings), Err)?;
     // The HTTP client panics without a provider. An error means that one is installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder =
@@ -100,54 +96,12 @@ async fn process_key(
     let request = async { builder.build()?.credentials().get_credential().await };
     let cause = match tokio::time::timeout(REQUEST_MAX, request).await {
         Ok(Ok(credential)) => return Ok(AwsKey(credential)),
-        // A parser quotes the unexpected value, which can contain credentials.
-        Ok(Err(error)) => reason::of(&error).split(": invalid type").next().unwrap_or_default().to_owned(),
+        Ok(Err(error)) => reason::of(&error),
         Err(_) => format!("no response within {} s", REQUEST_MAX.as_secs()),
     };
     Err(format!(
         "no credentials ({cause}); assign an IAM role to the pod or machine, or configure an access key"
     ))
-}
-
-/// Checks the variables of the first configured source. The S3 client would skip an incomplete source and use the role of
-/// the machine. It would panic on an invalid URL or header.
-fn check_role(settings: &BTreeMap<String, String>) -> Result<(), String> {
-    const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
-    const TASK: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-    const POD: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
-    let required = |source: &str, name: &str| {
-        settings.get(name).ok_or_else(|| format!("{source} requires {name}; set both variables or neither"))
-    };
-    let (name, base) = if settings.contains_key("AWS_ACCESS_KEY_ID") {
-        return Ok(());
-    } else if settings.contains_key(WEB_IDENTITY) {
-        required(WEB_IDENTITY, "AWS_ROLE_ARN")?;
-        ("AWS_ENDPOINT_URL_STS", "")
-    } else if settings.contains_key(TASK) {
-        (TASK, "http://host")
-    } else if settings.contains_key(POD) {
-        let path = required(POD, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
-        let token = input_file::read(Path::new(path), POD_TOKEN_BYTES_MAX);
-        let token = token.map_err(|error| format!("cannot read the token file {path}: {error}"))?;
-        if token.iter().any(u8::is_ascii_control) {
-            return Err(format!("the token file {path} contains a newline or control character; remove it"));
-        }
-        (POD, "")
-    } else {
-        ("AWS_METADATA_ENDPOINT", "")
-    };
-    if settings.get(name).is_some_and(|value| !is_http_url(&format!("{base}{value}"))) {
-        return Err(format!("{name} is not a valid HTTP URL; correct or unset the variable"));
-    }
-    Ok(())
-}
-
-/// `Url` alone accepts spaces and wrong numbers of slashes, which the S3 client does not.
-fn is_http_url(text: &str) -> bool {
-    let rest = text.strip_prefix("http://").or(text.strip_prefix("https://"));
-    rest.is_some_and(|rest| !rest.starts_with('/'))
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/?[]@!$&'()*+,;=%".contains(&byte))
-        && reqwest::Url::parse(text).is_ok()
 }
 
 fn presign(credential: &AwsCredential, region: &str, time: Timestamp) -> String {
@@ -182,6 +136,7 @@ fn encode(text: &str) -> String {
 mod tests {
     use super::*;
     use rustls::pki_types::PrivateKeyDer;
+    use std::collections::BTreeMap;
     use std::io::{BufRead as _, BufReader, Write as _};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
