@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::sync::Arc;
+use tidemill_contract::config::Config;
 use tidemill_contract::input_file;
 use tidemill_import::snapshot::Snapshot;
 use tidemill_runtime::clock::unix_ms;
@@ -72,7 +73,7 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
         .try_lock_owned()
         .map_err(|_| conflict("an import is already running"))?;
     let config = Arc::clone(&parts.config.borrow());
-    let snapshot = read(body).await.and_then(|snapshot| snapshot.check_limits(&config).map(|()| snapshot));
+    let snapshot = read(body, Arc::clone(&config)).await;
     let snapshot = snapshot.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad request", detail))?;
     let first = Span::parse(Query::try_from_uri(&Uri::from_static("/?limit=1")))?;
     if !parts.cluster.sessions.list(first).await?.is_empty() {
@@ -100,9 +101,12 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
     Ok((StatusCode::ACCEPTED, status))
 }
 
-async fn read(body: Body) -> Result<Snapshot, String> {
+async fn read(body: Body, config: Arc<Config>) -> Result<Snapshot, String> {
     let file = axum::body::to_bytes(body, usize::try_from(input_file::LARGE).unwrap_or(usize::MAX)).await;
     let file = file.map_err(|error| format!("cannot read the file, which is limited to 256 MiB: {error}"))?;
-    let parsed = tokio::task::spawn_blocking(|| Snapshot::parse(file, unix_ms() / 1000)).await;
-    parsed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    let parse = move || {
+        let snapshot = Snapshot::parse(file, unix_ms() / 1000).map_err(|error| error.to_string())?;
+        snapshot.check_limits(&config).map(|()| snapshot)
+    };
+    tokio::task::spawn_blocking(parse).await.map_err(|error| error.to_string())?
 }
