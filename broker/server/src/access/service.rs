@@ -100,7 +100,7 @@ impl Service {
             Answer::Deny => Err(LoginError::Denied("auth.http.login denied the client".to_owned())),
             Answer::Ignore => Ok(Finding::Unknown("auth.http.login returned ignore".into())),
             Answer::NoResult(status) => {
-                Ok(Finding::Unknown(format!("{LOGIN} returned HTTP status {status} and no result").into()))
+                Ok(Finding::Unknown(format!("{LOGIN} returned {}", no_result(status)).into()))
             }
         }
     }
@@ -112,7 +112,7 @@ impl Service {
         metrics: &Metrics,
     ) -> Result<Answer, LoginError> {
         let (answer, cause) = match self.call(&values_of(client, Some(request))).await {
-            Ok(answer @ Answer::NoResult(status)) => (answer, format!("HTTP status {status} and no result")),
+            Ok(answer @ Answer::NoResult(status)) => (answer, no_result(status)),
             Err(LoginError::Denied(cause)) => (Answer::Deny, cause),
             other => return other,
         };
@@ -148,4 +148,8 @@ impl Service {
         );
         answer.map_err(|reason| LoginError::Unavailable(format!("{}: {reason}", self.key)))
     }
+}
+
+fn no_result(status: u16) -> String {
+    format!("HTTP status {status} and no result; only the statuses 200 and 204 can allow a request")
 }

@@ -4,7 +4,7 @@ use crate::reload::{Current, FileError, Reloads};
 use crate::transport::hints::explained;
 use crate::transport::pem;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, Method, Request, Url};
@@ -85,7 +85,13 @@ impl Web {
         let answer = timeout(self.wait, exchange(&client, request))
             .await
             .map_err(|_| format!("no response within {} s", self.wait.as_secs()))?;
-        answer.map_err(|error| root_cause(&*error))
+        answer.map_err(|error| {
+            if error.is::<LengthLimitError>() {
+                "the response is larger than 1 MiB".to_owned()
+            } else {
+                root_cause(&*error)
+            }
+        })
     }
 }
 
