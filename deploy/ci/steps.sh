@@ -195,6 +195,7 @@ step_release() {
   kubectl apply --dry-run=server -f "$TIDEMILL_DIST/install.yaml"
 }
 step_kubernetes() {
+  deploy/local/packages.sh ldap
   needs_kafka_image
   e2e kubernetes || { deploy/local/explain.sh; return 1; }
 }
@@ -274,6 +275,7 @@ needs_released() {
   needs_processes
 }
 needs_kubernetes() {
+  deploy/local/packages.sh ldap
   deploy/local/demo.sh cluster
   needs_kafka_image
 }

@@ -2,7 +2,7 @@
 
 mod bridge;
 mod browser;
-mod ldap;
+pub(crate) mod ldap;
 mod mosquitto_files;
 pub(crate) mod mosquitto_import;
 mod proxy;

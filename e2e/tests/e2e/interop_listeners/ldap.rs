@@ -4,6 +4,7 @@ use futures::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port, get};
+use tidemill_e2e::certificates::Authority;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{HOST, Server, Site, output_of};
 use tidemill_e2e::wait::until;
@@ -11,7 +12,7 @@ use tidemill_e2e::wire::Login;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-const PASSWORD: &str = "spring-tïde";
+pub(crate) const PASSWORD: &str = "spring-tïde";
 const USER_DN: &str = "uid=${username},o=test";
 const WRONG: i32 = 0x86;
 const UNAVAILABLE: i32 = 0x88;
@@ -27,11 +28,11 @@ suffix o=test
 directory .
 ";
 
-struct Directory {
-    site: Site,
+pub(crate) struct Directory {
+    pub(crate) site: Site,
     port: u16,
     ldap: String,
-    ldaps: String,
+    pub(crate) ldaps: String,
 }
 
 impl Directory {
@@ -65,7 +66,15 @@ impl Directory {
         }
     }
 
-    async fn start(&self) -> Server {
+    /// Serves LDAPS at `host`, which must be an address of this machine.
+    pub(crate) async fn at(host: &str) -> Self {
+        let directory = Self::create().await;
+        Authority::create(directory.site.path("").as_ref()).unwrap().member(host).unwrap();
+        directory.site.write("slapd.conf", &SLAPD.replace(HOST, host)).unwrap();
+        Self { ldaps: directory.ldaps.replace(HOST, host), ..directory }
+    }
+
+    pub(crate) async fn start(&self) -> Server {
         let mut slapd = self.site.command("/usr/sbin/slapd -d none -f slapd.conf -h");
         self.site.serve(slapd.arg(format!("{} {}", self.ldaps, self.ldap)), self.port).await.unwrap()
     }
