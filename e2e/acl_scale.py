@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the broker's cost with 100 and with 10,000 ACL rules. Exits with status 1 if a cost more than doubles."""
+"""Compares the broker's cost with 100 and with 10,000 ACL rules. Exits with status 3 if a cost more than doubles."""
 
 import argparse
 import base64
@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 COUNTS = (100, 10_000)
-ROUNDS = 5
+ROUNDS = 15
 CONNECTIONS = 400
 BATCH = 100
 USER = "site00099-a"
@@ -100,9 +100,15 @@ class Broker:
         exchange(client, packet(0x10, body), b"\x20\x02\0\0")
         return client
 
-    def message(self, _round):
-        """Microseconds to publish and deliver one QoS 0 message. The client uses its topics in turn."""
-        messages = [packet(0x30, text(f"t/{self.topics[n % len(self.topics)]:05}") + b"x") for n in range(10_000)]
+    def same_topics(self, _round):
+        return self.message(self.topics[: min(COUNTS)])
+
+    def all_topics(self, _round):
+        return self.message(self.topics)
+
+    def message(self, topics):
+        """Microseconds to publish and deliver one QoS 0 message. The client uses the topics in turn."""
+        messages = [packet(0x30, text(f"t/{topics[n % len(topics)]:05}") + b"x") for n in range(10_000)]
         with self.connect() as client:
             exchange(client, packet(0x82, b"\0\x01" + text("t/#") + b"\0"), b"\x90\x03\0\x01\0")
             before = self.cpu_micros()
@@ -132,19 +138,20 @@ def main():
     parser.add_argument("--shape", choices=SHAPES, action="append", help="measure only this shape of rule")
     arguments = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print("| Rules | µs per message | µs per login | KiB per connection | Startup |\n|---|---|---|---|---|")
+    print("| Rules | µs per message, same topics | All topics | µs per login | KiB per connection | Startup |")
+    print("|---" * 6 + "|")
     has_failed = False
     for shape in arguments.shape or SHAPES:
         with contextlib.ExitStack() as stack:
             brokers = [Broker(stack, arguments.binary.resolve(), shape, count) for count in COUNTS]
             cells = []
-            for measure in (Broker.message, Broker.login, Broker.connection):
+            for measure in (Broker.same_topics, Broker.all_topics, Broker.login, Broker.connection):
                 rounds = [[measure(broker, number) for broker in brokers] for number in range(ROUNDS)]
                 few, many = map(statistics.median, zip(*rounds, strict=True))
                 has_failed |= many > 2 * few
                 cells.append(f"{few:.2f} / {many:.2f}")
             print("|", " | ".join([shape, *cells, " / ".join(one.startup for one in brokers)]), "|", flush=True)
-    return int(has_failed)
+    return 3 if has_failed else 0
 
 
 if __name__ == "__main__":

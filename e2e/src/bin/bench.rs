@@ -4,10 +4,11 @@
 
 mod bench {
     pub(crate) mod bridge;
+    pub(crate) mod scripts;
 }
 
 use anyhow::{Context, Result, bail, ensure};
-use bench::bridge;
+use bench::{bridge, scripts};
 use clap::Parser;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -245,6 +246,10 @@ async fn main() -> Result<()> {
         begin_table(head(None));
         let (runs, duration) = (arguments.runs.unwrap_or(3), Duration::from_secs_f64(arguments.seconds));
         println!("{}", lines(row.name, &row.measure(runs, duration).await.context(row.name)?, &[]));
+    }
+    for (name, file) in scripts::ROWS.into_iter().filter(|(name, _)| arguments.chooses(name)) {
+        println!("\n{name}:\n");
+        scripts::run(file).await.context(name)?;
     }
     Ok(())
 }
