@@ -60,6 +60,9 @@ impl TopicName {
     /// [`TopicError`]: answer 0x90 (topic name invalid) or close as malformed.
     pub fn parse(text: impl Into<ByteString>) -> Result<Self, TopicError> {
         let text = text.into();
+        if is_plain_name(text.as_bytes()) {
+            return Ok(Self(text));
+        }
         check_text(&text)?;
         if text.contains(['+', '#']) {
             return Err(TopicError::WildcardInName);
@@ -242,6 +245,17 @@ impl SubscriptionTarget {
 #[must_use]
 pub fn levels(text: &str) -> usize {
     text.bytes().filter(|byte| *byte == b'/').count() + 1
+}
+
+/// A fast check that accepts most valid names. A name that is shorter than [`LEVELS_MAX`] cannot have too many levels.
+fn is_plain_name(name: &[u8]) -> bool {
+    const IS_FORBIDDEN: [bool; 256] = {
+        let mut table = [false; 256];
+        (table[0], table[b'+' as usize], table[b'#' as usize]) = (true, true, true);
+        table
+    };
+    (1..LEVELS_MAX).contains(&name.len())
+        && !name.iter().fold(false, |found, byte| found | IS_FORBIDDEN[usize::from(*byte)])
 }
 
 fn check_text(text: &str) -> Result<(), TopicError> {
