@@ -13,8 +13,10 @@ mod deliver;
 mod drain;
 mod flush;
 mod limits;
+mod load;
 mod overtaken;
 mod publish;
+mod records;
 mod shared;
 mod streams;
 mod undecided;
@@ -24,6 +26,7 @@ pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flush::{Flush, Probe};
 pub use limits::LiveMailboxLimits;
+pub use load::MailboxBacklog;
 pub use shared::Offer;
 pub use streams::Pushed;
 pub use write_batch::monotonic_us;
@@ -100,6 +103,7 @@ struct Inner {
     guard: Option<Box<Guard>>,
     /// Present while deliveries wait for the authorization service.
     undecided: Option<Box<undecided::Undecided>>,
+    records: Option<Box<records::Records>>,
     buffer: OutBuffer,
     /// `None` after the connection has ended or its socket has failed.
     flush: Option<Flush>,
@@ -169,6 +173,7 @@ impl Mailbox {
             overtaken: None,
             guard: None,
             undecided: None,
+            records: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self { id, context, load: AtomicUsize::new(0), inner: Mutex::new(inner) })
@@ -361,6 +366,7 @@ impl Mailbox {
         inner.aliases = None;
         inner.guard = None;
         inner.undecided = None;
+        inner.records = None;
         inner.buffer = OutBuffer::default();
         inner.closing.get_or_insert(CloseReason::ConnectionLost);
     }

@@ -1,81 +1,23 @@
 //! What this broker counts, in the names that `/metrics` shows. Cheap to clone.
 
 mod access;
+mod drops;
+mod latency;
 mod reason_label;
 mod totals;
 
 pub use access::{AccessMetrics, ClientInfo, shortened};
 pub use reason_label::reason_label;
+pub use tidemill_diagnostics::messages::DropReason;
 pub use totals::{SessionTotals, Totals};
 
-use prometheus::{
-    Encoder as _, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
-};
+use latency::Latency;
+use prometheus::{Encoder as _, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Why a message did not reach a receiver.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DropReason {
-    /// For a client that is too slow: at QoS 0, and for a 3.x client at any QoS.
-    MailboxFull,
-    /// A QoS > 0 message for a 5.0 client that is too slow; the client was closed with 0x97.
-    SlowClientClosed,
-    /// Its message expiry had passed.
-    Expired,
-    /// Larger than the client accepts.
-    LargerThanClientAccepts,
-    /// Cannot be written in the client's version.
-    Unrepresentable,
-    /// From a queue, for a connection that does not exist (any more).
-    NoConnection,
-    /// Not retained, because retained messages have reached their bound.
-    RetainedFull,
-    /// The oldest of what waited for the members of a shared subscription, to make room for newer ones.
-    SharedBacklogFull,
-    /// Of a shared subscription that has lost its last member.
-    NoSharedMember,
-    /// A QoS 2 message of a shared subscription, sent to a clean session whose connection ended before it was complete.
-    SharedMemberLost,
-    /// The client has no right to receive it.
-    NotAuthorized,
-    /// A client published it to a topic in `$SYS`.
-    SysTopic,
-}
-
-impl DropReason {
-    const ALL: [Self; 12] = [
-        Self::MailboxFull,
-        Self::SlowClientClosed,
-        Self::Expired,
-        Self::LargerThanClientAccepts,
-        Self::Unrepresentable,
-        Self::NoConnection,
-        Self::RetainedFull,
-        Self::SharedBacklogFull,
-        Self::NoSharedMember,
-        Self::SharedMemberLost,
-        Self::NotAuthorized,
-        Self::SysTopic,
-    ];
-
-    fn label(self) -> &'static str {
-        match self {
-            Self::MailboxFull => "mailbox_full",
-            Self::SlowClientClosed => "slow_client_closed",
-            Self::Expired => "expired",
-            Self::LargerThanClientAccepts => "larger_than_client_accepts",
-            Self::Unrepresentable => "unrepresentable",
-            Self::NoConnection => "no_connection",
-            Self::RetainedFull => "retained_full",
-            Self::SharedBacklogFull => "shared_backlog_full",
-            Self::NoSharedMember => "no_shared_member",
-            Self::SharedMemberLost => "shared_member_lost",
-            Self::NotAuthorized => "not_authorized",
-            Self::SysTopic => "sys_topic",
-        }
-    }
-}
+use tidemill_contract::config::Config;
+use tidemill_diagnostics::Diagnostics;
+use tidemill_runtime::clock::unix_ms;
 
 /// How a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,10 +51,11 @@ struct Instruments {
     bytes_received: IntCounter,
     bytes_sent: IntCounter,
     drops: [IntCounter; DropReason::ALL.len()],
-    publish_seconds: Histogram,
+    publish_seconds: Latency,
+    delivery_seconds: Latency,
     appends: IntCounter,
     appends_failed: IntCounter,
-    append_seconds: Histogram,
+    append_seconds: Latency,
     forwards: IntCounter,
     forwarded_in: IntCounter,
     subscriptions: IntGauge,
@@ -124,11 +67,8 @@ struct Instruments {
     retained_stores: IntCounter,
     redistributed: IntCounter,
     access: AccessMetrics,
+    diagnostics: Diagnostics,
 }
-
-/// 10 µs to 10 s.
-const LATENCY_BUCKETS: [f64; 13] =
-    [0.000_01, 0.000_03, 0.000_1, 0.000_3, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
 
 impl Metrics {
     /// Registers every instrument.
@@ -137,18 +77,31 @@ impl Metrics {
     ///
     /// [`prometheus::Error`] if a name is taken twice: a fault of this module.
     pub fn new() -> Result<Self, prometheus::Error> {
+        Self::with_diagnostics(Diagnostics::new(&Config::default()))
+    }
+
+    /// The records of clients and messages.
+    #[inline]
+    #[must_use]
+    pub fn diagnostics(&self) -> &Diagnostics {
+        &self.0.diagnostics
+    }
+
+    /// Registers every instrument, and keeps `diagnostics` for all parts that count.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::new`].
+    pub fn with_diagnostics(diagnostics: Diagnostics) -> Result<Self, prometheus::Error> {
+        diagnostics.messages.start(unix_ms());
         let registry = Registry::new();
         let by_qos = |name: &str, help: &str| -> Result<[IntCounter; 3], prometheus::Error> {
             let counters = counter_vec(&registry, name, help, "qos")?;
             Ok(["0", "1", "2"].map(|qos| counters.with_label_values(&[qos])))
         };
         let closed = counter_vec(&registry, "connections_closed_total", "Connections closed", "by")?;
-        let drops = counter_vec(
-            &registry,
-            "messages_dropped_total",
-            "Messages dropped before delivery to a subscriber",
-            "reason",
-        )?;
+        let help = "Messages dropped before delivery to a subscriber";
+        let drops = counter_vec(&registry, "messages_dropped_total", help, "reason")?;
         let instruments = Instruments {
             connections: gauge(&registry, "connections", "Connected clients")?,
             connections_peak: AtomicU64::new(0),
@@ -170,6 +123,7 @@ impl Metrics {
                 "publish_acknowledge_seconds",
                 "Time from a QoS 1 or 2 PUBLISH to its acknowledgement",
             )?,
+            delivery_seconds: histogram(&registry, "delivery_seconds", "Time from a PUBLISH to a delivery")?,
             appends: counter(&registry, "log_appends_total", "Records submitted to the message log")?,
             appends_failed: counter(&registry, "log_appends_failed_total", "Failed message log appends")?,
             append_seconds: histogram(&registry, "log_append_seconds", "Time from an append to its commit")?,
@@ -203,6 +157,7 @@ impl Metrics {
                 "shared_redistributed_total",
                 "Shared subscription messages redistributed from disconnected group members",
             )?,
+            diagnostics,
             registry,
         };
         Ok(Self(Arc::new(instruments)))
@@ -287,7 +242,11 @@ impl Metrics {
     }
 
     pub fn observe_publish(&self, micros: u64) {
-        self.0.publish_seconds.observe(seconds(micros));
+        self.0.publish_seconds.observe(micros, 1);
+    }
+
+    pub(crate) fn observe_deliveries(&self, micros: u64, count: u64) {
+        self.0.delivery_seconds.observe(micros, count);
     }
 
     /// Counts a record that was handed to the log.
@@ -297,7 +256,7 @@ impl Metrics {
 
     pub fn observe_append(&self, is_committed: bool, micros: u64) {
         if is_committed {
-            self.0.append_seconds.observe(seconds(micros));
+            self.0.append_seconds.observe(micros, 1);
         } else {
             self.0.appends_failed.inc();
         }
@@ -340,10 +299,6 @@ impl Metrics {
     }
 }
 
-fn seconds(micros: u64) -> f64 {
-    std::time::Duration::from_micros(micros).as_secs_f64()
-}
-
 fn add(counters: &[IntCounter; 3], by_qos: [u64; 3], byte_counter: &IntCounter, bytes: u64) {
     for (counter, count) in counters.iter().zip(by_qos) {
         if count > 0 {
@@ -382,9 +337,8 @@ fn gauge(registry: &Registry, name: &str, help: &str) -> Result<IntGauge, promet
     Ok(gauge)
 }
 
-fn histogram(registry: &Registry, name: &str, help: &str) -> Result<Histogram, prometheus::Error> {
-    let options = HistogramOpts::new(full_name(name), help).buckets(LATENCY_BUCKETS.to_vec());
-    let histogram = Histogram::with_opts(options)?;
+fn histogram(registry: &Registry, name: &str, help: &str) -> Result<Latency, prometheus::Error> {
+    let histogram = Latency::new(full_name(name), help)?;
     registry.register(Box::new(histogram.clone()))?;
     Ok(histogram)
 }

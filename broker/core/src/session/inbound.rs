@@ -49,6 +49,13 @@ impl Inbound {
         self.payload_format = payload_format;
     }
 
+    /// Whether [`Self::handle_publish`] can reject this PUBLISH because of its payload.
+    #[must_use]
+    pub fn checks_payload(&self, publish: &PublishPacket) -> bool {
+        self.payload_format == PayloadFormat::Checked
+            && publish.properties.as_ref().is_some_and(|properties| properties.payload_is_utf8 == Some(true))
+    }
+
     /// Resolves the topic, and refuses publishes to `$SYS` and what this broker does not support.
     ///
     /// # Errors

@@ -310,6 +310,11 @@ impl Outbound {
         released.into_iter().map(|(_, id)| id).collect()
     }
 
+    /// The deliveries that wait for the receive maximum, oldest first.
+    pub fn pending(&self) -> impl DoubleEndedIterator<Item = &OutgoingDelivery> {
+        self.pending.iter()
+    }
+
     /// Number of deliveries that wait for the receive maximum.
     #[must_use]
     pub fn pending_count(&self) -> usize {

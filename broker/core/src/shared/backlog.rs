@@ -22,21 +22,21 @@ impl Backlog {
         Self { messages_max: messages_max.max(1), bytes_max, waiting: VecDeque::new(), bytes: 0 }
     }
 
-    /// Changes the limits. Returns how many old messages were dropped.
-    pub fn set_limits(&mut self, messages_max: usize, bytes_max: usize) -> usize {
+    /// Changes the limits. Returns the dropped messages.
+    pub fn set_limits(&mut self, messages_max: usize, bytes_max: usize) -> Vec<Arc<Message>> {
         (self.messages_max, self.bytes_max) = (messages_max.max(1), bytes_max);
         self.make_room()
     }
 
-    /// Adds the newest message. Returns how many old ones gave way.
-    pub fn push(&mut self, message: Arc<Message>) -> usize {
+    /// Adds the newest message. Returns the dropped messages.
+    pub fn push(&mut self, message: Arc<Message>) -> Vec<Arc<Message>> {
         self.bytes += message.held_bytes();
         self.waiting.push_back(message);
         self.make_room()
     }
 
-    /// Adds messages, in order, that are older than all that wait. Returns how many gave way.
-    pub fn push_older(&mut self, older: impl DoubleEndedIterator<Item = Arc<Message>>) -> usize {
+    /// Adds messages, in order, that are older than all that wait. Returns the dropped messages.
+    pub fn push_older(&mut self, older: impl DoubleEndedIterator<Item = Arc<Message>>) -> Vec<Arc<Message>> {
         for message in older.rev() {
             self.bytes += message.held_bytes();
             self.waiting.push_front(message);
@@ -48,6 +48,11 @@ impl Backlog {
     #[must_use]
     pub fn first(&self) -> Option<&Arc<Message>> {
         self.waiting.front()
+    }
+
+    /// All messages, oldest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<Message>> {
+        self.waiting.iter()
     }
 
     /// Takes the message that is next.
@@ -72,14 +77,14 @@ impl Backlog {
         self.waiting.is_empty()
     }
 
-    fn make_room(&mut self) -> usize {
-        let before = self.waiting.len();
+    fn make_room(&mut self) -> Vec<Arc<Message>> {
+        let mut dropped = Vec::new();
         while self.waiting.len() > self.messages_max
             || (self.waiting.len() > 1 && self.bytes > self.bytes_max)
         {
-            self.take_first();
+            dropped.extend(self.take_first());
         }
-        before - self.waiting.len()
+        dropped
     }
 }
 
@@ -113,7 +118,7 @@ mod tests {
         for (messages_max, bytes_max) in [(3, 1_000), (100, 35)] {
             let mut backlog = Backlog::new(messages_max, bytes_max);
 
-            let gone: Vec<usize> = (0..5).map(|number| backlog.push(message(number))).collect();
+            let gone: Vec<usize> = (0..5).map(|number| backlog.push(message(number)).len()).collect();
 
             assert_eq!(gone, [0, 0, 0, 1, 1]);
             assert_eq!(backlog.len(), 3);
@@ -131,7 +136,7 @@ mod tests {
 
         let gone = backlog.push_older((0..3).map(message));
 
-        assert_eq!(gone, 1);
+        assert_eq!(gone, [message(0)]);
         assert_eq!(taken(&mut backlog), [1, 2, 10, 11]);
     }
 
@@ -139,8 +144,8 @@ mod tests {
     fn one_message_waits_however_large_it_is() {
         let mut backlog = Backlog::new(10, 1);
 
-        assert_eq!(backlog.push(message(1)), 0);
-        assert_eq!(backlog.push(message(2)), 1);
+        assert_eq!(backlog.push(message(1)), []);
+        assert_eq!(backlog.push(message(2)), [message(1)]);
         assert_eq!(taken(&mut backlog), [2]);
     }
 
@@ -153,7 +158,7 @@ mod tests {
         let message = Message { properties: Some(Box::new(properties)), ..Message::clone(&message(0)) };
         let mut backlog = Backlog::new(100, 3 * memory);
 
-        let gone: usize = (0..10).map(|_| backlog.push(Arc::new(message.clone()))).sum();
+        let gone: usize = (0..10).map(|_| backlog.push(Arc::new(message.clone())).len()).sum();
 
         assert_eq!(
             (gone, backlog.len()),

@@ -75,6 +75,8 @@ impl Connection {
             }
             // The log would refuse it; checked before anybody receives it.
             Ok(message) if self.is_too_large(&message) => {
+                let reason = "the message with its topic and client ID exceeded limits.maximumPacketBytes";
+                self.record_rejection(message.topic.as_str(), "too_large", reason);
                 return ControlFlow::Break(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
             }
             Ok(message) => Ok(Arc::new(message)),
@@ -117,8 +119,13 @@ impl Connection {
         if self.registered.request.version.is_v5() { reason } else { ReasonCode::SUCCESS }
     }
 
+    fn record_rejection(&self, topic: &str, cause: &'static str, reason: &'static str) {
+        self.services.metrics.record_rejection(&self.registered.request.client_id, topic, cause, reason);
+    }
+
     fn report_sys_publish(&self, topic: &str) {
         self.services.metrics.count_drop(DropReason::SysTopic);
+        self.record_rejection(topic, DropReason::SysTopic.label(), DropReason::SysTopic.description());
         if let Some(left_out) = self.services.metrics.access().take_line("sys_topic") {
             let (client_id, topic) = (shortened(&self.registered.request.client_id), shortened(topic));
             tracing::info!(client_id, topic, left_out, "publish to $SYS dropped; use a topic outside $SYS");
@@ -133,9 +140,21 @@ impl Connection {
         } else {
             batch.now_ms()
         };
+        let checked = if self.inbound.checks_payload(&publish) {
+            Some(self.inbound.resolve_topic(&publish)?)
+        } else {
+            None
+        };
         let publisher = &self.registered.request.client_id;
-        let message = self.inbound.handle_publish(publish, publisher, publish_time_ms)?;
+        let message = self.inbound.handle_publish(publish, publisher, publish_time_ms).inspect_err(|_| {
+            if let Some(topic) = checked.as_ref().filter(|topic| !topic.is_of_broker()) {
+                let reason = "the payload was marked as UTF-8 but was invalid (mqtt.checkPayloadFormat)";
+                self.record_rejection(topic.as_str(), "payload_format_invalid", reason);
+            }
+        })?;
         if self.services.refuses_topic(message.topic.as_str()) {
+            let reason = "the topic exceeded limits.topicLevels, or was reserved for reading a stream";
+            self.record_rejection(message.topic.as_str(), "topic_name_invalid", reason);
             return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
         }
         Ok(message)

@@ -8,6 +8,7 @@ use tidemill_core::packet::{Ack, AckKind, Answer, PacketId, QoS, ReasonCode, rea
 use tidemill_core::partition::Offset;
 use tidemill_core::session::ack_window::{Opened, Ticket};
 use tidemill_core::session::delivery::{AckError, Received};
+use tidemill_runtime::clock::unix_us;
 
 impl Mailbox {
     /// Opens a ticket in the acknowledgement window for a PUBLISH with a `qos` above 0. For a repeated one this queues PUBREC, if
@@ -73,11 +74,22 @@ impl Mailbox {
         done: &mut DeliveriesDone,
     ) -> Result<(), AckError> {
         let mut inner = self.inner.lock();
-        let packet_id = ack.packet_id;
+        let (packet_id, metrics) = (ack.packet_id, &self.context.metrics);
+        let traces = &metrics.diagnostics().traces;
+        if traces.is_active() {
+            traces.acknowledged(&inner.client_id, ack, unix_us);
+        }
         match ack.kind {
-            AckKind::PubAck => done.finished.extend(inner.outbound.handle_puback(packet_id)?),
+            AckKind::PubAck => {
+                done.finished.extend(inner.outbound.handle_puback(packet_id)?);
+                inner.record_ack(metrics, ack);
+            }
             // The packet id stays in use until PUBCOMP, so only a refusal makes room for another delivery.
-            AckKind::PubRec => match inner.outbound.handle_pubrec(packet_id, ack.reason.is_failure()) {
+            AckKind::PubRec => match inner
+                .outbound
+                .handle_pubrec(packet_id, ack.reason.is_failure())
+                .inspect(|_| inner.record_ack(metrics, ack))
+            {
                 Ok(Received::Release) => {
                     self.answer(
                         &mut inner,

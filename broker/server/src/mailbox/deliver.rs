@@ -12,6 +12,8 @@ use tidemill_core::attach::{DeliveriesDone, Delivery};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, QoS, ReasonCode};
 use tidemill_core::session::delivery::{Admission, OutgoingDelivery, Received, Sending, Source};
+use tidemill_diagnostics::messages::{self, MessageKey, Outcome};
+use tidemill_diagnostics::traces::Step;
 
 /// How often to check whether another thread has written to the socket, which never blocks. After that the mailbox counts as
 /// full.
@@ -43,21 +45,54 @@ impl LiveDelivery<'_> {
     }
 }
 
+/// The origin of a delivery from memory.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Taken {
+    New(Source),
+    /// A retained message for a new subscription.
+    Retained,
+}
+
+impl MailboxContext {
+    pub(super) fn key_of(&self, message: &Message) -> MessageKey {
+        self.metrics.diagnostics().messages.key(message)
+    }
+}
+
 impl Mailbox {
     /// Delivers one message from memory. If the mailbox is full, it is dropped and counted; at QoS 1 and 2 a 5.0 client, which
     /// can be told, is disconnected with 0x97.
     pub fn deliver(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) {
-        let mut inner = self.lock_with_room(delivery.message.held_bytes());
+        self.deliver_with_key(delivery, &self.context.key_of(delivery.message), batch);
+    }
+
+    /// As [`Self::deliver`], for a caller that has computed the key of the message.
+    pub(crate) fn deliver_with_key(
+        self: &Arc<Self>,
+        delivery: LiveDelivery<'_>,
+        key: &MessageKey,
+        batch: &mut WriteBatch,
+    ) {
+        let (LiveDelivery { message, qos, .. }, metrics) = (delivery, &self.context.metrics);
+        let (mut inner, has_room) = self.lock_with_room(message.held_bytes());
         if !inner.takes_deliveries() || inner.has_gap {
-            return;
+            return inner.record_drop(metrics, message, qos, DropReason::NoConnection);
         }
-        if !inner.may_receive(delivery.message, delivery.qos) {
-            return self.context.metrics.count_drop(DropReason::NotAuthorized);
+        if !inner.may_receive(message, qos) {
+            return inner.report_drop(metrics, message, qos, DropReason::NotAuthorized);
         }
-        if self.context.limits.get().are_reached(&inner, delivery.message.held_bytes()) {
-            return self.handle_full(inner, delivery.qos);
+        if !has_room {
+            return self.handle_full(inner, message, qos);
         }
-        self.take(&mut inner, delivery, Source::Live, batch);
+        // QoS 0 has no session state. Only a message with properties can be a dead letter, which the guard must check.
+        if qos == QoS::AtMostOnce
+            && (inner.guard.is_none() || (inner.undecided.is_none() && message.properties.is_none()))
+        {
+            let sending = Sending { qos: QoS::AtMostOnce, packet_id: None, dup: false };
+            write_publish(&mut inner, &self.context, Outgoing::live(&delivery, key, sending), batch);
+            return self.mark_dirty(&mut inner, batch);
+        }
+        self.take(&mut inner, delivery, key, Taken::New(Source::Live), batch);
     }
 
     /// The client may have missed a message. [`Self::deliver`] drops all later ones, so the client never sees a gap within
@@ -68,8 +103,23 @@ impl Mailbox {
 
     /// Locks the mailbox and tries to make room for `bytes`: if its buffer only waits for the end of a [`WriteBatch`], it is written now,
     /// by this thread or by the one that is writing already. So the mailbox is only full if the client reads too slowly.
-    pub(super) fn lock_with_room(&self, bytes: usize) -> MutexGuard<'_, Inner> {
-        let mut inner = self.inner.lock();
+    /// Also returns whether there is room.
+    #[inline(always)]
+    pub(super) fn lock_with_room(&self, bytes: usize) -> (MutexGuard<'_, Inner>, bool) {
+        let inner = self.inner.lock();
+        if self.context.limits.get().are_reached(&inner, bytes) {
+            self.make_room(inner, bytes)
+        } else {
+            (inner, true)
+        }
+    }
+
+    #[cold]
+    fn make_room<'a>(
+        &'a self,
+        mut inner: MutexGuard<'a, Inner>,
+        bytes: usize,
+    ) -> (MutexGuard<'a, Inner>, bool) {
         for _ in 0..CHECKS_MAX {
             // Writing makes no room for messages that wait for acknowledgements.
             let can_be_written = !inner.is_blocked && inner.buffer.unsent_bytes() > 0;
@@ -84,7 +134,8 @@ impl Mailbox {
             }
             inner = self.inner.lock();
         }
-        inner
+        let has_room = !self.context.limits.get().are_reached(&inner, bytes);
+        (inner, has_room)
     }
 
     /// Delivers a message from memory after the limits were checked.
@@ -92,13 +143,19 @@ impl Mailbox {
         self: &Arc<Self>,
         inner: &mut Inner,
         delivery: LiveDelivery<'_>,
-        source: Source,
+        key: &MessageKey,
+        taken: Taken,
         batch: &mut WriteBatch,
     ) {
+        let (source, is_replay) = match taken {
+            Taken::New(source) => (source, false),
+            Taken::Retained => (Source::Live, true),
+        };
         match inner.outbound.admit(delivery.qos, None, source, || delivery.to_outgoing(source)) {
             Admission::Send(sending) => {
                 let mut done = DeliveriesDone::default();
-                encode(inner, &self.context, Outgoing::live(&delivery, sending), batch, &mut done);
+                let outgoing = Outgoing { is_replay, ..Outgoing::live(&delivery, key, sending) };
+                encode(inner, &self.context, outgoing, batch, &mut done);
                 debug_assert!(done.is_empty(), "a live message has no offset to report");
                 self.mark_dirty(inner, batch);
             }
@@ -145,11 +202,13 @@ impl Mailbox {
             };
             match inner.outbound.admit(delivery.qos, delivery.packet_id, source, kept) {
                 Admission::Send(sending) if !inner.may_receive(&delivery.message, sending.qos) => {
-                    withhold(&mut inner, &self.context, sending, &mut done)
+                    withhold(&mut inner, &self.context, &delivery.message, sending, &mut done)
                 }
                 Admission::Send(sending) => {
                     let outgoing = Outgoing {
                         message: &delivery.message,
+                        key: &self.context.key_of(&delivery.message),
+                        is_replay: false,
                         retain: delivery.retain,
                         sending,
                         identifiers: &delivery.identifiers,
@@ -179,11 +238,16 @@ impl Mailbox {
     pub fn deliver_retained(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) -> bool {
         let mut inner = self.inner.lock();
         if !inner.may_receive(delivery.message, delivery.qos) {
-            self.context.metrics.count_drop(DropReason::NotAuthorized);
+            inner.report_drop(
+                &self.context.metrics,
+                delivery.message,
+                delivery.qos,
+                DropReason::NotAuthorized,
+            );
             return true;
         }
         inner.overtaken.as_ref().is_some_and(|overtaken| overtaken.has(delivery.message))
-            || self.take_if_room(&mut inner, delivery, Source::Live, batch)
+            || self.take_if_room(&mut inner, delivery, Taken::Retained, batch)
     }
 
     /// Delivers a message that can wait elsewhere, as [`Self::deliver_retained`] describes.
@@ -191,19 +255,20 @@ impl Mailbox {
         self: &Arc<Self>,
         inner: &mut Inner,
         delivery: LiveDelivery<'_>,
-        source: Source,
+        taken: Taken,
         batch: &mut WriteBatch,
     ) -> bool {
         if !self.can_send_now(inner, delivery.qos, delivery.message.held_bytes()) {
             return false;
         }
-        self.take(inner, delivery, source, batch);
+        self.take(inner, delivery, &self.context.key_of(delivery.message), taken, batch);
         true
     }
 
-    fn handle_full(&self, mut inner: MutexGuard<'_, Inner>, qos: QoS) {
+    #[cold]
+    fn handle_full(&self, mut inner: MutexGuard<'_, Inner>, message: &Arc<Message>, qos: QoS) {
         if qos == QoS::AtMostOnce || !inner.encoder.version().is_v5() {
-            self.context.metrics.count_drop(DropReason::MailboxFull);
+            inner.report_drop(&self.context.metrics, message, qos, DropReason::MailboxFull);
             if qos != QoS::AtMostOnce
                 && let Some(left_out) = self.context.metrics.access().take_line("mailbox")
             {
@@ -215,7 +280,7 @@ impl Mailbox {
             }
             return;
         }
-        self.context.metrics.count_drop(DropReason::SlowClientClosed);
+        inner.report_drop(&self.context.metrics, message, qos, DropReason::SlowClientClosed);
         inner.closing = Some(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
         super::wake(inner);
     }
@@ -223,6 +288,7 @@ impl Mailbox {
 
 impl MailboxLimits {
     /// Whether there is no room for another message of `bytes`.
+    #[inline]
     pub(super) fn are_reached(self, inner: &Inner, bytes: usize) -> bool {
         let mut waiting = inner.buffer.unsent_bytes() + inner.outbound.pending_bytes();
         let mut messages = inner.buffer.unsent_messages() + inner.outbound.pending_count();
@@ -246,6 +312,8 @@ pub(super) fn encode_pending(
     while let Some((sending, pending)) = inner.outbound.poll_pending() {
         let outgoing = Outgoing {
             message: &pending.message,
+            key: &context.key_of(&pending.message),
+            is_replay: false,
             retain: pending.retain,
             sending,
             identifiers: pending.identifiers.as_deref().unwrap_or(&[]),
@@ -259,7 +327,7 @@ pub(super) fn encode_pending(
         if is_shared || inner.may_receive(&pending.message, sending.qos) {
             encode(inner, context, outgoing, batch, done);
         } else {
-            withhold(inner, context, sending, done);
+            withhold(inner, context, &pending.message, sending, done);
         }
     }
     is_any
@@ -267,15 +335,20 @@ pub(super) fn encode_pending(
 
 pub(super) struct Outgoing<'a> {
     pub(super) message: &'a Arc<Message>,
+    pub(super) key: &'a MessageKey,
+    /// It comes from the retained messages or from a stream.
+    pub(super) is_replay: bool,
     pub(super) retain: bool,
     pub(super) sending: Sending,
     pub(super) identifiers: &'a [u32],
 }
 
 impl<'a> Outgoing<'a> {
-    pub(super) fn live(delivery: &LiveDelivery<'a>, sending: Sending) -> Self {
+    pub(super) fn live(delivery: &LiveDelivery<'a>, key: &'a MessageKey, sending: Sending) -> Self {
         Self {
             message: delivery.message,
+            key,
+            is_replay: false,
             retain: delivery.retain,
             sending,
             identifiers: delivery.identifiers.map_or(&[], |identifiers| identifiers),
@@ -299,7 +372,7 @@ fn encode(
     };
     match decision {
         Decision::Allow => encode_allowed(inner, context, outgoing, batch, done),
-        Decision::Deny => withhold(inner, context, outgoing.sending, done),
+        Decision::Deny => withhold(inner, context, outgoing.message, outgoing.sending, done),
         Decision::Ask => inner.push_undecided(&outgoing),
     }
 }
@@ -314,14 +387,29 @@ pub(super) fn encode_allowed(
     batch: &mut WriteBatch,
     done: &mut DeliveriesDone,
 ) {
-    let Outgoing { message, sending, .. } = outgoing;
-    let mut remaining_secs = message.remaining_expiry_secs(batch.now_ms());
+    let sending = outgoing.sending;
+    if !write_publish(inner, context, outgoing, batch) {
+        not_written(inner, sending, done);
+    }
+}
+
+/// Encodes one PUBLISH and records the delivery. False if the message was dropped.
+#[inline(always)]
+fn write_publish(
+    inner: &mut Inner,
+    context: &MailboxContext,
+    outgoing: Outgoing<'_>,
+    batch: &mut WriteBatch,
+) -> bool {
+    let Outgoing { message, key, sending, is_replay, .. } = outgoing;
+    let (metrics, time_ms) = (&context.metrics, batch.now_ms());
+    let mut remaining_secs = message.remaining_expiry_secs(time_ms);
     if sending.dup {
         remaining_secs = remaining_secs.map(|secs| secs.max(1));
     }
     if remaining_secs == Some(0) {
-        context.metrics.count_drop(DropReason::Expired);
-        return not_written(inner, sending, done);
+        inner.report_drop(metrics, message, sending.qos, DropReason::Expired);
+        return false;
     }
     let parts = PublishParts {
         dup: sending.dup,
@@ -335,26 +423,35 @@ pub(super) fn encode_allowed(
         message_expiry_secs: remaining_secs,
         subscription_identifiers: outgoing.identifiers,
     };
-    match write_with_alias(inner, &parts, &message.payload) {
-        Ok(()) => batch.count_sent(sending.qos, message.payload.len()),
-        Err(error) => {
-            context.metrics.count_drop(match error {
-                EncodeError::TooLarge { .. } => DropReason::LargerThanClientAccepts,
-                EncodeError::Unrepresentable(_) => DropReason::Unrepresentable,
-            });
-            not_written(inner, sending, done);
-        }
+    let Sending { qos, packet_id, dup } = sending;
+    if let Err(error) = write_with_alias(inner, &parts, &message.payload) {
+        let reason = match error {
+            EncodeError::TooLarge { .. } => DropReason::LargerThanClientAccepts,
+            EncodeError::Unrepresentable(_) => DropReason::Unrepresentable,
+        };
+        inner.report_drop(metrics, message, qos, reason);
+        return false;
     }
+    batch.count_sent(qos, message.payload.len());
+    if !is_replay && !dup {
+        batch.time_delivery(key.id.publish_time_ms);
+    }
+    let outcome = if packet_id.is_some() { Outcome::InFlight } else { Outcome::Sent };
+    let delivery = messages::Delivery { id: key.id, time_ms, qos: qos as u8, is_replay, outcome };
+    inner.record_sent(metrics, packet_id, (key.topic, delivery));
+    metrics.trace(message, || Step::Sent { client: &inner.client_id, qos, packet_id });
+    true
 }
 
 /// Ends a delivery that the client has no right to.
 pub(super) fn withhold(
     inner: &mut Inner,
     context: &MailboxContext,
+    message: &Arc<Message>,
     sending: Sending,
     done: &mut DeliveriesDone,
 ) {
-    context.metrics.count_drop(DropReason::NotAuthorized);
+    inner.report_drop(&context.metrics, message, sending.qos, DropReason::NotAuthorized);
     not_written(inner, sending, done);
 }
 

@@ -8,19 +8,27 @@ use tidemill_codec::{EncodeError, PublishParts};
 use tidemill_core::session::aliases::{AliasChoice, TopicAliases};
 
 /// Encodes a PUBLISH with its topic, with a topic alias, or with both to set a new alias.
+#[inline(always)]
 pub(super) fn write_with_alias(
     inner: &mut Inner,
     parts: &PublishParts<'_>,
     payload: &Bytes,
 ) -> Result<(), EncodeError> {
-    let choice = match NonZeroU16::new(inner.topic_alias_maximum) {
-        None => AliasChoice::Topic,
-        Some(maximum) => {
-            let aliases = inner.aliases.get_or_insert_with(|| Box::new(TopicAliases::new(maximum)));
-            aliases.choose(parts.topic)
-        }
-    };
-    match choice {
+    match NonZeroU16::new(inner.topic_alias_maximum) {
+        None => write(inner, parts, payload),
+        Some(maximum) => write_aliased(inner, maximum, parts, payload),
+    }
+}
+
+#[inline(never)]
+fn write_aliased(
+    inner: &mut Inner,
+    maximum: NonZeroU16,
+    parts: &PublishParts<'_>,
+    payload: &Bytes,
+) -> Result<(), EncodeError> {
+    let aliases = inner.aliases.get_or_insert_with(|| Box::new(TopicAliases::new(maximum)));
+    match aliases.choose(parts.topic) {
         AliasChoice::Topic => write(inner, parts, payload),
         AliasChoice::Known(alias) => {
             write(inner, &PublishParts { topic: "", topic_alias: Some(alias), ..*parts }, payload)
@@ -41,6 +49,7 @@ pub(super) fn write_with_alias(
     }
 }
 
+#[inline(always)]
 fn write(inner: &mut Inner, parts: &PublishParts<'_>, payload: &Bytes) -> Result<(), EncodeError> {
     let encoder = inner.encoder;
     let chunk = inner.buffer.back();

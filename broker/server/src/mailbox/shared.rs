@@ -1,6 +1,7 @@
 //! Deliveries of shared subscriptions. A full mailbox refuses them, and a closed one returns those that are not acknowledged, so
 //! that other members get them.
 
+use super::deliver::Taken;
 use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
 use crate::metrics::DropReason;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use tidemill_core::partition::Offset;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::outbound::Lost;
 use tidemill_core::shared::{LostDelivery, ShareId};
+use tidemill_diagnostics::events::Event;
+use tidemill_runtime::clock::unix_ms;
 
 /// Whether a mailbox has accepted a message of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,14 +47,15 @@ impl Mailbox {
         share: ShareId,
         batch: &mut WriteBatch,
     ) -> Offer {
-        let mut inner = self.lock_with_room(delivery.message.held_bytes());
+        let (mut inner, has_room) = self.lock_with_room(delivery.message.held_bytes());
         if !inner.takes_deliveries() || !inner.may_receive_shared(delivery.message, delivery.qos) {
             return Offer::Closed;
         }
-        if self.context.limits.get().are_reached(&inner, delivery.message.held_bytes()) {
+        if !has_room {
             return Offer::Full;
         }
-        self.take(&mut inner, delivery, Source::Shared(share), batch);
+        let key = self.context.key_of(delivery.message);
+        self.take(&mut inner, delivery, &key, Taken::New(Source::Shared(share)), batch);
         Offer::Taken
     }
 
@@ -65,7 +69,7 @@ impl Mailbox {
     ) -> bool {
         let mut inner = self.inner.lock();
         inner.may_receive_shared(delivery.message, delivery.qos)
-            && self.take_if_room(&mut inner, delivery, Source::Group(share, offset), batch)
+            && self.take_if_room(&mut inner, delivery, Taken::New(Source::Group(share, offset)), batch)
     }
 
     /// Those of them above QoS 0 that have ended since the last call.
@@ -79,7 +83,12 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         debug_assert!(inner.closing.is_some(), "the mailbox accepts nothing more");
         let Lost { deliveries, dropped } = inner.outbound.take_lost();
-        self.context.metrics.count_drops(DropReason::SharedMemberLost, dropped);
+        if dropped > 0 {
+            let (metrics, reason) = (&self.context.metrics, DropReason::SharedMemberLost);
+            metrics.count_drops(reason, dropped);
+            let event = Event::Dropped { topic: None, cause: reason.label(), reason: reason.description() };
+            metrics.diagnostics().record_events(&inner.client_id, unix_ms(), dropped as u64, event);
+        }
         self.note_load(&inner);
         deliveries
     }

@@ -41,11 +41,12 @@ impl Mailbox {
             debug_assert!(false, "there is room");
             return Pushed::NotYet;
         };
+        let key = self.context.key_of(delivery.message);
         // The right to a stream covers the dead letters in it.
         encode_allowed(
             &mut inner,
             &self.context,
-            Outgoing::live(&delivery, sending),
+            Outgoing { is_replay: true, ..Outgoing::live(&delivery, &key, sending) },
             batch,
             &mut DeliveriesDone::default(),
         );

@@ -22,10 +22,11 @@ pub(super) struct Undecided {
 
 #[derive(Debug)]
 pub(super) struct Waiting {
-    message: Arc<Message>,
+    pub(super) message: Arc<Message>,
     retain: bool,
-    sending: Sending,
+    pub(super) sending: Sending,
     identifiers: Box<[u32]>,
+    is_replay: bool,
 }
 
 impl Inner {
@@ -33,7 +34,7 @@ impl Inner {
         if self.undecided.is_none() {
             self.waker.iter().for_each(Waker::wake_by_ref);
         }
-        let Outgoing { message, retain, sending, identifiers } = *outgoing;
+        let Outgoing { message, retain, sending, identifiers, is_replay, key: _ } = *outgoing;
         let undecided = self.undecided.get_or_insert_default();
         undecided.bytes += message.held_bytes();
         undecided.deliveries.push_back(Waiting {
@@ -41,6 +42,7 @@ impl Inner {
             retain,
             sending,
             identifiers: identifiers.into(),
+            is_replay,
         });
     }
 }
@@ -66,7 +68,8 @@ impl Mailbox {
         let inner = &mut *locked;
         let Some(mut undecided) = inner.undecided.take_if(|_| inner.closing.is_none()) else { return };
         let mut answer = Some(is_allowed);
-        while let Some(Waiting { message, retain, sending, identifiers }) = undecided.deliveries.front()
+        while let Some(Waiting { message, retain, sending, identifiers, is_replay }) =
+            undecided.deliveries.front()
             && let Some(guard) = &mut inner.guard
         {
             let decision = match answer.take().zip(Guard::origin_question(message, sending.qos)) {
@@ -76,14 +79,16 @@ impl Mailbox {
                 }
                 None => guard.decide_origin(message, sending.qos),
             };
-            let outgoing = Outgoing { message, retain: *retain, sending: *sending, identifiers };
+            let (key, is_replay) = (&self.context.key_of(message), *is_replay);
+            let outgoing =
+                Outgoing { message, key, is_replay, retain: *retain, sending: *sending, identifiers };
             match decision {
                 Decision::Ask => break,
                 // The rules may have changed while it waited.
                 Decision::Allow if guard.may_receive(message, sending.qos) => {
                     encode_allowed(inner, &self.context, outgoing, batch, done);
                 }
-                Decision::Allow | Decision::Deny => withhold(inner, &self.context, *sending, done),
+                Decision::Allow | Decision::Deny => withhold(inner, &self.context, message, *sending, done),
             }
             undecided.bytes -= message.held_bytes();
             undecided.deliveries.pop_front();

@@ -32,6 +32,9 @@ pub struct WriteBatch {
     read_bytes: usize,
     sent: [u64; 3],
     sent_bytes: u64,
+    /// The publish time of the latest deliveries, and their number. They share one observation of the delivery latency.
+    timed_ms: u64,
+    timed_count: u64,
     not_send: std::marker::PhantomData<*const ()>,
 }
 
@@ -85,6 +88,9 @@ pub fn finish_round() {
 /// Longer lists of mailboxes are freed instead of reused.
 const SPARE_CAPACITY_MAX: usize = 4_096;
 
+/// For an older message, the duration of the batch is negligible, so the clock is not read again.
+const BACKLOG_AGE_US: u64 = 1_000_000;
+
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Microseconds of a monotonic clock that began with the process.
@@ -107,6 +113,8 @@ impl WriteBatch {
             read_bytes: 0,
             sent: [0; 3],
             sent_bytes: 0,
+            timed_ms: 0,
+            timed_count: 0,
             not_send: std::marker::PhantomData,
         }
     }
@@ -152,6 +160,28 @@ impl WriteBatch {
         self.sent_bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
     }
 
+    /// Adds a delivery to the latency histogram.
+    #[inline]
+    pub(super) fn time_delivery(&mut self, publish_time_ms: u64) {
+        if publish_time_ms != self.timed_ms {
+            self.observe_deliveries();
+            self.timed_ms = publish_time_ms;
+        }
+        self.timed_count += 1;
+    }
+
+    #[inline(never)]
+    fn observe_deliveries(&mut self) {
+        let count = std::mem::take(&mut self.timed_count);
+        // The message of the health check has no publish time.
+        if count > 0 && self.timed_ms > 0 {
+            let age_us = self.now_ms().saturating_sub(self.timed_ms).saturating_mul(1_000);
+            let in_batch_us =
+                if age_us < BACKLOG_AGE_US { monotonic_us().saturating_sub(self.now_us) } else { 0 };
+            self.metrics.observe_deliveries(age_us + in_batch_us, count);
+        }
+    }
+
     /// Leaves the writes to the end of the round. On threads without rounds this is the same as [`WriteBatch::finish`].
     pub fn finish_with_round(mut self) {
         let is_over = ROUND.with_borrow_mut(|round| {
@@ -173,6 +203,9 @@ impl WriteBatch {
 
     /// Writes the mailboxes, each once.
     pub fn finish(mut self) {
+        if self.timed_count > 0 {
+            self.observe_deliveries();
+        }
         self.links.inspect(|LinkFlush(flush)| flush());
         for mailbox in self.dirty.drain(..) {
             mailbox.flush();

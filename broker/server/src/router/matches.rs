@@ -58,11 +58,21 @@ pub enum Publisher {
     Sender,
     /// The inbound routes of the bridge with this number. That bridge does not send these messages out.
     Bridge(u64),
+    /// A caller of the admin API, which waits for all destinations as a client does.
+    Admin,
     /// A peer, a will or the broker itself.
     Other,
 }
 
 impl Matches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.targets.is_empty()
+            && self.groups.is_empty()
+            && self.peers.is_empty()
+            && self.sinks.is_empty()
+            && self.durable == 0
+    }
+
     /// The peers that get a message published at `qos`.
     pub(super) fn peers_of(&self, qos: QoS) -> impl Iterator<Item = &PeerTarget> {
         self.peers.iter().filter(move |peer| qos == QoS::AtMostOnce || peer.class == LiveClass::AnyQos)

@@ -24,6 +24,8 @@ use tidemill_core::routes::LiveClass;
 use tidemill_core::session::ack_window::Ticket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::TopicName;
+use tidemill_diagnostics::messages::{MessageKey, Routing};
+use tidemill_diagnostics::traces::Step;
 use tidemill_store::{AppendDone, Sequence};
 
 /// After a larger record, a thread gives its buffer up.
@@ -101,6 +103,7 @@ impl Router {
             }
             (true, None, _) => self.route(Publication::new(message, done), cache, Waiting::Done(done), batch),
             (false, countdown, refusable) => {
+                self.metrics.record_retained_full(message);
                 countdown.inspect(|countdown| countdown.forget_unsettled());
                 if let Some((mailbox, ticket)) = refusable {
                     mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);
@@ -169,8 +172,9 @@ impl Router {
         // with interested queues is in one of the two.
         let unknown = self.unknown_partitions.load(Ordering::Acquire);
         let matches = cache.look_up(&self.tables, &message.topic);
+        let key = self.record_publish(message, &matches, unknown);
         if self.is_first_delivery(stored.map(|stored| stored.unique_id), &matches) {
-            self.deliver_local(message, &matches, batch);
+            self.deliver_local(message, &key, &matches, batch);
         }
         let marked = past_queues(message, &matches.groups);
         let message = marked.as_ref().unwrap_or(message);
@@ -215,7 +219,7 @@ impl Router {
                 .map(|stored| stored.attempt_id)
                 .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));
             for partition in partitions_of(durable) {
-                self.append(partition, message, unique_id, countdown.as_ref());
+                self.append(partition, message, key, unique_id, countdown.as_ref());
             }
         }
         let reason = if peers + appends == 0 && matches.targets.is_empty() && matches.groups.is_empty() {
@@ -228,6 +232,26 @@ impl Router {
         } else if let Some((mailbox, ticket)) = ticket {
             mailbox.complete(ticket, reason, batch);
         }
+    }
+
+    /// Records and traces a publish before any receiver gets it. `unknown` has the partitions whose routes are not known.
+    #[inline]
+    pub(super) fn record_publish(
+        &self,
+        message: &Arc<Message>,
+        matches: &Matches,
+        unknown: u64,
+    ) -> MessageKey {
+        let messages = &self.metrics.diagnostics().messages;
+        let key = messages.key(message);
+        let is_durable = message.qos != QoS::AtMostOnce && (matches.durable | unknown) != 0;
+        messages.record_publish(
+            &key,
+            message,
+            Routing { has_receivers: is_durable || !matches.is_empty(), is_durable },
+        );
+        self.metrics.trace(message, || Step::Published);
+        key
     }
 
     /// Handles a QoS 2 publish that a client repeats on a new connection, and whose unique id is stored: lets the ticket wait
@@ -252,12 +276,12 @@ impl Router {
         }
         let matches = cache.look_up(&self.tables, &message.topic);
         if self.is_first_delivery(record.unique_id, &matches) {
-            self.deliver_local(message, &matches, batch);
+            self.deliver_local(message, &self.metrics.diagnostics().messages.key(message), &matches, batch);
         }
         for name in groups {
             match matches.groups.iter().find(|group| group.name() == name) {
                 Some(group) => group.deliver(message, batch),
-                None => self.metrics.count_drop(DropReason::NoSharedMember),
+                None => self.metrics.report_group_drop(name, message, DropReason::NoSharedMember),
             }
         }
     }
@@ -269,7 +293,13 @@ impl Router {
             || cluster.delivered.lock().insert(unique_id)
     }
 
-    pub(super) fn deliver_local(&self, message: &Arc<Message>, matches: &Matches, batch: &mut WriteBatch) {
+    pub(super) fn deliver_local(
+        &self,
+        message: &Arc<Message>,
+        key: &MessageKey,
+        matches: &Matches,
+        batch: &mut WriteBatch,
+    ) {
         for target in &matches.targets {
             // A persistent session with a subscription above QoS 0 gets this message from its queue.
             if message.qos != QoS::AtMostOnce && target.class == LiveClass::QosZeroOnly {
@@ -281,7 +311,7 @@ impl Router {
                 retain: message.retain && target.retain_as_published,
                 identifiers: target.identifiers.as_ref(),
             };
-            target.mailbox.deliver(delivery, batch);
+            target.mailbox.deliver_with_key(delivery, key, batch);
         }
     }
 
@@ -340,14 +370,24 @@ impl Router {
         &self,
         partition: Partition,
         message: &Arc<Message>,
+        key: MessageKey,
         unique_id: Option<u128>,
         countdown: Option<&Arc<Countdown>>,
     ) {
         let metrics = self.metrics.clone();
         let countdown = countdown.cloned();
         let began_us = monotonic_us();
+        let traced = metrics.diagnostics().traces.is_active().then(|| Arc::clone(message));
         let done: AppendDone = Box::new(move |outcome| {
-            metrics.observe_append(outcome.is_ok(), monotonic_us().saturating_sub(began_us));
+            let took_us = monotonic_us().saturating_sub(began_us);
+            metrics.observe_append(outcome.is_ok(), took_us);
+            if outcome.is_err() {
+                metrics.diagnostics().messages.record_store_failure(&key);
+            }
+            if let Some(message) = &traced {
+                let offset = outcome.as_ref().ok().copied();
+                metrics.trace(message, || Step::Stored { partition, offset, took_us });
+            }
             match (countdown, outcome) {
                 (Some(countdown), Ok(_)) => countdown.release_elsewhere(),
                 (Some(countdown), Err(error)) => countdown.fail(&error),

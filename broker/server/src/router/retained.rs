@@ -12,6 +12,7 @@
 //! A log that brokers share gives the order instead: a message is routed when it is there ([`line`]), and the store is a
 //! [`copy`] of it.
 
+mod bans;
 mod copy;
 mod line;
 mod load;
@@ -21,6 +22,7 @@ pub use lookup::RetainedPage;
 
 use super::matches::RouteCache;
 use super::{Publisher, Router};
+use crate::access::bans::Bans;
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch};
 use crate::metrics::{DropReason, Metrics};
 use bytes::Bytes;
@@ -55,6 +57,7 @@ pub(super) struct Retained {
     log: Option<Arc<dyn RetainedLog>>,
     /// Instead of `log`.
     shared: Option<copy::SharedLog>,
+    bans: Arc<Bans>,
     hasher: RandomState,
     topics: Vec<Mutex<()>>,
 }
@@ -93,12 +96,18 @@ pub(super) struct Change<'a> {
 }
 
 impl Retained {
-    fn new(bytes_max: usize, store: RetainedStore, log: Option<Arc<dyn RetainedLog>>) -> Self {
+    fn new(
+        bytes_max: usize,
+        store: RetainedStore,
+        log: Option<Arc<dyn RetainedLog>>,
+        bans: Arc<Bans>,
+    ) -> Self {
         Self {
             bytes_max: bytes_max.into(),
             store: RwLock::new(store),
             log,
             shared: None,
+            bans,
             hasher: RandomState::new(),
             topics: (0..TOPIC_LOCKS).map(|_| Mutex::new(())).collect(),
         }
@@ -244,7 +253,8 @@ impl Router {
             retained.set_in_memory(&message, &self.metrics, batch.now_ms());
         }
         let matches = RouteCache::new(Publisher::Other).look_up(&self.tables, &message.topic);
-        self.deliver_local(&message, &matches, &mut batch);
+        let key = self.record_publish(&message, &matches, 0);
+        self.deliver_local(&message, &key, &matches, &mut batch);
         drop(order);
         batch.finish();
     }

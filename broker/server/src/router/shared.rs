@@ -31,6 +31,7 @@ use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::shared::{LostDelivery, ShareId};
 use tidemill_core::topic::SharedFilter;
+use tidemill_diagnostics::messages::MessageId;
 
 /// For each chosen peer, the names of the groups that it serves.
 pub(super) type GroupsOfPeers = Vec<(MemberId, Vec<String>)>;
@@ -151,7 +152,7 @@ impl Router {
                 (false, _) => group.deliver(message, batch),
                 (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => {}
                 (true, QoS::AtMostOnce) => match group.choose_broker(message, is_reachable) {
-                    None => self.metrics.count_drop(DropReason::NoSharedMember),
+                    None => self.metrics.report_group_drop(group.name(), message, DropReason::NoSharedMember),
                     Some(broker) if broker == self.own.id => group.deliver(message, batch),
                     Some(broker) => match of_peers.iter_mut().find(|(peer, _)| *peer == broker) {
                         Some((_, names)) => names.push(group.name().to_owned()),
@@ -195,6 +196,13 @@ impl Router {
         let mut index = self.shared.index.lock();
         let Some(targets) = index.take_away(client_id) else { return };
         self.forget_members(&mut index, client_id, targets);
+    }
+
+    /// The latest message of `topic` that waits in memory for a member of a group.
+    #[must_use]
+    pub fn last_in_group_backlog(&self, target: &SharedFilter, topic: &str) -> Option<MessageId> {
+        let group = self.shared.index.lock().find(target).cloned()?;
+        group.last_in_backlog(topic).map(|message| MessageId::of(&message))
     }
 
     /// Whether any group has a backlog.

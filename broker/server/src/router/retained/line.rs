@@ -3,6 +3,7 @@
 
 use super::super::countdown::{Countdown, PublishDone};
 use super::super::publish::{Publication, Waiting};
+use super::bans::ban_id;
 use super::copy::SharedLog;
 use super::{Publisher, RouteCache, Router};
 use crate::mailbox::WriteBatch;
@@ -96,6 +97,13 @@ impl Router {
         done: PublishDone<'_>,
         batch: &mut WriteBatch,
     ) -> bool {
+        // Every retained publish passes here. Its source has already rejected `$SYS`; this check protects the bans too.
+        if ban_id(&message.topic).is_some() {
+            let reason = "the topic is reserved for bans".into();
+            let error = AppendError::Refused { partition: 0, bytes: message.payload.len(), reason };
+            Countdown::begin(done, self).inspect(|countdown| countdown.fail(&error));
+            return true;
+        }
         let Some((retained, shared)) = self.shared_retained() else { return false };
         if !message.retain && !shared.line.has(cache.place_in_line) {
             cache.place_in_line = 0;
@@ -111,6 +119,7 @@ impl Router {
         if !fits {
             self.metrics.count_drop(DropReason::RetainedFull);
             if let Some((mailbox, ticket)) = done.ticket().filter(|(mailbox, _)| mailbox.version().is_v5()) {
+                self.metrics.record_retained_full(message);
                 mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);
                 return true;
             }
@@ -180,16 +189,20 @@ impl Router {
     fn route_entries(&self, entries: Vec<Entry>, shared: &SharedLog) {
         let (mut batch, mut cache) = (WriteBatch::begin(&self.metrics), RouteCache::new(Publisher::Other));
         for Entry { message, publisher, username, stored, countdown, outcome } in entries {
+            let reject = |cause, reason| {
+                self.metrics.record_rejection(&message.publisher, message.topic.as_str(), cause, reason)
+            };
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
                 (Ok(Some(version)), _) if shared.is_overtaken(version) => {
-                    let error = AppendError::ProducerFailed {
-                        reason: "the publisher has since retained a newer message on the topic".into(),
-                    };
+                    let reason = "the publisher has since retained a newer message on the topic";
+                    reject("retained_superseded", reason);
+                    let error = AppendError::ProducerFailed { reason: reason.into() };
                     countdown.inspect(|countdown| countdown.fail(&error));
                     continue;
                 }
                 (Ok(version), _) => version,
                 (Err(error), Some(countdown)) => {
+                    reject("store_failed", "the retained message could not be stored");
                     countdown.fail(&error);
                     continue;
                 }

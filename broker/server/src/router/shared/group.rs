@@ -100,9 +100,7 @@ impl ShareGroup {
             state.connected.set_strategy(strategy);
             state.brokers.set_strategy(strategy);
             let dropped = state.backlog.set_limits(limits.messages, limits.bytes);
-            if dropped > 0 {
-                self.metrics.count_drops(DropReason::SharedBacklogFull, dropped);
-            }
+            self.report_drops(dropped, DropReason::SharedBacklogFull);
         });
     }
 
@@ -173,33 +171,51 @@ impl ShareGroup {
             if !state.connected.is_empty() || !state.away.is_empty() || !state.brokers.is_empty() {
                 return false;
             }
-            self.metrics.count_drops(DropReason::NoSharedMember, state.backlog.len());
-            while state.backlog.take_first().is_some() {}
+            self.report_drops(std::iter::from_fn(|| state.backlog.take_first()), DropReason::NoSharedMember);
             true
         })
     }
 
-    /// Delivers a message to one member, or keeps it; see [`State::keep`].
+    /// Delivers a message to one member, or keeps it; see [`Self::keep_or_drop`].
     pub(in crate::router) fn deliver(&self, message: &Arc<Message>, batch: &mut WriteBatch) {
         self.change(|state| {
-            if message.qos == QoS::AtMostOnce {
-                if !state.hand_out(self.id, message, batch) && !state.connected.is_empty() {
-                    self.metrics.count_drop(DropReason::MailboxFull);
-                }
-                return;
-            }
-            state.drain(self.id, batch);
-            if !state.backlog.is_empty() || !state.hand_out(self.id, message, batch) {
-                state.keep(message, &self.metrics);
+            let is_next = message.qos == QoS::AtMostOnce || {
+                state.drain(self.id, batch);
+                state.backlog.is_empty()
+            };
+            if !is_next || !state.hand_out(self.id, message, batch) {
+                self.keep_or_drop(state, message);
             }
         });
+    }
+
+    /// Adds a message above QoS 0 to the backlog if a member may take it later: one that is connected and full, or a disconnected
+    /// session that subscribed above QoS 0. Otherwise the message is dropped.
+    fn keep_or_drop(&self, state: &mut State, message: &Arc<Message>) {
+        if message.qos != QoS::AtMostOnce && state.keeps() {
+            self.report_drops(state.backlog.push(Arc::clone(message)), DropReason::SharedBacklogFull);
+        } else if state.connected.is_empty() {
+            self.metrics.record_group_drop(&self.name, message, DropReason::NoSharedMember);
+        } else {
+            self.metrics.report_group_drop(&self.name, message, DropReason::MailboxFull);
+        }
+    }
+
+    fn report_drops(&self, messages: impl IntoIterator<Item = Arc<Message>>, reason: DropReason) {
+        for message in messages {
+            self.metrics.report_group_drop(&self.name, &message, reason);
+        }
+    }
+
+    pub(super) fn last_in_backlog(&self, topic: &str) -> Option<Arc<Message>> {
+        self.state.lock().backlog.iter().rfind(|message| message.topic.as_str() == topic).cloned()
     }
 
     /// Delivers the messages of a lost member to others, before newer ones.
     pub(super) fn take_back(&self, messages: Vec<Arc<Message>>, batch: &mut WriteBatch) {
         self.change(|state| {
             if !state.keeps() {
-                return self.metrics.count_drops(DropReason::NoSharedMember, messages.len());
+                return self.report_drops(messages, DropReason::NoSharedMember);
             }
             self.metrics.count_redistributed(messages.len());
             // Messages that are delivered at once need no room in the backlog.
@@ -210,7 +226,7 @@ impl ShareGroup {
                 messages.next();
             }
             let gone = state.backlog.push_older(messages);
-            self.metrics.count_drops(DropReason::SharedBacklogFull, gone);
+            self.report_drops(gone, DropReason::SharedBacklogFull);
             state.drain(self.id, batch);
         });
     }
@@ -267,15 +283,6 @@ impl State {
                 return;
             }
             self.backlog.take_first();
-        }
-    }
-
-    /// Adds a message above QoS 0 to the backlog if a member may take it later: one that is connected and full, or a disconnected
-    /// session that subscribed above QoS 0. Otherwise the message is dropped.
-    fn keep(&mut self, message: &Arc<Message>, metrics: &Metrics) {
-        if self.keeps() {
-            let gone = self.backlog.push(Arc::clone(message));
-            metrics.count_drops(DropReason::SharedBacklogFull, gone);
         }
     }
 

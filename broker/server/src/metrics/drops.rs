@@ -1,0 +1,105 @@
+//! Reports dropped and rejected messages to the counters, the message records, the client events and the traces.
+
+use super::{DropReason, Metrics};
+use tidemill_core::message::Message;
+use tidemill_core::packet::QoS;
+use tidemill_diagnostics::events::Event;
+use tidemill_diagnostics::messages::{Delivery, Outcome, ReceiverKey};
+use tidemill_diagnostics::traces::{ClientEvent, Step};
+use tidemill_runtime::clock::{unix_ms, unix_us};
+
+impl Metrics {
+    /// Passes a step of a message to the traces, tails and spans, if any is active.
+    #[inline]
+    pub(crate) fn trace<'a>(&self, message: &Message, step: impl FnOnce() -> Step<'a>) {
+        let traces = &self.diagnostics().traces;
+        if traces.is_active() {
+            traces.step(message, step(), unix_us);
+        }
+    }
+
+    /// Records that a client did not get a message. The caller counts the drop.
+    #[cold]
+    pub(crate) fn record_client_drop(
+        &self,
+        client_id: &str,
+        message: &Message,
+        qos: QoS,
+        reason: DropReason,
+    ) {
+        self.record_drop(client_id, self.diagnostics().messages.client_key(client_id), message, qos, reason);
+    }
+
+    /// Counts and records that no member of a shared subscription got a message.
+    #[cold]
+    pub(crate) fn report_group_drop(&self, name: &str, message: &Message, reason: DropReason) {
+        self.count_drop(reason);
+        self.record_group_drop(name, message, reason);
+    }
+
+    /// As [`Self::report_group_drop`], without counting. The events are listed under the name of the group.
+    #[cold]
+    pub(crate) fn record_group_drop(&self, name: &str, message: &Message, reason: DropReason) {
+        self.record_drop(name, self.diagnostics().messages.group_key(name), message, message.qos, reason);
+    }
+
+    fn record_drop(
+        &self,
+        name: &str,
+        receiver: ReceiverKey,
+        message: &Message,
+        qos: QoS,
+        reason: DropReason,
+    ) {
+        let (messages, time_ms) = (&self.diagnostics().messages, unix_ms());
+        let (key, outcome) = (messages.key(message), Outcome::Dropped(reason));
+        let delivery = Delivery { id: key.id, time_ms, qos: qos as u8, is_replay: false, outcome };
+        messages.record_delivery(receiver, key.topic, &delivery);
+        self.trace(message, || Step::Dropped { client: Some(name), reason: reason.label() });
+        // A denial and a closed connection have their own events.
+        if !matches!(reason, DropReason::NotAuthorized | DropReason::NoConnection) {
+            let (topic, cause) = (Some(message.topic.as_str()), reason.label());
+            self.diagnostics().record_event(
+                name,
+                time_ms,
+                Event::Dropped { topic, cause, reason: reason.description() },
+            );
+        }
+    }
+
+    /// Records a publish that was not routed. `cause` is a code, and `reason` is a clause.
+    #[cold]
+    pub(crate) fn record_rejection(
+        &self,
+        publisher: &str,
+        topic: &str,
+        cause: &'static str,
+        reason: &'static str,
+    ) {
+        let now_ms = unix_ms();
+        self.diagnostics().messages.record_rejection(topic, publisher, reason, now_ms);
+        let traces = &self.diagnostics().traces;
+        if traces.is_active() {
+            traces.event(
+                ClientEvent { client: publisher, kind: "dropped", topic: Some(topic), detail: reason },
+                now_ms,
+            );
+        }
+        self.diagnostics().record_event(
+            publisher,
+            now_ms,
+            Event::Dropped { topic: Some(topic), cause, reason },
+        );
+    }
+
+    /// Records a publish that was rejected because of `limits.retainedBytes`.
+    pub(crate) fn record_retained_full(&self, message: &Message) {
+        let reason = DropReason::RetainedFull;
+        self.record_rejection(
+            &message.publisher,
+            message.topic.as_str(),
+            reason.label(),
+            reason.description(),
+        );
+    }
+}
