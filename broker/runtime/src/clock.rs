@@ -32,6 +32,16 @@ pub fn unix_ms() -> u64 {
     since(&OWN_ORIGIN_MS).unwrap_or_else(calendar_ms)
 }
 
+/// [`unix_ms`] in microseconds.
+pub fn unix_us() -> u64 {
+    let origins = [&OWN_ORIGIN_MS, &ORIGIN_MS].map(|origin_ms| origin_ms.load(Ordering::Relaxed));
+    if let Some(origin_ms) = origins.into_iter().find(|origin_ms| *origin_ms != NO_ORIGIN) {
+        return (boot_time_nanos() / 1_000).saturating_add_signed(origin_ms.saturating_mul(1_000));
+    }
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Milliseconds since the Unix epoch, for dates that other systems set, such as the expiry of a token: the cluster's time,
 /// or else the system clock.
 pub fn calendar_ms() -> u64 {

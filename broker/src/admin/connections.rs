@@ -1,7 +1,5 @@
 //! Connections to the admin port. Anybody can open one, so their number and their idle time are limited.
 
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +22,8 @@ pub(super) const STREAM_CONNECTIONS: usize = 128;
 const IDLE: Duration = Duration::from_secs(10);
 /// The same for one that has asked something: above the time that a request waits for Kafka, owners or peers.
 const ANSWER: Duration = Duration::from_secs(30);
+/// A live tail is closed when its reader accepts no data for this long.
+const TAIL_STALL: Duration = Duration::from_secs(300);
 /// Pause after a failed accept, for example when there are no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -86,7 +86,7 @@ pub(super) struct Seat {
 #[derive(Debug)]
 enum Count {
     General { _place: Admitted },
-    Streams { _place: OwnedSemaphorePermit },
+    Streams { _place: OwnedSemaphorePermit, is_tail: bool },
 }
 
 impl Seat {
@@ -95,19 +95,26 @@ impl Seat {
         if !self.is_for_streams()
             && let Ok(place) = Arc::clone(&self.for_streams).try_acquire_owned()
         {
-            *self.count.lock() = Count::Streams { _place: place };
+            *self.count.lock() = Count::Streams { _place: place, is_tail: false };
         }
         self.is_for_streams()
     }
 
+    /// Like [`Self::move_to_streams`], and allows the reader to pause for [`TAIL_STALL`].
+    pub(super) fn move_to_tails(&self) -> bool {
+        let is_moved = self.move_to_streams();
+        if let Count::Streams { is_tail, .. } = &mut *self.count.lock() {
+            *is_tail = true;
+        }
+        is_moved
+    }
+
+    fn is_tail(&self) -> bool {
+        matches!(*self.count.lock(), Count::Streams { is_tail: true, .. })
+    }
+
     fn is_for_streams(&self) -> bool {
         matches!(*self.count.lock(), Count::Streams { .. })
-    }
-}
-
-impl Connected<IncomingStream<'_, AdminListener>> for Seat {
-    fn connect_info(stream: IncomingStream<'_, AdminListener>) -> Self {
-        stream.io().seat.clone()
     }
 }
 
@@ -167,7 +174,7 @@ impl AsyncWrite for AdminStream {
             return self.poll_timeout(context);
         }
         self.may_wait_longer = false;
-        let until = Instant::now() + self.idle;
+        let until = Instant::now() + if self.seat.is_tail() { TAIL_STALL } else { self.idle };
         self.deadline.as_mut().reset(until);
         written
     }

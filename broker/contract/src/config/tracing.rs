@@ -1,0 +1,85 @@
+//! The section `tracing`: the export of sampled messages to OpenTelemetry.
+
+use super::ConfigError;
+use super::check::{conflict, range};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// Distributed tracing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Tracing {
+    /// Exports spans over OTLP/HTTP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub otlp: Option<Otlp>,
+}
+
+/// The OpenTelemetry collector, and the sampling.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Otlp {
+    /// The URL of the collector. `/v1/traces` is appended unless the path ends with it.
+    pub endpoint: String,
+    /// A file with one HTTP header per line, as `Name: value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers_file: Option<PathBuf>,
+    /// The CA certificates for an HTTPS endpoint. Default: those of the system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// The sampled fraction of the messages without a `traceparent`. Default: 0.001.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample_ratio: Option<Ratio>,
+    /// The span rate limit of one broker. It applies separately to messages with a `traceparent`. Default: 1000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spans_per_second: Option<u32>,
+}
+
+/// A number from 0 to 1.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct Ratio(pub f64);
+
+impl PartialEq for Ratio {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Eq for Ratio {}
+
+impl Otlp {
+    /// `sampleRatio` or its default.
+    #[must_use]
+    pub fn ratio(&self) -> f64 {
+        self.sample_ratio.map_or(0.001, |ratio| ratio.0)
+    }
+
+    /// `spansPerSecond` or its default.
+    #[must_use]
+    pub fn rate(&self) -> u32 {
+        self.spans_per_second.unwrap_or(1_000)
+    }
+}
+
+impl Tracing {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let Some(otlp) = &self.otlp else { return Ok(()) };
+        let url = url::Url::parse(&otlp.endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let Some(url) = url else {
+            let reason = "must be the URL of an OTLP/HTTP receiver, such as http://collector:4318";
+            return Err(conflict("tracing.otlp.endpoint", reason));
+        };
+        if !url.username().is_empty() || url.password().is_some() {
+            let reason = "must not contain credentials; put an Authorization header into headersFile";
+            return Err(conflict("tracing.otlp.endpoint", reason));
+        }
+        if otlp.ca_file.is_some() && url.scheme() != "https" {
+            return Err(conflict("tracing.otlp.caFile", "requires an https:// endpoint"));
+        }
+        if !(0.0..=1.0).contains(&otlp.ratio()) {
+            return Err(conflict("tracing.otlp.sampleRatio", "must be 0 to 1; for example, 0.01 is 1%"));
+        }
+        range("tracing.otlp.spansPerSecond", otlp.rate().into(), 1..=10_000, "1 to 10000")
+    }
+}
