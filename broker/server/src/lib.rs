@@ -6,6 +6,7 @@ pub mod connection;
 pub mod listener;
 pub mod mailbox;
 pub mod metrics;
+pub mod otlp;
 pub mod registry;
 pub mod reload;
 pub mod router;

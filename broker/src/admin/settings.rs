@@ -34,6 +34,7 @@ fn without_secrets(config: &Config) -> Config {
         urls.push(&mut call.url);
     }
     urls.extend(config.auth.jwt.as_mut().and_then(|jwt| jwt.jwks_url.as_mut()));
+    urls.extend(config.tracing.otlp.as_mut().map(|otlp| &mut otlp.endpoint));
     if let Some(kafka) = &mut config.kafka {
         values.extend(kafka.client.values_mut());
         urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));

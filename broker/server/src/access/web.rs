@@ -26,16 +26,16 @@ const URL_BYTES_MAX: usize = 65_534;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("tidemill/", env!("CARGO_PKG_VERSION"));
 
-pub(super) struct Response {
-    pub(super) status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     pub(super) content_type: String,
     /// The target, if the response is a redirect.
     pub(super) redirect: Option<Url>,
-    pub(super) body: Bytes,
+    pub(crate) body: Bytes,
 }
 
 #[derive(Debug)]
-pub(super) struct Web {
+pub(crate) struct Web {
     client: Current<Client>,
     turns: Semaphore,
     wait: Duration,
@@ -43,7 +43,7 @@ pub(super) struct Web {
 
 impl Web {
     /// `key` names `ca_file` in the config.
-    pub(super) fn open(
+    pub(crate) fn open(
         key: &str,
         url: &str,
         ca_file: Option<PathBuf>,
@@ -76,7 +76,7 @@ impl Web {
     }
 
     /// The response, or the cause of the failure.
-    pub(super) async fn send(&self, request: Request) -> Result<Response, String> {
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, String> {
         let turn = timeout(TURN_WAITS * self.wait, self.turns.acquire()).await;
         let _turn = turn.map_err(
             |_| "the request timed out in the queue because the service is too slow for the request rate",
