@@ -26,4 +26,5 @@ pub mod stores;
 pub mod streams;
 pub mod wait;
 pub mod watched;
-pub mod wire;
+
+pub use tidemill_load::wire;

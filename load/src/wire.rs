@@ -72,6 +72,17 @@ impl Input {
         self.bytes.put_slice(bytes);
     }
 
+    /// Makes `packets` the next ones that are taken.
+    pub(crate) fn put_back(&mut self, packets: &[RawPacket]) {
+        let rest = self.bytes.split();
+        for packet in packets {
+            self.bytes.put_u8(packet.first_byte);
+            put_length(&mut self.bytes, packet.body.len());
+            self.extend(&packet.body);
+        }
+        self.extend(&rest);
+    }
+
     /// Takes the next complete packet.
     pub fn next_packet(&mut self) -> Option<RawPacket> {
         let mut length = 0;
@@ -181,9 +192,20 @@ pub struct Login<'a> {
 
 /// Writes a clean CONNECT of MQTT 3.1.1 or 5.0 without keep alive.
 pub fn put_login(output: &mut BytesMut, level: u8, client_id: &str, login: Option<Login<'_>>) {
+    put_session_login(output, level, client_id, true, login);
+}
+
+/// As [`put_login`], for a clean or a persistent session.
+pub fn put_session_login(
+    output: &mut BytesMut,
+    level: u8,
+    client_id: &str,
+    clean: bool,
+    login: Option<Login<'_>>,
+) {
     let mut body = BytesMut::new();
     put_text(&mut body, "MQTT");
-    body.put_slice(&[level, if login.is_some() { 0xC2 } else { 2 }, 0, 0]);
+    body.put_slice(&[level, u8::from(clean) << 1 | if login.is_some() { 0xC0 } else { 0 }, 0, 0]);
     if level == 5 {
         body.put_u8(0);
     }

@@ -1,0 +1,127 @@
+//! Opens the connection of an MQTT 3.1.1 client.
+
+use crate::wire::{Input, Login, RawPacket, kind, put_session_login, put_subscribe};
+use anyhow::{Context, Result, bail, ensure};
+use bytes::BytesMut;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+
+/// The time after which a silent broker counts as unreachable.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An MQTT listener and the credentials for it.
+#[derive(Clone, Default)]
+pub struct Server {
+    pub host: String,
+    pub port: u16,
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The user name and the password.
+    pub login: Option<(String, String)>,
+}
+
+/// The settings of one client.
+#[derive(Clone)]
+pub struct Client {
+    pub server: Server,
+    pub id: String,
+    pub persistent: bool,
+}
+
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+pub(crate) struct Connection {
+    pub(crate) socket: Box<dyn Socket>,
+    pub(crate) input: Input,
+    pub(crate) output: BytesMut,
+    pub(crate) session_present: bool,
+}
+
+impl Client {
+    /// Deletes the session of this client, if it is persistent.
+    ///
+    /// # Errors
+    ///
+    /// When the client cannot connect.
+    pub async fn delete_session(self) -> Result<()> {
+        if self.persistent {
+            Self { persistent: false, ..self }.connect(None).await?.disconnect().await;
+        }
+        Ok(())
+    }
+
+    /// Connects. A new session subscribes to the given topic with the given QoS.
+    pub(crate) async fn connect(&self, subscription: Option<&(String, u8)>) -> Result<Connection> {
+        let connecting = async {
+            let mut connection = self.log_in().await?;
+            if let Some((topic, qos)) = subscription.filter(|_| !connection.session_present) {
+                put_subscribe(&mut connection.output, false, 1, &[(topic, *qos)]);
+                let granted = connection.exchange(kind::SUBACK).await?.body.get(2).copied();
+                ensure!(granted == Some(*qos), "the subscription to {topic:?} at QoS {qos} was rejected");
+            }
+            Ok(connection)
+        };
+        let result = tokio::time::timeout(TIMEOUT, connecting).await.context("no response within 20 s");
+        result
+            .flatten()
+            .with_context(|| format!("cannot connect to {}:{}", self.server.host, self.server.port))
+    }
+
+    async fn log_in(&self) -> Result<Connection> {
+        let Server { host, port, tls, login } = &self.server;
+        let tcp = TcpStream::connect((host.as_str(), *port)).await?;
+        tcp.set_nodelay(true)?;
+        let socket: Box<dyn Socket> = match tls {
+            Some(tls) => Box::new(
+                Box::pin(TlsConnector::from(Arc::clone(tls)).connect(host.clone().try_into()?, tcp)).await?,
+            ),
+            None => Box::new(tcp),
+        };
+        let mut connection =
+            Connection { socket, input: Input::default(), output: BytesMut::new(), session_present: false };
+        let login = login.as_ref().map(|(user, password)| Login { user, password });
+        put_session_login(&mut connection.output, 4, &self.id, !self.persistent, login);
+        match connection.exchange(kind::CONNACK).await?.body[..] {
+            [flags, 0] => Ok(Connection { session_present: flags == 1, ..connection }),
+            [_, 2] => bail!("the client ID {:?} was rejected", self.id),
+            [_, 3] => bail!("the server is unavailable"),
+            [_, 4] => bail!("bad user name or password"),
+            [_, 5] => bail!("not authorized"),
+            _ => bail!("the server does not support MQTT 3.1.1"),
+        }
+    }
+}
+
+impl Connection {
+    async fn flush(&mut self) -> Result<()> {
+        self.socket.write_all_buf(&mut self.output).await?;
+        Ok(self.socket.flush().await?)
+    }
+
+    /// Waits for a packet of the type `expected`. Messages can precede a SUBACK, and they stay in the input.
+    async fn exchange(&mut self, expected: u8) -> Result<RawPacket> {
+        self.flush().await?;
+        let mut early = Vec::new();
+        loop {
+            match self.input.next_packet() {
+                Some(packet) if packet.kind() == expected => {
+                    self.input.put_back(&early);
+                    return Ok(packet);
+                }
+                Some(packet) if expected == kind::SUBACK => early.push(packet),
+                Some(_) => bail!("the response is not MQTT"),
+                None => self.input.read_some(&mut self.socket).await?,
+            }
+        }
+    }
+
+    /// Sends the remaining output and a DISCONNECT. A failure has no effect on the results.
+    pub(crate) async fn disconnect(mut self) {
+        self.output.extend_from_slice(&[0xE0, 0]);
+        drop(tokio::time::timeout(Duration::from_secs(1), self.flush()).await);
+    }
+}
