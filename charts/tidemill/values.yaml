@@ -37,6 +37,13 @@ operatorClass: ""
 # Log level or log filter of the operator, such as info or debug. It sets the environment variable TIDEMILL_LOG.
 logLevel: info
 
+# Monitoring of the operator. For brokers, set spec.monitoring in the MqttCluster.
+monitoring:
+  # Create a PodMonitor and a PrometheusRule. This requires the CRDs of the Prometheus Operator.
+  enabled: false
+  # Labels of both objects, for the selectors of Prometheus.
+  labels: {}
+
 # CPU and memory of the operator container.
 resources:
   requests:

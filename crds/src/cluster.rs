@@ -5,10 +5,12 @@ pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod bridge;
 pub(crate) mod databases;
+pub(crate) mod diagnostics;
 pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
+pub(crate) mod monitoring;
 pub(crate) mod network_policy;
 pub(crate) mod pod;
 pub(crate) mod sessions;
@@ -22,11 +24,13 @@ use admin::Admin;
 use auth::Auth;
 use bridge::Bridge;
 use databases::{Hbase, Postgres, Valkey};
+use diagnostics::{Diagnostics, Tracing};
 use drain::Drain;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{Embedded, Kafka};
 use kube::{CustomResource, KubeSchema};
 use listener::Listener;
+use monitoring::Monitoring;
 use network_policy::NetworkPolicySettings;
 use pod::PodSettings;
 use serde::{Deserialize, Serialize};
@@ -159,6 +163,15 @@ pub struct MqttClusterSpec {
     /// Default: no NetworkPolicy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicySettings>,
+    /// Creates a PodMonitor, alerts and a Grafana dashboard. A change restarts no broker. Default: none of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub monitoring: Option<Box<Monitoring>>,
+    /// Memory of each broker for client events and for `tidemill why`. A change causes a rolling restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diagnostics: Option<Diagnostics>,
+    /// Distributed tracing with OpenTelemetry. A change causes a rolling restart. Default: disabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tracing: Option<Box<Tracing>>,
     /// Expiry, queue limits and redelivery of persistent sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,

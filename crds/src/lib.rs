@@ -22,6 +22,7 @@ pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
 pub use cluster::databases::{
     Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability,
 };
+pub use cluster::diagnostics::{Diagnostics, Otlp, Tracing};
 pub use cluster::drain::Drain;
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{
@@ -32,6 +33,7 @@ pub use cluster::listener::{
     CertificateName, ClientCertificates, IpFamilyPolicy, Listener, ListenerProtocol, ListenerService,
     ListenerTls, ServiceType, TlsLibrary, TrafficPolicy,
 };
+pub use cluster::monitoring::{DashboardSettings, Monitoring, PodMonitorSettings, PrometheusRuleSettings};
 pub use cluster::network_policy::NetworkPolicySettings;
 pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};
 pub use cluster::sessions::{QueuePolicy, SessionQueue, Sessions};

@@ -50,13 +50,18 @@ fn the_reference_lists_every_key_of_the_spec() {
     };
     let mut cluster = spec(tidemill_crds::mqtt_cluster_definition());
     let bridge = std::mem::replace(&mut cluster["properties"]["bridges"]["items"], json!({}));
-    let mut stores = json!({});
-    for store in ["hbase", "postgres", "valkey"] {
-        stores["properties"][store] = cluster["properties"][store].clone();
-        cluster["properties"][store]["properties"].take();
-    }
+    let [stores, monitoring] = [["hbase", "postgres", "valkey"], ["diagnostics", "monitoring", "tracing"]]
+        .map(|keys| {
+            let mut page = json!({});
+            for key in keys {
+                page["properties"][key] = cluster["properties"][key].clone();
+                cluster["properties"][key]["properties"].take();
+            }
+            page
+        });
 
     assert_reference("docs/reference/mqttcluster-stores.md", &stores);
+    assert_reference("docs/reference/mqttcluster-monitoring.md", &monitoring);
     assert_reference("docs/reference/mqttcluster.md", &cluster);
     assert_reference("docs/reference/mqttcluster-bridges.md", &bridge);
     assert_reference("docs/reference/mqttuser.md", &spec(tidemill_crds::mqtt_user_definition()));

@@ -216,6 +216,33 @@ spec:
               admin:
                 description: "Access to the admin API. Default: only through `kubectl port-forward`."
                 properties:
+                  readOnlyTokenFile:
+                    description: "File with a bearer token of at least 16 bytes for read-only access to the admin API and the web console. The Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none."
+                    properties:
+                      configMapName:
+                        description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      key:
+                        description: Key of the Secret or ConfigMap that contains the file. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      secretName:
+                        description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - key
+                    type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of secretName and configMapName must be set
+                      rule: has(self.secretName) != has(self.configMapName)
                   tls:
                     description: "Exposes the admin API with mutual TLS on the Service `<cluster>-admin`. The client certificate is in the Secret `<cluster>-admin-client`. Set `{}` to enable it. Default: disabled."
                     properties:
@@ -1201,6 +1228,20 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              diagnostics:
+                description: Memory of each broker for client events and for `tidemill why`. A change causes a rolling restart.
+                properties:
+                  eventBytes:
+                    description: "Memory in bytes for the recent events of all clients, 64 KiB to 2 GiB. Default: 8 MiB."
+                    maximum: 2147483648
+                    minimum: 65536
+                    type: integer
+                  messageBytes:
+                    description: "Memory in bytes for the records of recent publishes and deliveries, 64 KiB to 2 GiB. Default: 8 MiB."
+                    maximum: 2147483648
+                    minimum: 65536
+                    type: integer
+                type: object
               drain:
                 description: Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus `timeoutSecs` plus 30 s. It has no effect with `embedded`.
                 properties:
@@ -1881,6 +1922,72 @@ spec:
                   rule: "!has(self.leaseDurationSecs) || !has(self.renewIntervalSecs) || !has(self.stopAfterSecs) || (self.stopAfterSecs > 2 * self.renewIntervalSecs && self.leaseDurationSecs >= self.stopAfterSecs + 3)"
                 - message: holdLimitSecs must be at least leaseDurationSecs
                   rule: "!has(self.holdLimitSecs) || !has(self.leaseDurationSecs) || self.holdLimitSecs >= self.leaseDurationSecs"
+              monitoring:
+                description: "Creates a PodMonitor, alerts and a Grafana dashboard. A change restarts no broker. Default: none of them."
+                properties:
+                  dashboard:
+                    description: "Creates the ConfigMap `<cluster>-dashboard` for the Grafana sidecar. Set `{}` to enable it. Default: disabled."
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          description: A string value.
+                          maxLength: 4096
+                          minLength: 0
+                          type: string
+                        description: "Annotations of the ConfigMap, for example to select a Grafana folder. Default: none."
+                        maxProperties: 32
+                        type: object
+                      labels:
+                        additionalProperties:
+                          description: A string value.
+                          maxLength: 4096
+                          minLength: 0
+                          type: string
+                        description: "Labels by which the Grafana sidecar selects the ConfigMap. Default: `grafana_dashboard: \"1\"`."
+                        maxProperties: 32
+                        type: object
+                    type: object
+                  labels:
+                    additionalProperties:
+                      description: A string value.
+                      maxLength: 4096
+                      minLength: 0
+                      type: string
+                    description: "Labels of all three objects, for the selectors of Prometheus. They cannot replace the operator's labels. Default: none."
+                    maxProperties: 32
+                    type: object
+                  podMonitor:
+                    description: "Creates the PodMonitor `<cluster>-metrics`. Set `{}` to enable it. Default: disabled."
+                    properties:
+                      intervalSecs:
+                        description: "Scrape interval in seconds, 1 to 120. Default: the interval of Prometheus."
+                        maximum: 120
+                        minimum: 1
+                        type: integer
+                    type: object
+                  prometheusRule:
+                    description: "Creates the PrometheusRule `<cluster>-alerts`. Set `{}` to enable it. Default: disabled."
+                    properties:
+                      alertLabels:
+                        additionalProperties:
+                          description: A string value.
+                          maxLength: 4096
+                          minLength: 0
+                          type: string
+                        description: "Labels of every alert, for routing in Alertmanager. They can replace `severity`. Default: none."
+                        maxProperties: 32
+                        type: object
+                      disabledAlerts:
+                        description: "Names of the alerts to omit, such as `TidemillMessagesDropped`. Default: none."
+                        items:
+                          description: A string value.
+                          maxLength: 4096
+                          minLength: 0
+                          type: string
+                        maxItems: 64
+                        type: array
+                    type: object
+                type: object
               mqtt:
                 description: Protocol options that the MQTT specification leaves to the server.
                 properties:
@@ -1922,6 +2029,13 @@ spec:
                     type: array
                   egress:
                     description: "Egress rules, as in a NetworkPolicy. They must allow the store, the Kubernetes API, the targets of bridges and every other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations."
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  metrics:
+                    description: "Sources in addition to `admin` that may connect only to port 8080, such as Prometheus. Default: none."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -2428,6 +2542,87 @@ spec:
                 maximum: 1024
                 minimum: 1
                 type: integer
+              tracing:
+                description: "Distributed tracing with OpenTelemetry. A change causes a rolling restart. Default: disabled."
+                properties:
+                  otlp:
+                    description: "Exports the spans of sampled messages over OTLP/HTTP. Default: disabled."
+                    properties:
+                      caFile:
+                        description: "File with the CA certificates of an HTTPS endpoint. Default: public CAs."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be set
+                          rule: has(self.secretName) != has(self.configMapName)
+                      endpoint:
+                        description: URL of the collector, such as `http://collector:4318`. Required.
+                        maxLength: 2048
+                        minLength: 1
+                        pattern: ^https?://
+                        type: string
+                      headersFile:
+                        description: "File with one HTTP header per line, as `Name: value`. Default: none."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be set
+                          rule: has(self.secretName) != has(self.configMapName)
+                      sampleRatio:
+                        description: "Sampled fraction of the messages without a `traceparent`, 0 to 1. Default: 0.001."
+                        format: double
+                        maximum: 1
+                        minimum: 0
+                        type: number
+                      spansPerSecond:
+                        description: "Rate limit of each broker in spans per second, 1 to 10,000. Default: 1,000."
+                        maximum: 10000
+                        minimum: 1
+                        type: integer
+                    required:
+                    - endpoint
+                    type: object
+                type: object
               valkey:
                 description: Stores messages and state in Valkey or Redis. Requires `sessions.queue.ageSecs`. Set exactly one store.
                 properties:

@@ -1,5 +1,6 @@
 //! The admin API inside the Kubernetes cluster.
 
+use super::file::FileSource;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,10 @@ pub struct Admin {
     /// Secret `<cluster>-admin-client`. Set `{}` to enable it. Default: disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<AdminTls>,
+    /// File with a bearer token of at least 16 bytes for read-only access to the admin API and the web console. The
+    /// Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only_token_file: Option<FileSource>,
 }
 
 /// The admin API with mutual TLS.

@@ -18,6 +18,10 @@ pub struct NetworkPolicySettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub admin: Option<Vec<KubernetesObject>>,
+    /// Sources in addition to `admin` that may connect only to port 8080, such as Prometheus. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub metrics: Option<Vec<KubernetesObject>>,
     /// Egress rules, as in a NetworkPolicy. They must allow the store, the Kubernetes API, the targets of bridges and every
     /// other service that the spec uses. DNS and the other brokers are always allowed. Default: all destinations.
     #[serde(skip_serializing_if = "Option::is_none")]

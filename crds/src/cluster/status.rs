@@ -29,6 +29,8 @@ pub mod condition {
     pub const STREAMS_READY: &str = "StreamsReady";
     /// Every broker runs the bridges of the spec and reports no problem with them.
     pub const BRIDGES_READY: &str = "BridgesReady";
+    /// The objects of `spec.monitoring` are applied.
+    pub const MONITORING_READY: &str = "MonitoringReady";
     /// Present and false while the PersistentVolumeClaim does not have the size of the spec.
     pub const VOLUME_RESIZED: &str = "VolumeResized";
     /// `spec.paused` is set, and the operator changes nothing.

@@ -8,6 +8,7 @@
 pub(crate) mod access;
 pub(crate) mod bridges;
 pub(crate) mod databases;
+pub(crate) mod diagnostics;
 pub(crate) mod hash;
 pub(crate) mod kafka;
 mod settings;
@@ -42,7 +43,7 @@ pub(crate) fn broker_config(
         admin: config::Admin {
             address: format!("0.0.0.0:{}", ports::ADMIN),
             tls: admin_port(spec).map(admin_tls),
-            token_file: None,
+            ..config::Admin::default()
         },
         data: config::Data { directory: PathBuf::from(DATA_DIRECTORY) },
         coordination,
@@ -110,6 +111,7 @@ fn admin_tls(port: u16) -> config::AdminTls {
     config::AdminTls {
         address: format!("0.0.0.0:{port}"),
         ca_file: file("ca.crt"),
+        admin_common_names: None,
         certificate_file: file("tls.crt"),
         key_file: file("tls.key"),
     }

@@ -6,6 +6,7 @@ pub(crate) mod config_map;
 pub(crate) mod disruption;
 pub(crate) mod files;
 pub(crate) mod leases;
+pub mod monitoring;
 pub(crate) mod network_policy;
 pub(crate) mod pod;
 pub(crate) mod secrets;

@@ -134,7 +134,11 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
     let of_peers = |name: String| cluster.has_leases().then_some(name);
     let of_admin = |name: String| cluster.admin_port.map(|_| name);
     let services = cluster.listeners.iter().map(|listener| Some(cluster.listener_service(listener)));
-    let services = services.chain([Some(cluster.peer_service()), of_admin(cluster.admin_service())]);
+    let services = services.chain([
+        Some(cluster.peer_service()),
+        of_admin(cluster.admin_service()),
+        cluster.console_service(),
+    ]);
     let services = try_join_all(services.map(|name| get_named::<Service>(client, cluster, name)));
     let secrets = [
         cluster.has_authority().then(|| cluster.authority_secret()),

@@ -36,7 +36,7 @@ impl ValidatedCluster {
     }
 
     /// Whether the object was made for a cluster with this name and has lost its owner reference.
-    fn may_adopt(&self, metadata: &ObjectMeta) -> bool {
+    pub(crate) fn may_adopt(&self, metadata: &ObjectMeta) -> bool {
         let has_label = |(key, value): (&String, &String)| {
             metadata.labels.as_ref().and_then(|labels| labels.get(key)) == Some(value)
         };

@@ -394,6 +394,7 @@ fn surplus(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Surplus> {
         cluster.listeners.iter().map(|listener| cluster.listener_service(listener)).collect();
     wanted.insert(cluster.peer_service());
     wanted.extend(cluster.admin_port.map(|_| cluster.admin_service()));
+    wanted.extend(cluster.console_service());
     // Others may have copied the labels.
     let own = |metadata: &ObjectMeta| cluster.owns(metadata).then(|| name(metadata).to_owned());
     let services = observed.services.iter().filter_map(|service| own(&service.metadata));

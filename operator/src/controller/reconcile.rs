@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod adoption;
 mod events;
+mod monitoring;
 mod network_policy;
 mod restored_fields;
 mod rollout;
@@ -204,7 +205,9 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     }
     let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
     observed.pod_events = warnings;
-    let (status, notices) = build_report(status, &validated, &plan, &observed, now);
+    let (mut status, mut notices) = build_report(status, &validated, &plan, &observed, now);
+    let old = cluster.status.as_ref();
+    notices.extend(monitoring::reconcile(&context.client, &validated, old, &mut status, now).await);
     context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
     let regular = next_pass(&status, &plan, refused_users, now);
     let again = early_pass(&validated, &observed, context, now).map_or(regular, |early| early.min(regular));

@@ -279,7 +279,7 @@ fn count(number: usize) -> i32 {
 }
 
 /// A condition whose status is the same as before keeps its transition time.
-fn merge_conditions(
+pub(crate) fn merge_conditions(
     old: &[Condition],
     findings: Vec<Finding>,
     generation: i64,

@@ -6,6 +6,7 @@ mod network_policy;
 use crate::controller::broker_config::access::{Mounts, Source, sections};
 use crate::controller::broker_config::bridges::{BridgeSetup, BridgesError, add_bridges};
 use crate::controller::broker_config::databases::add_database;
+use crate::controller::broker_config::diagnostics::add_diagnostics;
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
@@ -18,7 +19,7 @@ use tidemill_access::token::Terms;
 use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
 use tidemill_contract::names;
 use tidemill_contract::rules::RulesFile;
-use tidemill_crds::{Embedded, Kafka, Listener, MqttCluster, Storage};
+use tidemill_crds::{Embedded, Kafka, Listener, Monitoring, MqttCluster, Storage};
 
 pub const REPLICAS_MAX: i32 = 64;
 const NAME_LENGTH_MAX: usize = 40;
@@ -101,6 +102,7 @@ pub struct ValidatedCluster {
     /// Where other pods reach the admin API; `None` if they do not.
     pub admin_port: Option<u16>,
     pub network_policy: Option<ValidatedNetworkPolicy>,
+    pub monitoring: Box<Monitoring>,
     pub store: Store,
     /// The config file of every broker.
     pub config: Config,
@@ -158,6 +160,12 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
     let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
     let mut config = broker_config(&namespace, &name, spec, coordination, access);
     let store_mounts = add_database(&mut config, &namespace, spec);
+    add_diagnostics(&mut config, spec, &mut mounts);
+    if config.admin.read_only_token_file.is_some() && spec.listeners.iter().any(|it| it.name == "console") {
+        let reason =
+            format!("the web console needs the Service {name}-console; rename the listener 'console'");
+        return Err(wrong("admin.readOnlyTokenFile", &reason));
+    }
     config.check()?;
     check_placeholders(&config.auth)?;
     Ok(ValidatedCluster {
@@ -170,6 +178,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         listeners: spec.listeners.clone(),
         admin_port: admin_port(spec),
         network_policy: spec.network_policy.as_ref().map(network_policy::validate).transpose()?,
+        monitoring: spec.monitoring.clone().unwrap_or_default(),
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,

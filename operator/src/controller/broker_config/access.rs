@@ -69,7 +69,7 @@ impl Mounts {
         self.add_key(Source::of(file), &file.key)
     }
 
-    fn add_optional(&mut self, file: Option<&FileSource>) -> Option<PathBuf> {
+    pub(super) fn add_optional(&mut self, file: Option<&FileSource>) -> Option<PathBuf> {
         file.map(|file| self.add(file))
     }
 

@@ -162,6 +162,45 @@ fn ldap_files_come_from_the_mounted_secret() {
     assert_eq!(written["auth.ldap.caFile"], ["/etc/tidemill-secrets/directory/ca.crt"]);
 }
 
+fn chosen_diagnostics_cluster() -> MqttCluster {
+    let file = |key: &str| json!({"secretName": "support", "key": key});
+    let spec = json!({
+        "admin": {"readOnlyTokenFile": file("token")},
+        "diagnostics": {"eventBytes": 100_000, "messageBytes": 200_000},
+        "tracing": {"otlp": {
+            "endpoint": "https://collector.example", "headersFile": file("headers"), "caFile": file("ca.crt"),
+            "sampleRatio": 0.000_001, "spansPerSecond": 10,
+        }},
+    });
+    crate::controller::fixtures::with(kafka_cluster(), spec)
+}
+
+#[test]
+fn the_read_only_token_and_the_tracing_files_come_from_the_mounted_secret() {
+    let cluster = validate(&chosen_diagnostics_cluster()).unwrap();
+    let read: Config = serde_saphyr::from_str(&config_yaml(&cluster.config)).unwrap();
+    let secret = access::Source::Secret("support".to_owned());
+
+    assert_eq!(read.tracing, cluster.config.tracing);
+    let otlp = read.tracing.otlp.unwrap();
+    let keys = ["token", "headers", "ca.crt"];
+    assert_eq!(
+        [read.admin.read_only_token_file, otlp.headers_file, otlp.ca_file],
+        keys.map(|key| Some(secret.path(key)))
+    );
+    assert_eq!(cluster.mounts.keys[&secret], keys.map(str::to_owned).into());
+}
+
+#[test]
+fn a_listener_named_console_is_rejected_only_with_a_read_only_token() {
+    let mut cluster = chosen_diagnostics_cluster();
+    cluster.spec.listeners[0].name = "console".to_owned();
+    assert!(validate(&cluster).unwrap_err().to_string().contains("rename the listener"));
+
+    cluster.spec.admin = None;
+    assert_eq!(validate(&cluster).err(), None);
+}
+
 fn spec_document(cluster: &MqttCluster) -> Value {
     serde_json::to_value(&cluster.spec).unwrap()
 }
@@ -175,6 +214,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_trusting_cluster(),
         chosen_openssl_cluster(),
         chosen_devices_cluster(),
+        chosen_diagnostics_cluster(),
         chosen_streams_cluster(),
         chosen_bridges_cluster(),
         chosen_kafka_cluster(),
@@ -219,6 +259,7 @@ fn a_number_below_what_the_definition_allows_is_refused_with_its_key() {
     for cluster in [
         chosen_access_cluster(),
         chosen_kafka_cluster(),
+        chosen_diagnostics_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
     ]

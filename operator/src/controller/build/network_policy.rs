@@ -30,6 +30,7 @@ pub(crate) fn build_network_policy(cluster: &ValidatedCluster) -> Option<Network
         (Some(brokers.clone()), peer_port.clone()),
         (settings.clients, listeners.collect()),
         (settings.admin, admin.collect()),
+        (Some(settings.metrics), vec![port("TCP", ports::ADMIN)]),
     ];
     // In a NetworkPolicy, a rule with an empty list of sources allows all of them.
     let ingress = ingress.into_iter().filter(|(from, _)| from.as_ref().is_none_or(|from| !from.is_empty()));
@@ -102,6 +103,15 @@ mod tests {
         assert_eq!(policy["ingress"][1]["from"], json!([{"podSelector": {}}]));
         assert_eq!(policy["ingress"].as_array().unwrap().len(), 2);
         assert_eq!([0, 1, 2].map(|rule| &policy["egress"][rule]["ports"][0]["port"]), [7883, 53, 9092]);
+    }
+
+    #[test]
+    fn metrics_sources_may_connect_only_to_port_8080() {
+        let from = json!([{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]);
+
+        let policy = built(json!({"admin": [], "metrics": from})).unwrap();
+
+        assert_eq!(policy["ingress"][2], json!({"from": from, "ports": [{"port": 8080, "protocol": "TCP"}]}));
     }
 
     #[test]

@@ -8,11 +8,12 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tidemill_contract::ports;
 use tidemill_crds::{Listener, ListenerProtocol};
 
-/// The headless Service, one Service per listener, and that of the admin API.
+/// The headless Service, one Service per listener, and the Services of the admin API and the web console.
 pub(crate) fn build_services(cluster: &ValidatedCluster) -> Vec<Service> {
     let listeners = cluster.listeners.iter().map(|listener| build_listener_service(cluster, listener));
     let admin = cluster.admin_port.map(|number| build_admin_service(cluster, number));
-    [build_peer_service(cluster)].into_iter().chain(listeners).chain(admin).collect()
+    let console = cluster.console_service().map(|name| build_console_service(cluster, name));
+    [build_peer_service(cluster)].into_iter().chain(listeners).chain(admin).chain(console).collect()
 }
 
 /// Gives every pod a DNS name before it is ready: brokers connect to each other to become ready.
@@ -65,6 +66,18 @@ fn build_admin_service(cluster: &ValidatedCluster, number: u16) -> Service {
         spec: Some(ServiceSpec {
             selector: Some(cluster.selector()),
             ports: Some(vec![ServicePort { target_port, ..port("https", number, "") }]),
+            ..ServiceSpec::default()
+        }),
+        ..Service::default()
+    }
+}
+
+fn build_console_service(cluster: &ValidatedCluster, name: String) -> Service {
+    Service {
+        metadata: metadata(cluster, name),
+        spec: Some(ServiceSpec {
+            selector: Some(cluster.selector()),
+            ports: Some(vec![port("http", ports::ADMIN, "admin")]),
             ..ServiceSpec::default()
         }),
         ..Service::default()

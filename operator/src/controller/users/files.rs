@@ -5,6 +5,7 @@ use crate::controller::broker_config::databases::{CA, CERTIFICATE, KEY, PASSWORD
 use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::rules;
 use crate::controller::validate::ValidatedCluster;
+use axum::http::HeaderName;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -55,6 +56,15 @@ pub(crate) fn read_files(cluster: &ValidatedCluster, observed: &ObservedAccess) 
     }
     for tls in config.listeners.0.iter().filter_map(|listener| listener.tls.as_ref()) {
         reader.check_tls(tls.ca_file.as_deref(), &tls.certificate_file, &tls.key_file);
+    }
+    if let Some(path) = &config.admin.read_only_token_file {
+        reader.read(path, |_, bytes| check_token(bytes));
+    }
+    if let Some(path) = config.tracing.otlp.as_ref().and_then(|otlp| otlp.ca_file.as_ref()) {
+        reader.read(path, |_, bytes| certificate(bytes));
+    }
+    if let Some(path) = config.tracing.otlp.as_ref().and_then(|otlp| otlp.headers_file.as_ref()) {
+        reader.read(path, |_, bytes| check_headers(bytes));
     }
     NamedFiles { faults: reader.faults.into_iter().collect(), ..files }
 }
@@ -130,6 +140,29 @@ impl<'a> Reader<'a> {
             }
         });
     }
+}
+
+fn check_token(bytes: &[u8]) -> Result<(), Fault> {
+    let text = decode(bytes)?;
+    if text.trim().len() < 16 || text.trim().contains(char::is_control) {
+        return Err(
+            "the token must be one line of at least 16 bytes; create one with `openssl rand -hex 32`".into(),
+        );
+    }
+    Ok(())
+}
+
+/// Detects a file in another format, such as `Name=value` or a bare token. The brokers check the details.
+fn check_headers(bytes: &[u8]) -> Result<(), Fault> {
+    let text = decode(bytes)?;
+    let lines = text.split(['\n', '\r']).map(str::trim);
+    let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+    let is_header =
+        |line: &str| line.split_once(':').is_some_and(|(name, _)| HeaderName::try_from(name.trim()).is_ok());
+    if lines.peek().is_none() || !lines.all(is_header) {
+        return Err("the file must contain one HTTP header per line, as `Name: value`".into());
+    }
+    Ok(())
 }
 
 fn certificate(bytes: &[u8]) -> Result<CertificateDer<'static>, Fault> {

@@ -12,6 +12,7 @@ use tidemill_crds::{KubernetesObject, NetworkPolicySettings};
 pub struct ValidatedNetworkPolicy {
     pub clients: Option<Vec<NetworkPolicyPeer>>,
     pub admin: Option<Vec<NetworkPolicyPeer>>,
+    pub metrics: Vec<NetworkPolicyPeer>,
     pub egress: Option<Vec<NetworkPolicyEgressRule>>,
 }
 
@@ -19,6 +20,7 @@ pub(super) fn validate(spec: &NetworkPolicySettings) -> Result<ValidatedNetworkP
     Ok(ValidatedNetworkPolicy {
         clients: parse("clients", spec.clients.as_deref())?,
         admin: parse("admin", spec.admin.as_deref())?,
+        metrics: parse("metrics", spec.metrics.as_deref())?.unwrap_or_default(),
         egress: parse("egress", spec.egress.as_deref())?,
     })
 }

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 59] = [
+const OF_THE_OPERATOR: [&str; 60] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -18,6 +18,7 @@ const OF_THE_OPERATOR: [&str; 59] = [
     "admin.address",
     "admin.tls.address",
     // The Secret that the operator makes.
+    "admin.tls.adminCommonNames[]",
     "admin.tls.caFile",
     "admin.tls.certificateFile",
     "admin.tls.keyFile",
@@ -84,7 +85,7 @@ const OF_THE_OPERATOR: [&str; 59] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 38] = [
+const OF_KUBERNETES: [&str; 40] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -105,9 +106,11 @@ const OF_KUBERNETES: [&str; 38] = [
     "listeners[].port",
     "listeners[].service",
     "listeners[].tls.secretName",
+    "monitoring",
     "networkPolicy.admin[]",
     "networkPolicy.clients[]",
     "networkPolicy.egress[]",
+    "networkPolicy.metrics[]",
     "paused",
     "pod",
     "replicas",
@@ -126,7 +129,7 @@ const OF_KUBERNETES: [&str; 38] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 17] = [
+const WHOLE: [&str; 18] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -142,6 +145,7 @@ const WHOLE: [&str; 17] = [
     "kafka.client",
     "kafka.sasl.extensions",
     "listeners[].service",
+    "monitoring",
     "pod",
     "resources",
 ];
