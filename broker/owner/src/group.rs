@@ -51,7 +51,7 @@ use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::owner::attach::OldConnection;
 use tidemill_core::owner::effect::Ticket;
 use tidemill_core::owner::{Owner, OwnerCounts, OwnerLimits};
-use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::time::Now;
 use tidemill_runtime::health::Affected;
 use tidemill_store::state::KEY_BYTES_MAX;
@@ -227,6 +227,20 @@ impl Group {
             Request::ListGroups(query, answer) => {
                 drop(answer.send(self.owner.list_groups(&query, now.unix_ms)))
             }
+            Request::Snapshot(partition, kind, name, answer) => {
+                drop(answer.send(self.owner.snapshot(partition, kind, &name, now.unix_ms)));
+            }
+            Request::LargestBacklogs(count, answer) => {
+                let largest = self.owner.partitions().flat_map(|owned| {
+                    [QueueKind::Session, QueueKind::SharedGroup]
+                        .into_iter()
+                        .flat_map(|kind| owned.queues.largest_backlogs(Some(kind), count))
+                });
+                drop(answer.send(Ok(largest.collect())));
+            }
+            Request::Backlog(answer) => {
+                let _ = answer.send(Ok(self.owner.partitions().map(|owned| owned.queues.backlog()).sum()));
+            }
             Request::ListRefused(answer) => drop(answer.send(Ok(self.refused_partitions()))),
             Request::AcceptLoss(partition, answer) => drop(answer.send(self.accept_loss(partition))),
         }
@@ -295,6 +309,7 @@ impl Group {
         self.carry_out();
         self.accept_lost_topics();
         self.scan_queues();
+        self.report_drops(now.unix_ms);
         self.plan_trims();
     }
 

@@ -3,6 +3,7 @@
 
 mod fence_search;
 mod group;
+pub mod inspect;
 mod intent_search;
 pub mod metrics;
 pub mod parts;

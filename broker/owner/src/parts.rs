@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{DeadLetters, HostSide};
 use tidemill_cluster_api::{RequestError, RouteExchange, Validity};
+use tidemill_core::attach::QueueId;
 use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
@@ -16,7 +17,7 @@ use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
-use tidemill_core::queue::limits::QueueLimits;
+use tidemill_core::queue::limits::{DropReason, QueueLimits};
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
@@ -64,6 +65,10 @@ pub trait OwnerContext: Send + Sync + 'static {
         let _ = store;
         false
     }
+    /// Reports the number of messages that a queue has dropped since its last report.
+    fn messages_dropped(&self, _queue: &QueueId, _reason: DropReason, _messages: u64) {}
+    /// Reports that a persistent session was deleted at the end of its Session Expiry Interval.
+    fn session_expired(&self, _client_id: &str) {}
     /// Reports that another owner has opened the group; this one has stopped serving it.
     fn fenced(&self, group: PartitionGroup);
 

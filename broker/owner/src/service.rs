@@ -2,6 +2,7 @@
 
 use super::fence_search::FenceSearch;
 use super::group::{self, GroupHandle, ReplySender, Request};
+use super::inspect::{Inspection, SEARCHES_MAX, Search};
 use super::intent_search::IntentSearch;
 use super::parts::OwnerParts;
 use super::preparation::Preparations;
@@ -13,11 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::GroupCommand;
 use tidemill_cluster_api::OwnerSide;
-use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
+use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
-use tidemill_core::partition::{Partition, PartitionGroup};
-use tokio::sync::{mpsc, oneshot};
+use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
+use tidemill_core::queue::partition::waiting::QueueStanding;
+use tidemill_core::topic::TopicName;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::info;
@@ -25,6 +28,8 @@ use tracing::info;
 /// How long an answer to a host or an administrator may take. Changes of subscriptions also wait until their routes are
 /// known everywhere; that time is added.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// A slower partition group is omitted from the largest backlogs.
+const BACKLOGS_WAIT: Duration = Duration::from_secs(1);
 /// How long a handover waits for the next owner to prepare.
 const PREPARE_WAIT: Duration = Duration::from_secs(10);
 /// Requests to prepare that wait for [`OwnerService::run`]. Further requests wait at their senders.
@@ -40,6 +45,7 @@ pub struct OwnerService {
     fence_search: Arc<FenceSearch>,
     groups: RwLock<BTreeMap<PartitionGroup, GroupHandle>>,
     preparations: Preparations,
+    searches: Semaphore,
     prepare_sender: mpsc::Sender<PrepareRequest>,
     prepare_requests: tokio::sync::Mutex<mpsc::Receiver<PrepareRequest>>,
 }
@@ -53,6 +59,7 @@ impl OwnerService {
         let (prepare_sender, prepare_requests) = mpsc::channel(PREPARE_REQUESTS_MAX);
         Arc::new(Self {
             preparations: Preparations::new(Arc::clone(&parts)),
+            searches: Semaphore::new(SEARCHES_MAX),
             prepare_sender,
             prepare_requests: prepare_requests.into(),
             parts,
@@ -243,6 +250,49 @@ impl OwnerService {
         let Some(handle) = self.handle(group) else { return Ok(None) };
         let client_id = client_id.to_owned();
         Self::ask_group(Some(handle), ANSWER_WAIT, |answer| Request::ShowSession(client_id, answer)).await
+    }
+
+    /// Finds the last message on `topic` in a queue. It can skip messages that were published before `from_ms`. Returns
+    /// `None` if the queue does not exist.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] if this broker does not serve the partition.
+    pub async fn inspect(
+        &self,
+        partition: Partition,
+        kind: QueueKind,
+        name: &str,
+        topic: &TopicName,
+        from_ms: u64,
+    ) -> Result<Option<Inspection>, OwnerError> {
+        let handle = self.handle(self.parts.partitioning.group_of(partition));
+        let request = |answer| Request::Snapshot(partition, kind, name.to_owned(), answer);
+        let Some(queue) = Self::ask_group(handle, ANSWER_WAIT, request).await? else { return Ok(None) };
+        let now_ms = self.parts.surroundings.now_ms();
+        let search = Search { log: &*self.parts.log, permits: &self.searches, partition, topic, now_ms };
+        Ok(Some(search.run(queue, from_ms).await))
+    }
+
+    /// The `count` queues of each kind with the most waiting messages, largest first. Omits unavailable groups.
+    pub async fn largest_backlogs(&self, count: usize) -> Vec<(QueueId, QueueStanding)> {
+        let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
+        let ask = |handle| {
+            Self::ask_group(Some(handle), BACKLOGS_WAIT, |answer| Request::LargestBacklogs(count, answer))
+        };
+        let mut largest: Vec<_> =
+            join_all(handles.into_iter().map(ask)).await.into_iter().flatten().flatten().collect();
+        largest.sort_by_key(|(_, queue)| std::cmp::Reverse(queue.waiting.messages));
+        let mut taken = BTreeMap::new();
+        largest.retain(|(id, _)| *taken.entry(id.kind).and_modify(|taken| *taken += 1).or_insert(1) <= count);
+        largest
+    }
+
+    /// The number of waiting messages in the queues of this broker. Omits groups that do not answer within `wait`.
+    pub async fn backlog(&self, wait: Duration) -> u64 {
+        let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
+        let ask = |handle| Self::ask_group(Some(handle), wait, Request::Backlog);
+        join_all(handles.into_iter().map(ask)).await.into_iter().flatten().sum()
     }
 
     /// The partitions of this broker's groups whose queues are not served. Groups that do not answer now are left out.

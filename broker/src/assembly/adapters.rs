@@ -13,6 +13,7 @@ use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::table::LinkTable;
 use tidemill_cluster::requests::Requests;
 use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo, RequestError};
+use tidemill_core::attach::QueueId;
 use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
@@ -21,9 +22,13 @@ use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::queue::limits::DropReason;
 use tidemill_core::routes::LiveRoute;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
+use tidemill_diagnostics::events::Event;
+use tidemill_diagnostics::traces::ClientEvent;
+use tidemill_owner::inspect::describe_drop;
 use tidemill_owner::parts::OwnerContext;
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_server::metrics::Metrics;
@@ -197,6 +202,27 @@ impl OwnerContext for BrokerContext {
 
     fn is_dead(&self, host: Incarnation) -> bool {
         self.coordination.view().borrow().members.values().all(|info| info.member.incarnation != host)
+    }
+
+    fn messages_dropped(&self, queue: &QueueId, reason: DropReason, messages: u64) {
+        let (diagnostics, now_ms) = (self.data_path.metrics.diagnostics(), self.now_ms());
+        let (cause, reason) = (reason.name(), describe_drop(reason));
+        diagnostics.record_events(
+            &queue.name,
+            now_ms,
+            messages,
+            Event::Dropped { topic: None, cause, reason },
+        );
+        if diagnostics.traces.is_active() {
+            let detail = &format!("{reason} (messages: {messages})");
+            diagnostics
+                .traces
+                .event(ClientEvent { client: &queue.name, kind: "dropped", topic: None, detail }, now_ms);
+        }
+    }
+
+    fn session_expired(&self, client_id: &str) {
+        self.data_path.metrics.diagnostics().record_event(client_id, self.now_ms(), Event::SessionExpired);
     }
 
     fn is_topic_loss_accepted(&self, store: &str) -> bool {

@@ -5,7 +5,8 @@ use super::{OwnedPartition, Owner, Queues};
 use crate::attach::{OwnerError, StoredSubscription};
 use crate::member::Member;
 use crate::packet::Version;
-use crate::partition::Partition;
+use crate::partition::{Partition, QueueKind};
+use crate::queue::partition::inspect::QueueSnapshot;
 use crate::queue::partition::waiting::QueueStanding;
 use crate::shared::strategy::Strategy;
 use crate::topic::SharedFilter;
@@ -137,6 +138,29 @@ impl<S: BuildHasher + Clone> Owner<S> {
             now_ms,
         });
         Ok(listed.collect())
+    }
+
+    /// A copy of the queue of a session or a shared subscription, if the queue exists.
+    ///
+    /// # Errors
+    ///
+    /// [`OwnerError::Unavailable`] while the queues are not served.
+    pub fn snapshot(
+        &self,
+        partition: Partition,
+        kind: QueueKind,
+        name: &str,
+        now_ms: u64,
+    ) -> Result<Option<QueueSnapshot>, OwnerError> {
+        let Queues::Loaded(partitions) = &self.queues else { return Err(OwnerError::Unavailable) };
+        let owned =
+            partitions.get(&partition).filter(|owned| !owned.is_refused()).ok_or(OwnerError::Unavailable)?;
+        let slot = if kind == QueueKind::Session {
+            owned.sessions.get(name).map(|session| session.slot)
+        } else {
+            self.groups.by_name.get(name).and_then(|group| owned.queues.slot(&group.queue))
+        };
+        Ok(slot.and_then(|slot| owned.queues.snapshot(slot, now_ms)))
     }
 
     fn session_standing(

@@ -4,6 +4,7 @@ pub mod cursors;
 pub mod dead_letters;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub mod inspect;
 #[cfg(test)]
 mod limit_tests;
 pub mod lost;
@@ -19,6 +20,7 @@ mod subscribe;
 mod tests;
 pub mod waiting;
 
+use self::inspect::DropHistory;
 use self::queue_index::Index;
 use self::slots::Slots;
 use super::limits::{DropReason, Drops, QueueLimits};
@@ -45,7 +47,7 @@ struct Queue {
     subscriptions: Subscriptions,
     progress: Progress,
     // Boxed: most queues never drop anything.
-    drops: Option<Box<Drops>>,
+    drops: Option<Box<DropHistory>>,
     redelivered: u64,
     /// Time of the last acknowledgement, milliseconds since the Unix epoch; 0 if there was none.
     acked_ms: u64,
@@ -69,10 +71,6 @@ impl Queue {
             is_near_limit: false,
             is_at_limit: false,
         }
-    }
-
-    fn dropped(&mut self, reason: DropReason, messages: u64) {
-        self.drops.get_or_insert_default().add(reason, messages);
     }
 }
 
@@ -138,6 +136,8 @@ pub struct PartitionQueues<S> {
     /// What queues have lost of that.
     losses: Vec<(QueueSlot, u64)>,
     drops: Drops,
+    /// The queues with unreported drops.
+    dropping: VecDeque<QueueSlot>,
     index: Option<Index>,
     /// Empty between two records; keeps its memory.
     matching: Vec<(QueueSlot, TopicFilter)>,
@@ -172,6 +172,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             lost: 0,
             losses: Vec::new(),
             drops: Drops::default(),
+            dropping: VecDeque::new(),
             index: None,
             matching: Vec::new(),
         }

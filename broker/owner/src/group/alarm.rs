@@ -44,7 +44,7 @@ impl Served<'_> {
     /// When [`Group::handle_tick`] next has something to do for the partition; past or now, if it may at any moment.
     fn next_look(&mut self, now: Instant, now_ms: u64, interval: Duration) -> Instant {
         // Queues behind the head may be waiting because their rate is limited.
-        if self.owned.queues.next_lagging(None).is_some() {
+        if self.owned.queues.next_lagging(None).is_some() || self.owned.queues.has_unreported_drops() {
             return now;
         }
         let next = self.next_trim_look(interval).min(self.run.scanned + interval);

@@ -102,6 +102,7 @@ impl Group {
             Effect::SessionExpired(client_id) => {
                 info!(%client_id, "session expired");
                 self.parts.metrics.expired_sessions.inc();
+                self.parts.surroundings.session_expired(&client_id);
             }
         }
     }

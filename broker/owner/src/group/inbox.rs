@@ -5,9 +5,11 @@ use crate::release::Release;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
+use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
-use tidemill_core::partition::Partition;
+use tidemill_core::partition::{Partition, QueueKind};
+use tidemill_core::queue::partition::inspect::QueueSnapshot;
+use tidemill_core::queue::partition::waiting::QueueStanding;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::error;
 
@@ -26,6 +28,10 @@ pub(crate) enum Request {
     ListGroups(SessionQuery, ReplySender<Vec<GroupStanding>>),
     /// Asks for the session of a client id; `None` when it has none.
     ShowSession(String, ReplySender<Option<SessionDetail>>),
+    Snapshot(Partition, QueueKind, String, ReplySender<Option<QueueSnapshot>>),
+    /// Asks for this many queues of each kind and partition.
+    LargestBacklogs(usize, ReplySender<Vec<(QueueId, QueueStanding)>>),
+    Backlog(ReplySender<u64>),
     ListRefused(ReplySender<Vec<RefusedPartition>>),
     /// Serves a refused partition again, without what it lost.
     AcceptLoss(Partition, ReplySender<Acceptance>),

@@ -8,6 +8,8 @@ use tracing::{error, warn};
 
 /// Sessions of one partition that are named at a time when messages are lost; the admin API tells it of each.
 const LOSSES_NAMED_MAX: usize = 10;
+/// Queues of one partition whose drops are reported in one tick.
+const DROP_REPORTS_MAX: usize = 256;
 
 impl Served<'_> {
     /// Reports to metrics and log lines what happened to messages since the last call.
@@ -49,6 +51,15 @@ impl Served<'_> {
 }
 
 impl Group {
+    /// Reports drops in batches, so that a full queue does not cause one event for each message.
+    pub(super) fn report_drops(&mut self, now_ms: u64) {
+        for owned in self.owner.partitions() {
+            owned.queues.report_drops(DROP_REPORTS_MAX, now_ms, |queue, reason, messages| {
+                self.parts.surroundings.messages_dropped(queue, reason, messages);
+            });
+        }
+    }
+
     /// Scans the queues of all partitions that are due for it.
     pub(super) fn scan_queues(&mut self) {
         let now_ms = self.parts.surroundings.now_ms();

@@ -43,7 +43,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             parked: progress.parked_count(),
             redelivered: queue.redelivered,
             acked_ms: (queue.acked_ms > 0).then_some(queue.acked_ms),
-            drops: queue.drops.as_deref().copied().unwrap_or_default(),
+            drops: queue.drops.as_ref().map(|drops| drops.total).unwrap_or_default(),
         })
     }
 
@@ -67,8 +67,13 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     pub(super) fn drop_message(&mut self, slot: QueueSlot, reason: DropReason, messages: u64) {
         self.drops.add(reason, messages);
-        let Some(queue) = self.queue_mut(slot) else { return };
-        queue.dropped(reason, messages);
+        let Some(queue) = self.queues.get_mut(slot) else { return };
+        let drops = queue.drops.get_or_insert_default();
+        if drops.unreported.is_empty() {
+            self.dropping.push_back(slot);
+        }
+        drops.total.add(reason, messages);
+        drops.unreported.add(reason, messages);
         let is_bound = matches!(reason, DropReason::Messages | DropReason::Bytes);
         if is_bound && !std::mem::replace(&mut queue.is_at_limit, true) {
             self.at_limit.push((slot, reason));
@@ -147,17 +152,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// The numbers of waiting messages of the `count` fullest queues, largest first. Visits the active queues.
     #[must_use]
     pub fn largest(&self, count: usize) -> Vec<u64> {
-        let mut largest: Vec<u64> = Vec::new();
-        for (_, queue) in self.queues.active() {
-            let messages = queue.progress.waiting().messages;
-            if messages == 0
-                || (largest.len() >= count && largest.last().is_some_and(|last| *last >= messages))
-            {
-                continue;
-            }
-            largest.insert(largest.partition_point(|larger| *larger >= messages), messages);
-            largest.truncate(count);
-        }
-        largest
+        self.largest_backlogs(None, count).iter().map(|(_, queue)| queue.waiting.messages).collect()
     }
 }

@@ -38,7 +38,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn counted(&self) -> Option<&Backlog> {
+    pub(in crate::queue) fn counted(&self) -> Option<&Backlog> {
         self.backlog.as_deref().filter(|_| self.mode == Mode::Behind)
     }
 

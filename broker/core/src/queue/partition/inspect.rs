@@ -1,0 +1,155 @@
+//! Diagnosis of queues: the state of a message in a queue, recent drops and the largest backlogs.
+
+use super::waiting::QueueStanding;
+use super::{PartitionQueues, QueueSlot};
+use crate::attach::QueueId;
+use crate::message::Message;
+use crate::partition::{Offset, QueueKind};
+use crate::queue::limits::{DropReason, Drops, QueueLimits, QueuePolicy};
+use crate::queue::progress::{Fate, Progress};
+use crate::queue::subscription::Subscriptions;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+/// The drops of one queue since it was loaded.
+#[derive(Debug, Default)]
+pub(super) struct DropHistory {
+    pub(super) total: Drops,
+    pub(super) unreported: Drops,
+    /// When each reason was last reported, in milliseconds since the Unix epoch.
+    reported_ms: [u64; DropReason::ALL.len()],
+}
+
+/// The state of a message in a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// It is in the backlog.
+    Waiting,
+    /// It was passed to a receiver and is not acknowledged.
+    Open,
+    /// It is older than its Message Expiry Interval or the age limit.
+    Outdated(DropReason),
+    /// A limit dropped it. The queue does not store the reason for each message.
+    Dropped,
+}
+
+/// A copy of one queue. Reading the message log against it does not affect the queue.
+#[derive(Debug, Clone)]
+pub struct QueueSnapshot {
+    id: QueueId,
+    subscriptions: Subscriptions,
+    progress: Progress,
+    /// The queue contains no record at or after this offset.
+    pub head: Offset,
+    /// The limits in force.
+    pub limits: QueueLimits,
+    /// The counters.
+    pub standing: QueueStanding,
+    /// For each reason that occurred, an upper bound of the time of the last drop.
+    pub last_drops: Vec<(DropReason, u64)>,
+    /// The unacknowledged messages that were copied out of the log, in offset order.
+    pub parked: Vec<Arc<Message>>,
+}
+
+impl QueueSnapshot {
+    /// The offset from which to read the messages that were published at `from_ms` or later.
+    #[must_use]
+    pub fn start(&self, from_ms: u64) -> Offset {
+        let marks = self.progress.counted().into_iter().flat_map(|backlog| &backlog.marks);
+        let earlier = marks.take_while(|mark| mark.publish_ms < from_ms).last();
+        self.progress.floor(self.head).max(earlier.map_or(0, |mark| mark.offset))
+    }
+
+    /// The state of a record, or `None` if it is not in the queue. Pass all records from [`Self::start`] in offset order.
+    pub fn place(&mut self, offset: Offset, message: &Message, now_ms: u64) -> Option<Place> {
+        if !self.progress.is_new(offset) {
+            return self.progress.is_open(offset).then_some(Place::Open);
+        }
+        let is_wanted = self.subscriptions.interest(&self.id.name, offset, message).is_some()
+            && (self.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
+        let fate = self.progress.fate(offset, message, is_wanted, &self.limits, now_ms);
+        let is_given_up = self.progress.is_next_given_up();
+        self.progress.pass_over(offset, (fate != Fate::Unwanted).then(|| message.queue_bytes()));
+        match fate {
+            Fate::Due => Some(Place::Waiting),
+            Fate::Dropped(_) if is_given_up => Some(Place::Dropped),
+            Fate::Dropped(reason) => Some(Place::Outdated(reason)),
+            Fate::Unwanted => {
+                (is_wanted && self.limits.policy == QueuePolicy::DropNewest).then_some(Place::Dropped)
+            }
+        }
+    }
+}
+
+impl<S: BuildHasher + Clone> PartitionQueues<S> {
+    /// Copies a queue.
+    #[must_use]
+    pub fn snapshot(&self, slot: QueueSlot, now_ms: u64) -> Option<QueueSnapshot> {
+        let queue = self.queue(slot)?;
+        let drops = queue.drops.iter().flat_map(|drops| drops.unreported.iter().zip(drops.reported_ms));
+        let last_drops = drops.map(|((reason, new), at_ms)| (reason, if new > 0 { now_ms } else { at_ms }));
+        let parked = self.parked.range((slot, 0)..=(slot, Offset::MAX));
+        Some(QueueSnapshot {
+            id: queue.id.clone(),
+            subscriptions: queue.subscriptions.clone(),
+            progress: queue.progress.clone(),
+            head: self.head,
+            limits: self.limits,
+            standing: self.standing(slot)?,
+            last_drops: last_drops.filter(|(_, at_ms)| *at_ms > 0).collect(),
+            parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
+        })
+    }
+
+    /// Whether [`Self::report_drops`] has work.
+    #[must_use]
+    pub fn has_unreported_drops(&self) -> bool {
+        !self.dropping.is_empty()
+    }
+
+    /// Reports the new drops of at most `limit` queues. The other queues are first in the next call.
+    pub fn report_drops(
+        &mut self,
+        limit: usize,
+        now_ms: u64,
+        mut report: impl FnMut(&QueueId, DropReason, u64),
+    ) {
+        for slot in self.dropping.drain(..limit.min(self.dropping.len())) {
+            let Some(queue) = self.queues.get_mut(slot) else { continue };
+            let Some(drops) = &mut queue.drops else { continue };
+            let new = std::mem::take(&mut drops.unreported);
+            for ((reason, messages), at_ms) in new.iter().zip(&mut drops.reported_ms) {
+                if messages > 0 {
+                    *at_ms = now_ms;
+                    report(&queue.id, reason, messages);
+                }
+            }
+        }
+    }
+
+    /// The number of waiting messages in all queues. Visits the active queues.
+    #[must_use]
+    pub fn backlog(&self) -> u64 {
+        self.queues.active().map(|(_, queue)| queue.progress.waiting().messages).sum()
+    }
+
+    /// The `count` queues with the most waiting messages, largest first. Visits the active queues.
+    #[must_use]
+    pub fn largest_backlogs(&self, kind: Option<QueueKind>, count: usize) -> Vec<(QueueId, QueueStanding)> {
+        let mut largest = BinaryHeap::new();
+        for (slot, queue) in
+            self.queues.active().filter(|(_, queue)| kind.is_none_or(|kind| queue.id.kind == kind))
+        {
+            let messages = queue.progress.waiting().messages;
+            if largest.len() < count && messages > 0 {
+                largest.push((Reverse(messages), slot));
+            } else if let Some(mut smallest) = largest.peek_mut().filter(|smallest| smallest.0.0 < messages) {
+                *smallest = (Reverse(messages), slot);
+            }
+        }
+        let named = |(_, slot)| Some((self.id(slot)?.clone(), self.standing(slot)?));
+        largest.into_sorted_vec().into_iter().filter_map(named).collect()
+    }
+}
