@@ -16,9 +16,15 @@ mod standalone;
 #[path = "../fixture/worlds.rs"]
 mod worlds;
 
+mod admin_bans;
+mod admin_clients;
+mod admin_explain;
+mod admin_message_records;
 mod admin_openapi;
+mod admin_overview;
 mod admin_retained;
 mod admin_tls;
+mod admin_traces;
 mod cluster_mqtt;
 mod spec_connect;
 mod spec_malformed;
