@@ -1,0 +1,163 @@
+//! Derives the explanation from the evidence, without I/O. A record of the message has priority over an inference.
+
+use super::evidence::{Evidence, Subject};
+use super::finding::{Finding, quoted};
+use super::{delivery, links, near_miss, queue, timeline};
+use std::collections::BTreeSet;
+use tidemill_diagnostics::documents::explain::{ExplainedMessage, Explanation, LinkName, Outcome, Verdict};
+use tidemill_diagnostics::documents::time;
+use tidemill_diagnostics::messages::{Rejection, RejectionCause};
+
+pub(super) fn decide(evidence: &Evidence) -> Explanation {
+    let (mut finding, subject) = last_attempt(evidence);
+    let mut seen = BTreeSet::new();
+    finding.gaps.retain(|gap| seen.insert(gap.clone()));
+    let needs_trace = finding.outcome == Outcome::Unknown || !finding.gaps.is_empty();
+    let topic = evidence.topic.to_string();
+    Explanation {
+        client: evidence.client.clone(),
+        since: evidence.since_ms.map(time),
+        verdict: finding.verdict,
+        outcome: finding.outcome,
+        remedy: (!finding.remedy.is_empty()).then(|| finding.remedy.to_owned()),
+        message: subject.map(|Subject { broker, publish }| ExplainedMessage {
+            time: time(publish.id.publish_time_ms),
+            publisher: publish.publisher.clone(),
+            broker: broker.to_owned(),
+            qos: publish.qos,
+            retain: publish.retain,
+            bytes: publish.payload_bytes.into(),
+        }),
+        links: links::build(evidence, &finding),
+        summary: finding.summary,
+        gaps: finding.gaps,
+        trace_command: needs_trace
+            .then(|| format!("tidemill trace --filter='{}'", topic.replace('\'', r"'\''"))),
+        missing: evidence.missing.clone(),
+        topic,
+    }
+}
+
+/// Explains the last publish, whether it was accepted or rejected.
+fn last_attempt(evidence: &Evidence) -> (Finding, Option<Subject<'_>>) {
+    let subject = evidence.subject();
+    // The publish record of this delivery is lost, or the message was published during the request.
+    let later = evidence.delivery().map(|(_, delivery)| delivery).filter(|delivery| {
+        let time_ms = delivery.id.publish_time_ms;
+        evidence.is_in_range(time_ms) && Some(time_ms) > subject.map(Subject::time_ms)
+    });
+    let accepted = match later.and_then(|later| Some((delivery::explain(evidence, &later)?, later))) {
+        Some((finding, later)) => Some((finding, None, later.id.publish_time_ms)),
+        None => subject.map(|subject| (follow(evidence, subject), Some(subject), subject.time_ms())),
+    };
+    let (mut finding, subject, time_ms) = match (evidence.rejection(), accepted) {
+        (Some(rejection), None) => (rejected(rejection), None, rejection.time_ms),
+        (Some(rejection), Some((earlier, _, time_ms))) if rejection.time_ms >= time_ms => {
+            let mut finding = rejected(rejection);
+            finding.summary +=
+                &format!(" Another message was accepted at {}. {}", time(time_ms), earlier.summary);
+            (finding, None, rejection.time_ms)
+        }
+        (_, Some(accepted)) => accepted,
+        (None, None) => return (no_message(evidence, later.is_some()), None),
+    };
+    finding.gaps.extend(evidence.publish_gaps(time_ms));
+    let publishes = evidence.brokers.iter().filter_map(|one| one.publish.as_ref());
+    if subject.is_some_and(|subject| subject.publish.is_ambiguous)
+        || publishes.filter(|one| one.id.publish_time_ms == time_ms).count() > 1
+    {
+        finding
+            .gaps
+            .push("Several messages have the same publish time. The verdict applies to one of them.".into());
+    }
+    finding.gaps.extend(queue::gaps(evidence));
+    (finding, subject)
+}
+
+fn follow(evidence: &Evidence, subject: Subject<'_>) -> Finding {
+    let own = evidence.delivery().map(|(_, own)| own).filter(|own| own.id == subject.publish.id);
+    let delivered = own.and_then(|own| delivery::explain(evidence, &own));
+    let queued = queue::find(evidence, subject);
+    // Of two messages with the same ID, the message in the queue is the later one.
+    let recorded = if subject.publish.is_ambiguous { queued.or(delivered) } else { delivered.or(queued) };
+    if let Some(finding) = recorded {
+        return finding;
+    }
+    let elsewhere =
+        delivery::to_other_member(evidence, subject).or_else(|| queue::find_open(evidence, subject, own));
+    if let Some(own) = own {
+        let known = elsewhere.or_else(|| queue::infer_drop(evidence, subject));
+        return known.unwrap_or_else(|| delivery::interrupted(evidence, &own));
+    }
+    match timeline::explain(evidence, subject) {
+        Some(mut finding) if finding.verdict != Verdict::Unknown => {
+            let gaps = evidence.delivery_gaps(subject.time_ms());
+            if evidence.is_retained(subject) && !gaps.is_empty() {
+                finding.summary += " An earlier delivery of the retained message cannot be excluded.";
+                (finding.outcome, finding.gaps) = (Outcome::Unknown, gaps);
+            }
+            finding
+        }
+        Some(unknown) => elsewhere.unwrap_or(unknown),
+        None => elsewhere
+            .or_else(|| queue::infer_drop(evidence, subject))
+            .unwrap_or_else(|| no_record(evidence, subject)),
+    }
+}
+
+fn rejected(rejection: &Rejection) -> Finding {
+    let start = format!("The publish of {} at {} was", quoted(&rejection.publisher), time(rejection.time_ms));
+    match &rejection.cause {
+        RejectionCause::Denied(rule) => {
+            Finding::new(Verdict::PublishDenied, format!("{start} denied by {rule}."))
+        }
+        RejectionCause::Other(reason) => {
+            Finding::new(Verdict::PublishRejected, format!("{start} rejected: {reason}."))
+        }
+    }
+}
+
+fn no_message(evidence: &Evidence, has_delivery: bool) -> Finding {
+    let from_ms = evidence.since_ms.unwrap_or_else(|| {
+        evidence.brokers.iter().map(|one| one.started_ms).max().unwrap_or(evidence.now_ms)
+    });
+    let mut finding = if evidence.publish_gaps(from_ms).is_empty() && !has_delivery {
+        Finding::new(
+            Verdict::NothingPublished,
+            format!("Nothing was published to the topic since {}.", time(from_ms)),
+        )
+    } else {
+        Finding::new(Verdict::Unknown, "No publish to the topic is recorded, but the records are incomplete.")
+    };
+    finding.gaps = evidence.publish_gaps(evidence.since_ms.unwrap_or(0));
+    let near_topics = evidence.near_topics.iter().map(String::as_str);
+    if let Some(near) = near_miss::describe(near_topics, evidence.topic.as_str()) {
+        finding.summary += &format!(" A message was published to {near}.");
+    }
+    finding
+}
+
+fn no_record(evidence: &Evidence, subject: Subject<'_>) -> Finding {
+    let mut gaps = evidence.delivery_gaps(subject.time_ms());
+    if subject.publish.has_store_failed {
+        gaps.push(
+            "An append of the message to the message log failed. The publisher got no acknowledgment.".into(),
+        );
+    } else if evidence.may_be_in_transit(subject) {
+        gaps.push("The message can still be in transit. Repeat the request.".into());
+    }
+    if !evidence.has_owner() {
+        gaps.push(timeline::NO_OWNER.into());
+    }
+    if evidence.matching().any(|one| one.is_shared()) {
+        gaps.push(
+            "Deliveries to members that are offline or have several matching subscriptions were not read."
+                .into(),
+        );
+    }
+    Finding::unknown(
+        LinkName::Queue,
+        "A subscription matched, but no queue or connection has a record of the message.",
+        gaps,
+    )
+}
