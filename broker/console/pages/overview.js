@@ -1,0 +1,70 @@
+// The overview: health issues, live charts, brokers and findings.
+
+import { healthIssues } from '../api/health.js'
+import { get } from '../api/http.js'
+import { Poll } from '../api/poll.js'
+import { href } from '../location.js'
+import { chart } from '../ui/chart.js'
+import { h } from '../ui/dom.js'
+import { compact, decimalBytes, latency, plural, sum, words } from '../ui/format.js'
+import { icon } from '../ui/icons.js'
+import { literal } from '../ui/text.js'
+import { ago, badge, card, empty, heading, loaded, marker, missingBrokers } from '../ui/widgets.js'
+import { brokerTable } from './brokers.js'
+/** @import { Cluster } from '../api/cluster.js' */
+/** @import { ClusterAnswer, Finding, Overview } from '../api/documents.js' */
+
+/** @type {Record<string, string | undefined>} */
+const FINDING_UNITS = { duplicateClientId: 'takeover', reconnectLoop: 'attempt' }
+
+/** @param {Cluster} cluster */
+const charts = ({ samples }) => h('div.charts', {},
+  chart('Clients', samples, { Connected: (s) => s.connections, 'Persistent sessions': (s) => s.sessions }, compact),
+  chart('Messages per second', samples, { Received: (s) => s.received, Sent: (s) => s.sent, Dropped: (s) => s.dropped }, compact),
+  chart('Latency, 99th percentile', samples, { Acknowledgment: (s) => s.acknowledgement, Delivery: (s) => s.delivery }, latency, 0.001),
+  chart('Connections per second', samples, { Opened: (s) => s.opened }, compact),
+  chart('Traffic per second', samples, { Received: (s) => s.bytesReceived, Sent: (s) => s.bytesSent }, decimalBytes, 1000),
+  chart('Backlog', samples, { 'Queued messages': (s) => s.backlog }, compact))
+
+/** @param {Overview} overview */
+function healthCard (overview) {
+  const issues = healthIssues(overview)
+  return issues.length > 0 && card('Health issues', h('ul.issues', {}, issues.map(({ title, detail, since }) =>
+    h('li', { key: title }, marker('bad'), h('strong', {}, title), h('p.muted', {}, detail), ago(since)))))
+}
+
+/** @param {Finding} finding */
+function findingItem ({ kind, subject, count, summary, evidence, remedy }) {
+  const [label, target] = kind === 'noSubscribers'
+    ? ['Open topic', href('topics', { topic: subject })]
+    : kind === 'groupBacklog' ? ['Open group', href('groups', { id: subject })] : ['Open client', href('clients', { id: subject })]
+  return h('details.finding', { key: `${kind} ${subject}` },
+    h('summary', {}, icon('expand'), h('span', {}, badge(words(kind), kind === 'noSubscribers' ? 'neutral' : 'warn')),
+      literal(subject, 32), h('span.muted', {}, summary), h('span.right', {}, plural(count, FINDING_UNITS[kind] ?? 'message'))),
+    h('div', {}, evidence.map((line) => h('p.muted', {}, line)), h('p', {}, h('strong', {}, 'Remedy: '), remedy),
+      h('a', { href: target }, label)))
+}
+
+/** @param {Overview} overview */
+const totals = ({ cluster, brokers, missing }) => [
+  `Cluster ${cluster}`,
+  plural(brokers.length + missing.length, 'broker'),
+  plural(sum(brokers, ({ gauges }) => gauges.subscriptions), 'subscription'),
+  plural(Math.max(0, ...brokers.map(({ gauges }) => gauges.retained)), 'retained message')
+].join(' · ')
+
+/** @param {AbortSignal} closed @param {Cluster} cluster */
+export function overviewPage (closed, cluster) {
+  /** @type {Poll<ClusterAnswer & {findings: Finding[]}>} */
+  const poll = new Poll(closed, () => get('findings'), 10000)
+  return () => [
+    heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),
+    loaded(cluster.poll, (overview) => [healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
+    card('Findings', loaded(poll, ({ findings, missing }) => [
+      missingBrokers(missing),
+      findings.length
+        ? findings.map(findingItem)
+        : empty('No findings', 'Duplicate client IDs, reconnect loops, slow subscribers, large backlogs and topics without subscribers appear here.')
+    ]))
+  ]
+}

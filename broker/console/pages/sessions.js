@@ -1,0 +1,47 @@
+// The list of persistent sessions, and the statistics of a durable queue.
+
+import { get } from '../api/http.js'
+import { h } from '../ui/dom.js'
+import { bytes, count, duration, sum } from '../ui/format.js'
+import { PagedList } from '../ui/list.js'
+import { ago, badge, clientLink, empty, heading, table } from '../ui/widgets.js'
+/** @import { Queue, Session } from '../api/documents.js' */
+/** @import { View } from '../ui/dom.js' */
+
+/** @param {Queue} queue @returns {Record<string, View>} */
+export const queueFacts = ({ lag, unacknowledged, redeliveries, dropped }) => ({
+  Backlog: `${count(lag.messages)} (${bytes(lag.bytes)})`,
+  'Oldest message': lag.messages > 0 && duration(lag.ageSecs),
+  Unacknowledged: count(unacknowledged),
+  Redeliveries: count(redeliveries),
+  Dropped: Object.entries(dropped).flatMap(([cause, messages]) => messages ? [`${count(messages)} (${cause})`] : []).join(', ') || '0'
+})
+
+/** @type {Record<string, (row: Partial<Queue>) => View>} */
+export const QUEUE_COLUMNS = {
+  '>Backlog': ({ lag }) => lag?.messages ? h('strong', {}, count(lag.messages)) : lag?.messages,
+  '>Size': ({ lag }) => lag?.messages ? bytes(lag.bytes) : undefined,
+  '>Oldest': ({ lag }) => lag?.messages ? duration(lag.ageSecs) : undefined,
+  '>Unacknowledged': ({ unacknowledged }) => count(unacknowledged),
+  '>Dropped': ({ dropped }) => {
+    const total = dropped && sum(Object.values(dropped), Number)
+    return total && badge(count(total), 'bad')
+  }
+}
+
+/** @param {AbortSignal} closed */
+export function sessionsPage (closed) {
+  /** @type {PagedList<{sessions: Session[], next?: string}>} */
+  const list = new PagedList(closed, ['prefix'], (query) => get('sessions', query))
+  return () => [
+    heading('Sessions', 'Persistent sessions queue messages while their clients are offline.'),
+    list.view(list.search('prefix', 'Client ID starts with'), ({ sessions }) => table(sessions, ({ clientId }) => clientId, {
+      'Client ID': ({ clientId }) => clientLink(clientId),
+      State: ({ connected }) => connected ? badge('Connected', 'good') : badge('Offline'),
+      Broker: ({ host }) => host,
+      Disconnected: ({ disconnectedTime }) => ago(disconnectedTime),
+      '>Subscriptions': ({ subscriptionCount }) => count(subscriptionCount),
+      ...QUEUE_COLUMNS
+    }, empty('No sessions found', 'A client requests a persistent session with a Session Expiry Interval, or with Clean Session set to 0.')))
+  ]
+}
