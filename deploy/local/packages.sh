@@ -10,9 +10,11 @@
 #   doors       a browser, a proxy and a TLS client to test listeners with
 #   devices     the TLS libraries of small devices
 #   ldap        an LDAP server
+#   valgrind    counting instructions in benchmarks
 #   kafka       what the local Kafka is fetched and run with
 #   hdfs        what the HDFS of tests is fetched and run with
 #   postgres    the PostgreSQL server for the store tests
+#   prometheus  Prometheus and promtool, to test the alerts and the dashboard
 #   clocks      what gives a process a wrong clock
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
@@ -34,19 +36,21 @@ for set in "$@"; do
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     doors) required+=(chromium curl haproxy openssl) ;;
     devices) required+=(libbearssl-dev libmbedtls-dev libwolfssl-dev) ;;
+    valgrind) required+=(libseccomp2 valgrind) ;;
     ldap) required+=(ldap-utils slapd) ;;
     kafka | hdfs)
       required+=(java)
       command -v javac >/dev/null || required+=(default-jdk-headless)
       ;;
     postgres) required+=(postgresql) ;;
+    prometheus) required+=(prometheus) ;;
     clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, kafka, hdfs, postgres, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 
@@ -108,4 +112,6 @@ fi
 say "installing ${required[*]:-} ${optional[*]:-}"
 apt-get update -qq || [ ${#required[@]} -eq 0 ]
 [ ${#required[@]} -eq 0 ] || install "${required[@]}"
+# The package enables its service, which would listen on all addresses after the next boot.
+case " ${required[*]:-} " in *" prometheus "*) update-rc.d prometheus disable ;; esac
 [ ${#optional[@]} -eq 0 ] || install "${optional[@]}" || say "going on without ${optional[*]}: any other MQTT client will do"

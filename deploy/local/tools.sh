@@ -2,7 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto
+#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all of them
 #
@@ -60,8 +60,9 @@ version() {
     redis) echo "$REDIS_VERSION" ;;
     hbase) echo "$HBASE_VERSION" ;;
     cnpg) echo "$CNPG_VERSION" ;;
+    prometheus-crds) echo "$PROMETHEUS_OPERATOR_VERSION" ;;
     mosquitto) echo "$MOSQUITTO_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto, prometheus-crds; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -285,6 +286,16 @@ build_cnpg() {
   install -m 644 "$(go env GOMODCACHE)/$module/config/crd/bases/postgresql.cnpg.io_clusters.yaml" "$1/clusters.yaml"
 }
 
+# The CRDs of PodMonitor and PrometheusRule, from the Go module of the Prometheus Operator.
+build_prometheus-crds() {
+  local module=github.com/prometheus-operator/prometheus-operator@$PROMETHEUS_OPERATOR_VERSION
+  need_go
+  cd "$1/src"
+  go mod download "$module"
+  cd "$(go env GOMODCACHE)/$module/example/prometheus-operator-crd"
+  cat monitoring.coreos.com_{podmonitors,prometheusrules}.yaml > "$1/crds.yaml"
+}
+
 build_azurite() {
   npm install --prefix "$1" --loglevel error --ignore-scripts --no-audit --no-fund --before "$AZURITE_DAY" "azurite@$AZURITE_VERSION"
 }
@@ -304,7 +315,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds) ;;
     *) wanted+=("$name") ;;
   esac
 done

@@ -1,5 +1,6 @@
 //! Reconcile passes on a real API server. No controller and no kubelet runs, so the tests write what those would report.
 
+mod monitoring;
 mod objects;
 mod process;
 

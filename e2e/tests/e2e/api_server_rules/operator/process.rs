@@ -23,9 +23,9 @@ use tokio::task::JoinSet;
 
 const ELECTION: [&str; 2] = ["--leader-election-lease", "leader"];
 
-struct Operator {
+pub(super) struct Operator {
     child: Child,
-    admin_port: u16,
+    pub(super) admin_port: u16,
     /// Each change silences all open connections for good, without closing them. While it is false, new connections are
     /// silent as well.
     is_connected: watch::Sender<bool>,
@@ -34,7 +34,7 @@ struct Operator {
 }
 
 impl Operator {
-    async fn start(world: &World, pod: &str, flags: &[&str], is_connected: bool) -> Result<Self> {
+    pub(super) async fn start(world: &World, pod: &str, flags: &[&str], is_connected: bool) -> Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let mut config = Kubeconfig::read_from(kubeconfig()?)?;
         let cluster = config.clusters.first_mut().and_then(|it| it.cluster.as_mut()).context("a cluster")?;
