@@ -1,14 +1,24 @@
 //! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback, with a token or with a client certificate.
 
+mod audit;
+mod bans;
 mod bridges;
 mod callers;
+mod clients;
 mod connections;
+mod console;
+mod events;
+mod explain;
+mod findings;
 pub mod groups;
 mod health;
 mod import;
 pub(crate) mod openapi;
+mod overview;
 pub mod paging;
 pub mod partitions;
+mod publish;
+pub mod query;
 mod readiness;
 pub mod refusal;
 mod retained;
@@ -18,9 +28,12 @@ mod settings;
 mod startup;
 mod streams;
 pub(crate) mod survey;
+mod tail;
 mod tls;
+mod topics;
+mod traces;
 
-pub use callers::Token;
+pub use callers::Tokens;
 pub use startup::StartupPort;
 pub use tidemill_streams::http::moment;
 
@@ -32,11 +45,12 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::{IncomingStream, Listener};
-use callers::Proof;
-use connections::{AdminListener, Seat};
+use callers::{Proof, Remote};
+use connections::AdminListener;
 use groups::GroupDirectory;
 use health::Health;
 use partitions::{ClusterPartitions, PartitionDirectory};
+use query::Brokers;
 use readiness::{RetainedWait, RoutesWait};
 use route::Route;
 use sessions::SessionDirectory;
@@ -74,12 +88,14 @@ pub struct AdminError {
 }
 
 /// The bound admin port.
-#[derive(Debug)]
 pub struct Admin {
+    state: Arc<AdminState>,
     socket: TcpListener,
     address: SocketAddr,
     routes: axum::Router,
-    /// Where `/v1` is served if the admin port cannot; or `::1` for `localhost`.
+    /// `::1`, if the address is `localhost`.
+    twin: Option<(AdminListener, axum::Router)>,
+    /// The loopback port for the admin role, if the admin port does not offer that role.
     local: Option<(AdminListener, axum::Router)>,
     /// Where `/v1` is served to clients with a certificate.
     tls: Option<(TlsListener, axum::Router)>,
@@ -110,6 +126,7 @@ pub struct ClusterSources {
     pub groups: Arc<dyn GroupDirectory>,
     pub partitions: Arc<dyn PartitionDirectory>,
     pub all_partitions: Arc<dyn ClusterPartitions>,
+    pub brokers: Brokers,
 }
 
 /// The parts of the broker that the admin port reports on.
@@ -127,7 +144,7 @@ pub struct AdminParts {
     pub bridges: Arc<Bridges>,
     /// The threads that serve connections; the health check publishes on each.
     pub threads: Vec<Handle>,
-    pub token: Option<Token>,
+    pub tokens: Option<Tokens>,
     /// The config that is in effect.
     pub config: watch::Receiver<Arc<Config>>,
 }
@@ -136,7 +153,10 @@ pub struct AdminParts {
 struct AdminState {
     parts: AdminParts,
     health: Health,
+    ban_locks: bans::BanLocks,
+    departure: explain::Departure,
     imports: import::Imports,
+    statistics: overview::Statistics,
     routes: RoutesWait,
     retained: RetainedWait,
 }
@@ -164,42 +184,32 @@ impl Admin {
         let routes = RoutesWait::begin(Instant::now());
         let state = Arc::new(AdminState {
             retained: RetainedWait::default(),
+            ban_locks: Default::default(),
+            departure: Default::default(),
             imports: Default::default(),
+            statistics: overview::Statistics::new(),
             parts,
             health,
             routes,
         });
-        let public = axum::Router::new()
-            .route("/healthz", get(healthz))
-            .route("/readyz", get(readyz))
-            .route("/metrics", get(metrics));
-        let api = route::build_router(api_routes());
-        let routes = |proof: Option<Proof>| {
-            let api = proof.map(|proof| api.clone().route_layer(from_fn_with_state(proof, callers::admit)));
-            let routes = public
-                .clone()
-                .merge(api.unwrap_or_default())
-                .fallback(not_found)
-                .method_not_allowed_fallback(wrong_method);
-            routes.layer(map_response(async |response| harden(response))).with_state(Arc::clone(&state))
-        };
+        state.brokers().set_admin(&state);
+        let routes = |proof| build_routes(&state, proof);
         let tls = match &config.tls {
-            Some(tls) => Some((TlsListener::bind(tls).await?, routes(Some(Proof::Certificate)))),
+            Some(tls) => {
+                let admin_common_names = tls.admin_common_names.clone().map(Into::into);
+                Some((TlsListener::bind(tls).await?, routes(Some(Proof::Certificate { admin_common_names }))))
+            }
             None => None,
         };
-        let proof = state
-            .parts
-            .token
-            .clone()
-            .map(Proof::Token)
-            .or(address.ip().is_loopback().then_some(Proof::LocalName));
-        let local = match proof {
-            Some(_) => sockets::bind_twin(&config.address, address.port()),
-            None => bind_local(address.port()).await,
-        };
-        let local = local
-            .map(|socket| (AdminListener::new(socket), routes(proof.clone().or(Some(Proof::LocalName)))));
-        Ok(Self { socket, address, routes: routes(proof), local, tls })
+        let tokens = state.parts.tokens.clone();
+        let is_open = tokens.is_none() && address.ip().is_loopback();
+        let proof = tokens.clone().map(Proof::Token).or(is_open.then_some(Proof::LocalName(None)));
+        let twin = sockets::bind_twin(&config.address, address.port());
+        let twin = twin.map(|socket| (AdminListener::new(socket), routes(proof.clone())));
+        let local =
+            if is_open || config.token_file.is_some() { None } else { bind_local(address.port()).await };
+        let local = local.map(|socket| (AdminListener::new(socket), routes(Some(Proof::LocalName(tokens)))));
+        Ok(Self { twin, socket, address, routes: routes(proof), local, tls, state })
     }
 
     /// The bound address; its port is the real one if 0 was configured.
@@ -214,11 +224,49 @@ impl Admin {
         self.tls.as_ref().and_then(|(listener, _)| listener.local_addr().ok())
     }
 
+    /// The URL of the console for an administrator on this machine.
+    #[must_use]
+    pub fn console_url(&self) -> String {
+        let local = self.local.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
+        match local.unwrap_or(self.address) {
+            address if address.ip().is_unspecified() => format!("http://localhost:{}/", address.port()),
+            address => format!("http://{address}/"),
+        }
+    }
+
     /// Serves requests until the future is dropped.
     pub async fn serve(self) {
         let plain = (AdminListener::new(self.socket), self.routes);
-        tokio::join!(serve(Some(plain)), serve(self.local), serve(self.tls));
+        tokio::join!(
+            serve(Some(plain)),
+            serve(self.twin),
+            serve(self.local),
+            bans::sync::maintain(&self.state),
+            explain::watch_departures(&self.state),
+            traces::peers::maintain(&self.state),
+            serve(self.tls)
+        );
     }
+}
+
+/// The routes of one port. Without `proof`, it serves neither `/v1` nor the console.
+fn build_routes(state: &Arc<AdminState>, proof: Option<Proof>) -> axum::Router {
+    let console = proof.as_ref().map(|_| console::routes());
+    let api = proof.map(|proof| {
+        let admit = from_fn_with_state((proof, state.parts.metrics.clone()), callers::admit);
+        route::build_router(api_routes(), &state.parts.metrics).route_layer(admit)
+    });
+    axum::Router::new()
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/metrics", get(metrics))
+        .merge(api.unwrap_or_default())
+        .fallback(not_found)
+        .method_not_allowed_fallback(wrong_method)
+        .layer(map_response(async |response| harden(response)))
+        // The console sets its own security headers.
+        .merge(console.unwrap_or_default())
+        .with_state(Arc::clone(state))
 }
 
 /// All routes below `/v1`. Add a route here, not to the router, so that it appears in the OpenAPI document.
@@ -227,13 +275,24 @@ fn api_routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/status", status, "status", "Get the status of this broker")
             .json::<BrokerStatus>(200, "The status of the broker."),
     ];
+    routes.extend(callers::routes());
+    routes.extend(bans::routes());
+    routes.extend(overview::routes());
+    routes.extend(topics::routes());
+    routes.extend(publish::routes());
     routes.extend(settings::routes());
     routes.extend(retained::routes());
+    routes.extend(clients::routes());
+    routes.extend(events::routes());
+    routes.extend(findings::routes());
     routes.extend(sessions::routes());
+    routes.extend(explain::routes());
     routes.extend(groups::routes());
     routes.extend(partitions::routes());
     routes.extend(streams::routes());
     routes.extend(bridges::routes());
+    routes.extend(traces::routes());
+    routes.extend(tail::routes());
     routes.extend(import::routes());
     routes.extend(openapi::routes());
     routes
@@ -241,10 +300,10 @@ fn api_routes() -> Vec<Route> {
 
 async fn serve<L: Listener<Addr = SocketAddr>>(port: Option<(L, axum::Router)>)
 where
-    Seat: for<'a> Connected<IncomingStream<'a, L>>,
+    Remote: for<'a> Connected<IncomingStream<'a, L>>,
 {
     let Some((listener, routes)) = port else { return };
-    if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<Seat>()).await {
+    if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<Remote>()).await {
         tracing::error!(%error, "admin port failed");
     }
 }
@@ -322,6 +381,10 @@ async fn wrong_method(request: axum::extract::Request) -> Response {
 }
 
 impl AdminState {
+    fn brokers(&self) -> &Brokers {
+        &self.parts.cluster.brokers
+    }
+
     fn waiting_for(&self) -> Vec<String> {
         let mut waiting_for = (self.parts.cluster.waiting_for)();
         match self.parts.lifecycle.phase() {

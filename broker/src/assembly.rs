@@ -27,7 +27,7 @@ pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
 use crate::admin::openapi::listener_document;
-use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Token};
+use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Tokens};
 use crate::config_file::Environment;
 use futures::FutureExt;
 use std::io;
@@ -42,6 +42,7 @@ use tidemill_server::access::AccessControl;
 use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
 use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::metrics::Metrics;
+use tidemill_server::otlp::Exporter;
 use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::Router;
 use tidemill_server::sys::SysPublisher;
@@ -208,7 +209,9 @@ pub async fn start_with(
     let parts = admin_parts(config, &data_path, &wiring, &threads, &api)?;
     let admin = Admin::bind(config, parts, wiring.startup_port).await?;
     let (admin_address, admin_tls_address) = (admin.address(), admin.tls_address());
+    tracing::info!(url = %admin.console_url(), "web console");
     tasks.spawn(admin.serve());
+    tasks.extend(span_export(config, &data_path)?);
     tasks.spawn(Arc::clone(&data_path.reloads).run());
     tasks.spawn(Arc::clone(&data_path.gate).run());
     tasks.spawn(Arc::clone(&data_path.bridges).run());
@@ -353,6 +356,7 @@ fn cluster_sources(
         sessions: Arc::clone(survey) as _,
         groups: Arc::clone(survey) as _,
         partitions: Arc::new(OwnedPartitions(owner)),
+        brokers: survey.brokers(),
         all_partitions: Arc::clone(survey) as _,
     }
 }
@@ -482,13 +486,20 @@ pub fn check_files(config: &Config) -> Result<(), StartError> {
     let metrics = Metrics::new()?;
     let reloads = Reloads::new(metrics.clone(), Arc::default());
     AccessControl::open(config, &reloads, &metrics)?;
-    Token::open(&config.admin, &reloads)?;
+    Tokens::open(&config.admin, &reloads)?;
+    Exporter::open(config, &reloads)?;
     tidemill_streams::service::Streams::check(config, &reloads)?;
     Ok(config
         .listeners
         .0
         .iter()
         .try_for_each(|one| Acceptor::open(one, &config.auth, &reloads, &metrics).map(drop))?)
+}
+
+/// The task that exports OpenTelemetry spans, if it is configured.
+fn span_export(config: &Config, data_path: &DataPath) -> Result<Option<BoxFuture<'static, ()>>, StartError> {
+    let Some(exporter) = Exporter::open(config, &data_path.reloads)? else { return Ok(None) };
+    Ok(Some(exporter.start(&data_path.metrics, data_path.own.id.clone())?.boxed()))
 }
 
 async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Listener>, StartError> {
@@ -524,7 +535,7 @@ fn admin_parts(
         streams: Arc::clone(api),
         bridges: Arc::clone(&data_path.bridges),
         threads: threads.handles().to_vec(),
-        token: Token::open(&config.admin, &data_path.reloads)?,
+        tokens: Tokens::open(&config.admin, &data_path.reloads)?,
         config: data_path.config.subscribe(),
     })
 }

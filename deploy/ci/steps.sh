@@ -87,7 +87,7 @@ bound_target() {
 # --- services ---
 
 # All system packages in one call, before anything else runs, because apt can replace libraries that are in use.
-step_packages() { deploy/local/packages.sh build check mosquitto doors devices ldap hdfs postgres clocks cluster; }
+step_packages() { deploy/local/packages.sh build check mosquitto doors devices ldap hdfs postgres prometheus clocks cluster; }
 step_tools() {
   deploy/local/packages.sh cluster
   deploy/local/tools.sh cluster
@@ -96,9 +96,9 @@ step_binaries() {
   # With one test, so that dependencies have the same features as for the tests.
   cargo build --workspace --bins --test import_rules --locked
   [ "${TIDEMILL_SOAK:-}" = 1 ] || return 0
-  cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator
+  cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
   # A copy, because the job quick-build replaces these files while tests run.
-  install -D --target-directory "$TIDEMILL_E2E_BINARIES" "${CARGO_TARGET_DIR:-target}"/quick/tidemill-{broker,operator}
+  install -D --target-directory "$TIDEMILL_E2E_BINARIES" "${CARGO_TARGET_DIR:-target}"/quick/tidemill{,-broker,-operator}
 }
 step_recipe() { deploy/local/selftest.sh; }
 step_standalone() { needs_standalone; e2e standalone; }
@@ -115,6 +115,7 @@ step_interop() {
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../*.py ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
   (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
+  (cd ../../broker/console && "$modules/.bin/tsc" && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
 }
 # The long form of the fuzz and property tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
 step_fuzz() {
@@ -239,7 +240,8 @@ needs_kafka() {
 needs_processes() {
   needs_clients
   needs_kafka
-  deploy/local/tools.sh etcd kubernetes cnpg
+  deploy/local/packages.sh postgres prometheus
+  deploy/local/tools.sh etcd kubernetes cnpg helm prometheus-crds
   $cluster api
   [ "${TIDEMILL_E2E_STORE:-kafka}" = kafka ] || needs_databases
 }
@@ -322,7 +324,9 @@ ON_EVERY_STORE=(
 
 # The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
 WAITING=(
-  api_server_rules processes_admin processes_clock processes_drain processes_handover released_kafka
+  api_server_rules processes_admin processes_bans processes_clock processes_drain processes_handover released_kafka
+  processes_explain processes_tracing
+  processes_reach kafka_appends kafka_outages kafka_reads kafka_retained kafka_state rumqttd_router
   kafka_losses log_kafka operator_kafka standalone_full_disk
 )
 # The test files that keep every core busy or have the shortest leases. No other file runs beside them.

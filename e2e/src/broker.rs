@@ -384,7 +384,26 @@ pub async fn get(endpoint: &Endpoint, path: &str) -> Result<(u16, String)> {
 ///
 /// As [`get`].
 pub async fn request(endpoint: &Endpoint, method: &str, path: &str) -> Result<(u16, String)> {
-    let request = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", endpoint.host);
+    request_json(endpoint, method, path, "").await
+}
+
+/// Like [`request`], with a JSON body.
+///
+/// # Errors
+///
+/// As [`request`].
+pub async fn request_json(
+    endpoint: &Endpoint,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let request = format!(
+        "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        endpoint.host,
+        body.len()
+    );
     let exchange = async {
         let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.write_all(request.as_bytes()).await?;

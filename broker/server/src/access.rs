@@ -1,5 +1,6 @@
 //! Who gets in, and what they may do. `tidemill-access` decides; this module reads the files and asks the services.
 
+pub mod bans;
 mod guard;
 mod issuer;
 mod ldap;
@@ -8,12 +9,13 @@ mod passwords;
 pub mod rule_files;
 mod service;
 mod tokens;
-mod web;
+pub(crate) mod web;
 
 pub use guard::{Decision, Guard};
 
 use crate::metrics::{Metrics, shortened};
 use crate::reload::{Current, FileError, Reloads};
+use bans::{Bans, StoredBan, Subject};
 use bytestring::ByteString;
 use ldap::Directory;
 use passwords::Passwords;
@@ -27,6 +29,7 @@ use tidemill_access::{expectation, warnings};
 use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
 use tidemill_contract::streams::Stream;
 use tidemill_core::packet::{ReasonCode, Will};
+use tidemill_diagnostics::events::Event;
 use tokens::Tokens;
 
 const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
@@ -35,6 +38,7 @@ const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 #[derive(Debug)]
 pub struct AccessControl {
     sources: Vec<Source>,
+    bans: Arc<Bans>,
     /// A listener takes usernames from client certificates.
     has_certificate_users: bool,
     policy: Current<Policy>,
@@ -67,6 +71,8 @@ pub enum LoginEnd {
     UserRemoved,
     #[error("the certificate was revoked")]
     Revoked,
+    #[error("the client is banned")]
+    Banned,
     #[error("the session is authorized for a shared subscription again; reconnect to resume it")]
     Rejoin,
 }
@@ -84,7 +90,7 @@ impl LoginEnd {
     /// Whether the client has no rights left, not even to its will.
     #[must_use]
     pub fn is_for_good(self) -> bool {
-        matches!(self, Self::UserRemoved | Self::Revoked)
+        matches!(self, Self::UserRemoved | Self::Revoked | Self::Banned)
     }
 }
 
@@ -130,6 +136,8 @@ pub enum LoginError {
     Wrong(String),
     #[error("{0}")]
     Denied(String),
+    #[error("{0}")]
+    Banned(Arc<StoredBan>),
     /// Trying again can succeed.
     #[error("{0}")]
     Unavailable(String),
@@ -140,6 +148,7 @@ impl LoginError {
     pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Anonymous | Self::Denied(_) => ReasonCode::NOT_AUTHORIZED,
+            Self::Banned(_) => ReasonCode::BANNED,
             Self::Wrong(_) => ReasonCode::BAD_USER_NAME_OR_PASSWORD,
             Self::Unavailable(_) => ReasonCode::SERVER_UNAVAILABLE,
         }
@@ -218,6 +227,7 @@ impl AccessControl {
         }
         Ok(Arc::new(Self {
             sources,
+            bans: Arc::default(),
             has_certificate_users: ownership::has_certificate_users(config),
             policy: reloads
                 .watch("acl", rule_files::paths(config), move |former| rule_files::load(&own, former))?,
@@ -274,7 +284,13 @@ impl AccessControl {
         self: &Arc<Self>,
         credentials: Credentials<'_>,
     ) -> Result<Option<Box<Guard>>, LoginError> {
+        let claimed = &credentials.claimed;
+        let subject = Subject { client_id: &claimed.client_id, user: None, address: claimed.address };
+        // A banned address or client ID causes no password hashing and no request to a service.
+        self.bans.check(subject).await?;
         let Login { source, grant, withdrawal } = self.identify(&credentials).await?;
+        let user = grant.user.as_deref().or(grant.claimed_user.as_deref());
+        self.bans.check(Subject { user, ..subject }).await?;
         self.metrics.access().logins.with_label_values(&[source]).inc();
         if self.sources.is_empty() && credentials.certificate.is_none() && self.policy.get().is_open() {
             return Ok(None);
@@ -333,6 +349,17 @@ impl AccessControl {
             .any(|source| matches!(source, Source::Tokens(tokens) if tokens.place == TokenPlace::Username))
     }
 
+    #[must_use]
+    pub fn bans(&self) -> &Arc<Bans> {
+        &self.bans
+    }
+
+    /// Whether any client can have a username.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.has_certificate_users || !self.sources.is_empty()
+    }
+
     /// Changes when rules may have changed.
     #[must_use]
     pub fn generation(&self) -> u64 {
@@ -389,6 +416,9 @@ impl AccessControl {
             AclMode::Report => (&access.would_deny, "would be denied", Decision::Allow),
         };
         counts.with_label_values(&[action]).inc();
+        if decision == Decision::Deny {
+            self.record_denial(&client.client_id, request, rule);
+        }
         if let Some(left_out) = access.take_line(action) {
             let (client_id, user) = (shortened(&client.client_id), client.user.as_deref().map(shortened));
             let rule =
@@ -397,6 +427,19 @@ impl AccessControl {
             tracing::info!(client_id, user, address, action, topic, rule, left_out, "{event}");
         }
         decision
+    }
+
+    fn record_denial(&self, client_id: &str, request: Request<'_>, rule: Option<&str>) {
+        let rule = rule.unwrap_or(if self.asks_rights() { "auth.http.rights" } else { "acl.otherwise" });
+        let (diagnostics, now_ms) = (self.metrics.diagnostics(), tidemill_runtime::clock::unix_ms());
+        let (action, topic) = (request.act.as_str(), request.topic);
+        if request.act == Act::Publish {
+            diagnostics.messages.record_denial(topic, client_id, rule, now_ms);
+        }
+        // A client of the HTTP API can have no client ID.
+        if !client_id.is_empty() {
+            diagnostics.record_event(client_id, now_ms, Event::Denied { action, topic, rule });
+        }
     }
 }
 

@@ -9,6 +9,7 @@ pub mod upgrade;
 
 pub use acceptor::Acceptor;
 pub use http::{Channel, HttpConnection, HttpHandler};
+pub use tls::common_name;
 
 use crate::connection::{Arrival, ConnectionLimiter, ConnectionThreads, Services, serve};
 use futures::future::join_all;

@@ -1,76 +1,196 @@
-//! Who may use `/v1`.
+//! Authenticates the callers of `/v1`, and rejects cross-origin requests.
 
+use super::audit::log_rejection;
+use super::connections::{AdminListener, Seat};
 use super::problem;
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use super::route::Route;
+use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use axum::serve::IncomingStream;
+use axum::{Extension, Json};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use tidemill_contract::config;
 use tidemill_contract::network::names_this_machine;
+use tidemill_diagnostics::documents::caller::{Caller, Role};
+use tidemill_server::metrics::{Metrics, shortened};
 use tidemill_server::reload::{Current, FileError, Reloads, read_secret};
 
 const TOKEN_BYTES_MIN: usize = 16;
 
-/// The content of `admin.tokenFile`.
+/// The contents of `admin.tokenFile` and `admin.readOnlyTokenFile`.
 #[derive(Debug, Clone)]
-pub struct Token(Current<Vec<u8>>);
+pub struct Tokens {
+    admin: Option<Current<Vec<u8>>>,
+    read_only: Option<Current<Vec<u8>>>,
+}
 
-impl Token {
+impl Tokens {
+    /// Returns `None` if no token is configured.
+    ///
     /// # Errors
     ///
     /// [`FileError`]: the broker must not start.
     pub fn open(config: &config::Admin, reloads: &Reloads) -> Result<Option<Self>, FileError> {
-        let Some(path) = config.token_file.clone() else { return Ok(None) };
-        let current = reloads
-            .watch("admin.tokenFile", vec![path.clone()], move |_| read_secret(&path, TOKEN_BYTES_MIN))?;
-        Ok(Some(Self(current)))
+        let open = |key: &'static str, path: Option<PathBuf>| {
+            path.map(|path| {
+                reloads.watch(key, vec![path.clone()], move |_| read_secret(&path, TOKEN_BYTES_MIN))
+            })
+            .transpose()
+        };
+        let admin = open("admin.tokenFile", config.token_file.clone())?;
+        let read_only = open("admin.readOnlyTokenFile", config.read_only_token_file.clone())?;
+        Ok((admin.is_some() || read_only.is_some()).then_some(Self { admin, read_only }))
+    }
+
+    fn identify(&self, headers: &HeaderMap) -> Option<Caller> {
+        let credentials = text(headers, "authorization")?.split_once(' ');
+        let (_, sent) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))?;
+        // If both files have the same content, the token is read-only.
+        let tokens =
+            [(&self.read_only, "read-only-token", Role::ReadOnly), (&self.admin, "token", Role::Admin)];
+        tokens.into_iter().find_map(|(token, name, role)| {
+            let matches = bool::from(sent.trim().as_bytes().ct_eq(&token.as_ref()?.get()));
+            matches.then(|| Caller { name: name.to_owned(), role })
+        })
     }
 }
 
-/// What one port asks of a caller.
+/// The authentication of one port.
 #[derive(Debug, Clone)]
 pub(super) enum Proof {
-    /// To be on this machine, and to call it by such a name: a web page can have its own name lead here.
-    LocalName,
-    Token(Token),
-    /// The handshake has seen to it.
-    Certificate,
+    /// A loopback port. The `Host` check prevents DNS rebinding. A caller that sends a valid token has its role.
+    LocalName(Option<Tokens>),
+    Token(Tokens),
+    /// The TLS handshake has verified the certificate.
+    Certificate {
+        admin_common_names: Option<Arc<[String]>>,
+    },
 }
 
-pub(super) async fn admit(State(proof): State<Proof>, request: Request, next: Next) -> Response {
-    match refusal(&proof, request.headers()) {
-        Some(refusal) => refusal,
-        None => next.run(request).await,
+/// The connection of a request.
+#[derive(Debug, Clone)]
+pub(super) struct Remote {
+    pub(super) seat: Seat,
+    pub(super) address: IpAddr,
+    /// From the client certificate.
+    pub(super) common_name: Option<String>,
+}
+
+impl Connected<IncomingStream<'_, AdminListener>> for Remote {
+    fn connect_info(stream: IncomingStream<'_, AdminListener>) -> Self {
+        let address = stream.remote_addr().ip().to_canonical();
+        Self { seat: stream.io().seat.clone(), address, common_name: None }
     }
 }
 
-fn refusal(proof: &Proof, headers: &HeaderMap) -> Option<Response> {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    let forbidden = |detail: &str| Some(problem(StatusCode::FORBIDDEN, "forbidden", detail.to_owned()));
-    match proof {
-        Proof::Token(Token(token)) => {
-            let shown = text(header::AUTHORIZATION).and_then(|value| value.split_once(' '));
-            let shown = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-            if shown.is_some_and(|(_, shown)| shown.trim().as_bytes().ct_eq(&token.get()).into()) {
-                return None;
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error(
+        "missing or invalid token; send the content of admin.tokenFile or admin.readOnlyTokenFile as \
+         Authorization: Bearer"
+    )]
+    Token,
+    #[error("/v1 requires the Host header to be localhost, 127.0.0.1 or [::1]")]
+    Host,
+    #[error("/v1 rejects cross-origin requests; open the console at the address of the admin API")]
+    CrossOrigin,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/v1/caller", show, "getCaller", "Get the name and the role of the caller")
+            .json::<Caller>(200, "The caller of this request.")
+            .problem(401, "The token is missing or invalid."),
+    ]
+}
+
+async fn show(Extension(caller): Extension<Caller>) -> Json<Caller> {
+    Json(caller)
+}
+
+/// Adds the extensions [`Caller`], [`Remote`] and `ConnectInfo<Seat>` to an accepted request.
+pub(super) async fn admit(
+    State((proof, metrics)): State<(Proof, Metrics)>,
+    ConnectInfo(remote): ConnectInfo<Remote>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let rejection = match proof.authenticate(request.headers(), remote.common_name.as_deref()) {
+        Ok(caller) => {
+            let extensions = request.extensions_mut();
+            extensions.insert(caller);
+            extensions.insert(ConnectInfo(remote.seat.clone()));
+            extensions.insert(remote);
+            return next.run(request).await;
+        }
+        Err(rejection) => rejection,
+    };
+    let detail = rejection.to_string();
+    log_rejection(&metrics, &request, remote.address, None, &detail);
+    match rejection {
+        Rejection::Token => {
+            let problem = problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
+            ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
+        }
+        Rejection::Host | Rejection::CrossOrigin => problem(StatusCode::FORBIDDEN, "forbidden", detail),
+    }
+}
+
+impl Proof {
+    fn authenticate(&self, headers: &HeaderMap, common_name: Option<&str>) -> Result<Caller, Rejection> {
+        let caller = match self {
+            Self::Token(tokens) => tokens.identify(headers).ok_or(Rejection::Token)?,
+            Self::LocalName(_) if !text(headers, "host").is_none_or(names_this_machine) => {
+                return Err(Rejection::Host);
             }
-            let detail =
-                "missing or invalid token; send the content of admin.tokenFile as Authorization: Bearer"
-                    .to_owned();
-            Some(
-                (
-                    [(header::WWW_AUTHENTICATE, "Bearer")],
-                    problem(StatusCode::UNAUTHORIZED, "unauthorized", detail),
-                )
-                    .into_response(),
-            )
-        }
-        Proof::LocalName if !text(header::HOST).is_none_or(names_this_machine) => {
-            forbidden("/v1 requires the Host header to be localhost, 127.0.0.1 or [::1]")
-        }
-        // A page may send a POST anywhere, and the browser says so.
-        Proof::LocalName | Proof::Certificate => text(header::ORIGIN)
-            .and_then(|_| forbidden("/v1 rejects browser requests (requests with an Origin header)")),
+            Self::LocalName(tokens) => {
+                let with_token = tokens.as_ref().and_then(|tokens| tokens.identify(headers));
+                with_token.unwrap_or_else(|| Caller { name: "local".to_owned(), role: Role::Admin })
+            }
+            Self::Certificate { admin_common_names } => {
+                let is_listed =
+                    |names: &[String]| names.iter().any(|name| Some(name.as_str()) == common_name);
+                let is_admin = admin_common_names.as_deref().is_none_or(is_listed);
+                Caller {
+                    name: format!("certificate:{}", shortened(common_name.unwrap_or_default())),
+                    role: if is_admin { Role::Admin } else { Role::ReadOnly },
+                }
+            }
+        };
+        if self.is_same_origin(headers) { Ok(caller) } else { Err(Rejection::CrossOrigin) }
     }
+
+    /// Also true for a request that is not from a browser.
+    fn is_same_origin(&self, headers: &HeaderMap) -> bool {
+        let site = text(headers, "sec-fetch-site");
+        if site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
+            return false;
+        }
+        let Some(origin) = text(headers, "origin") else { return true };
+        let is_host = |scheme: &str| {
+            let pair = origin.strip_prefix(scheme).zip(text(headers, "host"));
+            pair.is_some_and(|(authority, host)| authority.eq_ignore_ascii_case(host))
+        };
+        match self {
+            Self::LocalName(_) => is_host("http://"),
+            Self::Certificate { .. } => is_host("https://"),
+            // A proxy can replace `Host`. Another origin needs a CORS preflight for a custom header, and that fails.
+            Self::Token(_) => {
+                site.is_some()
+                    || headers.contains_key("x-tidemill-request")
+                    || is_host("http://")
+                    || is_host("https://")
+            }
+        }
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }

@@ -1,13 +1,14 @@
 //! `/v1/partitions`: partitions that are refused, and the way back.
 
+use super::audit::Audit;
 use super::route::{Parameter, Route};
 use super::streams::streams;
 use super::{AdminState, problem};
-use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use futures::future::{BoxFuture, join_all};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -158,10 +159,12 @@ async fn accept_loss(
 
 async fn accept_all_losses(
     State(state): State<Arc<AdminState>>,
+    Extension(audit): Extension<Audit>,
     query: Result<Query<AcceptQuery>, QueryRejection>,
 ) -> Result<StatusCode, Refusal> {
     let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     if query.cluster == Some(true) {
+        audit.target("all brokers");
         let accepted = state.parts.cluster.all_partitions.accept_losses().await;
         return accepted.map(LossAccepted::status).map_err(Refusal::Loss);
     }

@@ -41,7 +41,7 @@ impl RetainedWait {
     }
 }
 
-fn is_storage_silent(troubles: &[Trouble]) -> bool {
+pub(super) fn is_storage_silent(troubles: &[Trouble]) -> bool {
     troubles.iter().any(|trouble| trouble.affected == Affected::Storage)
 }
 

@@ -127,7 +127,7 @@ async fn clear(
     catch_up(router).await?;
     match tokio::time::timeout(CLEAR_DEADLINE, router.clear_retained(&topic)).await {
         Ok(Ok(true)) => {
-            tracing::info!(%topic, "retained message cleared by an administrator");
+            tracing::info!(topic = topic.as_str(), "retained message cleared by an administrator");
             Ok(StatusCode::NO_CONTENT)
         }
         Ok(Ok(false)) => Err(Refusal::NotFound(topic)),

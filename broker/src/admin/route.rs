@@ -1,12 +1,15 @@
 //! The declaration of a route below `/v1`. The axum router and the OpenAPI document are both built from it.
 
 use super::AdminState;
+use super::audit::{Operation, authorize};
 use axum::handler::Handler;
 use axum::http::Method;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 use std::sync::Arc;
+use tidemill_server::metrics::Metrics;
 use tidemill_streams::http::Failure;
 
 /// Generates the schema of one type. It is called only when the document is built.
@@ -18,6 +21,7 @@ pub(super) struct Route {
     /// In the syntax of axum. `{*name}` matches the rest of the path.
     pub(super) path: &'static str,
     handler: MethodRouter<Arc<AdminState>>,
+    effect: Effect,
     pub(super) operation_id: &'static str,
     pub(super) summary: &'static str,
     pub(super) parameters: Vec<Parameter>,
@@ -26,6 +30,17 @@ pub(super) struct Route {
     pub(super) body: Option<RequestBody>,
     pub(super) has_file_body: bool,
     pub(super) responses: Vec<ResponseSpec>,
+}
+
+/// Determines the role that an operation requires, and whether it is logged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// Allowed for the read-only role. The default for GET.
+    Read,
+    /// The default for all other methods.
+    Change,
+    /// A change that applications make at a high rate. Its log lines have a rate limit.
+    StreamData,
 }
 
 /// A path parameter or a request header.
@@ -57,8 +72,11 @@ pub(super) struct Content {
 const PROBLEM: Content =
     Content { media_type: "application/problem+json", schema: SchemaGenerator::subschema_for::<Failure> };
 
-pub(super) fn build_router(routes: Vec<Route>) -> axum::Router<Arc<AdminState>> {
-    routes.into_iter().fold(axum::Router::new(), |router, route| router.route(route.path, route.handler))
+pub(super) fn build_router(routes: Vec<Route>, metrics: &Metrics) -> axum::Router<Arc<AdminState>> {
+    routes.into_iter().fold(axum::Router::new(), |router, route| {
+        let operation = Operation { id: route.operation_id, effect: route.effect, metrics: metrics.clone() };
+        router.route(route.path, route.handler.route_layer(from_fn_with_state(operation, authorize)))
+    })
 }
 
 impl Route {
@@ -71,6 +89,7 @@ impl Route {
     ) -> Self {
         let filter = MethodFilter::try_from(method.clone()).expect("routes use standard HTTP methods");
         Self {
+            effect: if method == Method::GET { Effect::Read } else { Effect::Change },
             method,
             path,
             handler: on(filter, handler),
@@ -82,6 +101,10 @@ impl Route {
             has_file_body: false,
             responses: Vec::new(),
         }
+    }
+
+    pub(super) fn effect(self, effect: Effect) -> Self {
+        Self { effect, ..self }
     }
 
     pub(super) fn parameter(mut self, parameter: Parameter) -> Self {
@@ -109,6 +132,13 @@ impl Route {
     /// Declares a response with a JSON body.
     pub(super) fn json<T: JsonSchema>(self, status: u16, description: &'static str) -> Self {
         let content = Content { media_type: "application/json", schema: SchemaGenerator::subschema_for::<T> };
+        self.response(status.to_string(), description, Some(content))
+    }
+
+    /// Declares a response with one `T` per line.
+    pub(super) fn ndjson<T: JsonSchema>(self, status: u16, description: &'static str) -> Self {
+        let schema: SchemaFn = SchemaGenerator::subschema_for::<T>;
+        let content = Content { media_type: "application/x-ndjson", schema };
         self.response(status.to_string(), description, Some(content))
     }
 

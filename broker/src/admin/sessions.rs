@@ -76,6 +76,6 @@ async fn end(
 ) -> Result<StatusCode, Refusal> {
     let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     state.parts.cluster.sessions.end(client_id.clone()).await?;
-    tracing::info!(%client_id, "session deleted by an administrator");
+    tracing::info!(client_id = &client_id[..], "session deleted by an administrator");
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,7 +4,7 @@ mod consumers;
 
 use super::AdminState;
 use super::connections::{STREAM_CONNECTIONS, Seat};
-use super::route::{Parameter, Route};
+use super::route::{Effect, Parameter, Route};
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{ConnectInfo, Path, Request, State};
@@ -127,6 +127,7 @@ fn message_routes() -> Vec<Route> {
         Route::new(Method::POST, "/v1/streams/{stream}/messages", call, "send", "Send messages")
             .parameter(STREAM)
             .parameter(IDEMPOTENCY_KEY)
+            .effect(Effect::StreamData)
             .body::<SendRequest>(json!({"topic": "chat/lobby", "payload": "hi", "deliveries": 3}))
             .json::<SendResponse>(200, "The messages are stored.")
             .json::<SendResponse>(
@@ -135,6 +136,7 @@ fn message_routes() -> Vec<Route> {
             ),
         Route::new(Method::POST, "/v1/streams/{stream}/receive", call, "receive", "Receive messages")
             .parameter(STREAM)
+            .effect(Effect::StreamData)
             .body::<ReceiveRequest>(json!({"consumer": "phone-7", "wait": "20s"}))
             .json::<ReceiveResponse<'static>>(
                 200,
@@ -142,6 +144,7 @@ fn message_routes() -> Vec<Route> {
             ),
         Route::new(Method::POST, "/v1/streams/{stream}/history", call, "history", "Read messages backward")
             .parameter(STREAM)
+            .effect(Effect::Read)
             .body::<HistoryRequest>(json!({"filter": "chat/lobby", "max": 50}))
             .json::<HistoryResponse<'static>>(200, "The newest messages before `before`."),
         Route::new(
@@ -152,6 +155,7 @@ fn message_routes() -> Vec<Route> {
             "Acknowledge messages, request a retry, or extend the visibility timeout",
         )
         .parameter(STREAM)
+        .effect(Effect::StreamData)
         .body::<AckRequest>(json!({"consumer": "phone-7", "acks": []}))
         .json::<AckResponse>(200, "All changes are stored, except for the IDs in `ignored`."),
     ]

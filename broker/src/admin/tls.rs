@@ -1,7 +1,8 @@
 //! The port that serves `/v1` beyond loopback, to clients with a certificate.
 
 use super::AdminError;
-use super::connections::{AdminListener, AdminStream, Seat};
+use super::callers::Remote;
+use super::connections::{AdminListener, AdminStream};
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use std::io;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::tls::PeerTls;
 use tidemill_contract::config;
+use tidemill_server::listener::common_name;
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -30,7 +32,7 @@ pub(super) struct TlsListener {
 
 impl TlsListener {
     pub(super) async fn bind(config: &config::AdminTls) -> Result<Self, AdminError> {
-        let config::AdminTls { address, ca_file, certificate_file, key_file } = config.clone();
+        let config::AdminTls { address, ca_file, certificate_file, key_file, .. } = config.clone();
         let failed = |source| AdminError { address: address.clone(), source };
         let identity = Arc::new(PeerTls::new(config::PeerTls { ca_file, certificate_file, key_file }));
         identity.configs().await.map_err(|error| failed(io::Error::other(error)))?;
@@ -63,9 +65,14 @@ impl Listener for TlsListener {
     }
 }
 
-impl Connected<IncomingStream<'_, TlsListener>> for Seat {
+impl Connected<IncomingStream<'_, TlsListener>> for Remote {
     fn connect_info(stream: IncomingStream<'_, TlsListener>) -> Self {
-        stream.io().get_ref().0.seat.clone()
+        let (socket, session) = stream.io().get_ref();
+        Self {
+            seat: socket.seat.clone(),
+            address: stream.remote_addr().ip().to_canonical(),
+            common_name: session.peer_certificates().and_then(|chain| common_name(chain.first()?)),
+        }
     }
 }
 

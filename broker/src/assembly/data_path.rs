@@ -10,6 +10,7 @@ use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::{Forwarder, RouteExchange, Validity};
 use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
+use tidemill_diagnostics::Diagnostics;
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::Troubles;
 use tidemill_runtime::lifecycle::Lifecycle;
@@ -100,7 +101,7 @@ impl DataPath {
     /// [`StartError::File`] if users or rules cannot be read.
     pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
         let Foundation { own, partitioning, validity, format, log, logs, retained: _ } = foundation;
-        let metrics = Metrics::new()?;
+        let metrics = Metrics::with_diagnostics(Diagnostics::new(config))?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
 
@@ -146,7 +147,7 @@ impl DataPath {
         self.router.configure_groups(config);
         self.bridges.configure(config);
         self.streams.prepare().await;
-        self.router.serve_retained(config.limits.retained_bytes, retained).await
+        self.router.serve_retained(config.limits.retained_bytes, retained, Arc::clone(self.gate.bans())).await
     }
 
     /// Connects router and registry to owner and peers. After this, clients may connect.

@@ -1,5 +1,6 @@
 //! Listeners, users, rights and limits of the binary, with files that change while it runs.
 
+mod admin_access;
 mod authority;
 mod bridge_commands;
 mod bypasses;

@@ -143,6 +143,11 @@ impl Subject {
         &self.endpoint
     }
 
+    #[must_use]
+    pub fn admin(&self) -> Option<&Endpoint> {
+        self.admin.as_ref()
+    }
+
     /// CPU µs used so far.
     ///
     /// # Errors

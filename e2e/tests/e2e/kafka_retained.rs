@@ -1,5 +1,6 @@
 //! Retained messages in a Kafka that compacts their topic, that others write to, and that goes away.
 
+use crate::processes_bans::{ban, expect_banned, wait_for_cache};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
@@ -136,9 +137,12 @@ async fn text_of_another_program_is_passed_over_and_its_deletion_clears() {
 async fn a_broker_that_starts_without_kafka_serves_and_sends_them_when_kafka_is_back() {
     let mut scene = Scene::new("away", APART).await;
     scene.retain(&[("a", "kept")]).await;
+    ban(scene.broker.admin(), "banned").await;
+    wait_for_cache(&scene.broker).await;
     kafka().await.cut(APART, 1).unwrap();
     scene.crash().await;
 
+    expect_banned(scene.broker.mqtt(), "banned").await;
     let mut client = scene.client("").await;
     assert_eq!(client.subscribe("#", 0).await.unwrap(), 0);
     client.publish("b", b"live", 0, false).await.unwrap();

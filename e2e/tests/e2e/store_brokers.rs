@@ -1,5 +1,6 @@
 //! Broker processes on Valkey and PostgreSQL: a standalone broker, and one round of the crash harness.
 
+use crate::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
 use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::crash::cluster::expect_no_violation_on;
@@ -47,9 +48,11 @@ pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
     let (mut writer, _) = RawClient::connect(first.endpoint(), 4, "writer", true).await.unwrap();
     writer.publish("orders", b"queued", 2, false).await.unwrap();
     writer.publish("state", b"retained", 1, true).await.unwrap();
+    ban(first.admin().unwrap(), "banned").await;
 
     drop(first);
     let second = Subject::start(&BrokerKind::Tidemill, &settings).await.unwrap();
+    expect_banned(second.endpoint(), "banned").await;
     second.wait_until_ready().await.unwrap();
 
     let (mut reader, is_present) = RawClient::connect(second.endpoint(), 4, "reader", false).await.unwrap();

@@ -28,11 +28,19 @@ pub struct Admin {
     /// A file with a token. Whoever sends it as `Authorization: Bearer` may use `/v1` at `address`, and nobody else.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
+    /// A file with a token that allows only reading.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only_token_file: Option<PathBuf>,
 }
 
 impl Default for Admin {
     fn default() -> Self {
-        Self { address: format!("127.0.0.1:{}", crate::ports::ADMIN), tls: None, token_file: None }
+        Self {
+            address: format!("127.0.0.1:{}", crate::ports::ADMIN),
+            tls: None,
+            token_file: None,
+            read_only_token_file: None,
+        }
     }
 }
 
@@ -43,8 +51,12 @@ pub struct AdminTls {
     /// `IP:PORT` to listen on.
     #[serde(default = "default_admin_tls_address")]
     pub address: String,
-    /// Whoever has a client certificate of this authority may use all of the admin API.
+    /// The CA that issues the client certificates.
     pub ca_file: PathBuf,
+    /// The common names of the client certificates with the admin role. Other certificates are read-only.
+    /// Default: all certificates have the admin role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin_common_names: Option<Vec<String>>,
     /// Certificate of this port.
     pub certificate_file: PathBuf,
     /// Its private key.

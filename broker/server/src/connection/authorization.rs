@@ -58,6 +58,9 @@ impl Connection {
     }
 
     pub(super) fn login_end(&self) -> Option<LoginEnd> {
+        if self.registered.is_banned(self.services.gate.bans()) {
+            return Some(LoginEnd::Banned);
+        }
         self.mailbox.with_guard(|guard| guard.end())?
     }
 
@@ -95,8 +98,9 @@ impl Connection {
 
     /// Judges the entries of a SUBSCRIBE.
     pub(super) fn judge(&self, wanted: Vec<StoredSubscription>) -> BoxFuture<'static, Refusals> {
-        self.mailbox
-            .with_guard(|guard| guard.keep_subscriptions(|target| self.subscriptions.contains(target)));
+        self.mailbox.with_guard(|guard| {
+            guard.keep_subscriptions(|target| self.registered.subscriptions().contains(target))
+        });
         let (gate, mailbox) = (Arc::clone(&self.services.gate), Arc::clone(&self.mailbox));
         let judging = async move {
             let unknown =

@@ -9,7 +9,7 @@ use super::{Origin, Services};
 use crate::access::{AccessControl, Certificate, Credentials, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
 use crate::metrics::{ClientInfo, reason_label};
-use crate::registry::{Registered, TakenOver};
+use crate::registry::{Accepted, Registered, TakenOver};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::io;
@@ -195,7 +195,7 @@ impl Handshake<'_> {
             connect.will = judge_will(&self.services.gate, guard, will).await?;
         }
         self.mailbox.set_guard(guard);
-        attach(self.services, self.mailbox, codec, connect, client_id).await
+        attach(self.services, self.mailbox, self.origin, codec, connect, client_id).await
     }
 
     async fn log_in(
@@ -236,6 +236,14 @@ impl Handshake<'_> {
             self.services.metrics.access().refused(
                 ClientInfo { client_id, ..self.origin.visitor() },
                 reason,
+                error,
+            );
+        }
+        if !matches!(error, HandshakeError::Silent) {
+            self.origin.record_rejection(
+                &self.services.metrics,
+                client_id.unwrap_or(""),
+                error.reason(),
                 error,
             );
         }
@@ -299,6 +307,7 @@ async fn judge_will(
 async fn attach(
     services: &Services,
     mailbox: &Arc<Mailbox>,
+    origin: &Origin,
     codec: &Codec,
     connect: &Connect,
     client_id: ByteString,
@@ -350,8 +359,14 @@ async fn attach(
     answer.session_present = grant.session_present;
     mailbox.send(&Packet::ConnAck(answer), &mut batch);
     mailbox.resume(&mut batch);
+    let accepted = Accepted {
+        time_ms: batch.now_ms(),
+        keep_alive_secs,
+        clean_start: connect.clean_start,
+        session_present: grant.session_present,
+    };
     // Messages may be delivered only from here on: they follow CONNACK.
-    let registered = attaching.complete(Arc::clone(mailbox), request, &grant);
+    let registered = attaching.complete(Arc::clone(mailbox), request, &grant, origin.clone(), accepted);
     batch.finish();
     match registered {
         Ok(registered) => {
@@ -359,6 +374,8 @@ async fn attach(
             if services.is_stopping() {
                 mailbox.close(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
             }
+            // A ban may have been created since the login.
+            registered.close_if_banned(services.gate.bans());
             Ok((registered, grant, resumed))
         }
         Err(TakenOver) => {

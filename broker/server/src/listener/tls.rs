@@ -173,6 +173,12 @@ impl Tls {
     }
 }
 
+/// The common name in the subject of a certificate.
+#[must_use]
+pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    names::common_name(parse(certificate).ok()?.subject())
+}
+
 impl Loaded {
     /// Why clients that verify the broker's certificate reject it now.
     fn date_fault(&self) -> Option<String> {

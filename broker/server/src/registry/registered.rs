@@ -1,14 +1,19 @@
 //! One connected client, as owners know it.
 
+use super::Origin;
 use super::memberships::Memberships;
-use crate::mailbox::Mailbox;
-use parking_lot::Mutex;
+use crate::access::bans::{Bans, Subject};
+use crate::mailbox::{CloseReason, Mailbox};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::Arc;
 use tidemill_core::attach::{
     Acked, AttachRequest, ConnectionEpoch, Deliver, DeliveriesDone, QueueId, ReceiverId, SessionLifetime,
-    SessionNumber,
+    SessionNumber, StoredSubscription,
 };
+use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
+use tidemill_core::session::state::Subscriptions;
+use tidemill_diagnostics::events::Event;
 use tokio::sync::SetOnce;
 
 /// One connected client. The connection's task holds it and ends it.
@@ -29,9 +34,88 @@ pub struct Registered {
     pub closed: SetOnce<()>,
     /// Boxed to keep other connections small. Locked before the mailbox.
     pub(super) memberships: Mutex<Option<Box<Memberships>>>,
+    pub origin: Origin,
+    pub accepted: Accepted,
+    /// Only the connection's task may take another lock while it holds this one.
+    pub(super) subscriptions: Mutex<AllSubscriptions>,
+}
+
+/// The values of CONNECT and CONNACK that only the admin API needs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Accepted {
+    pub time_ms: u64,
+    pub keep_alive_secs: u16,
+    pub clean_start: bool,
+    pub session_present: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct AllSubscriptions {
+    topics: Subscriptions,
+    #[expect(clippy::box_collection, reason = "keeps connections without streams small")]
+    streams: Option<Box<Vec<StoredSubscription>>>,
+}
+
+impl Default for AllSubscriptions {
+    fn default() -> Self {
+        // A resumed session keeps its subscriptions even if the limit was lowered.
+        Self { topics: Subscriptions::new(u32::MAX), streams: None }
+    }
+}
+
+impl AllSubscriptions {
+    fn streams(&self) -> &[StoredSubscription] {
+        self.streams.as_deref().map_or(&[], Vec::as_slice)
+    }
 }
 
 impl Registered {
+    /// Locks the ordinary and shared subscriptions.
+    pub(crate) fn subscriptions(&self) -> MappedMutexGuard<'_, Subscriptions> {
+        MutexGuard::map(self.subscriptions.lock(), |all| &mut all.topics)
+    }
+
+    pub(crate) fn set_streams(&self, streams: Vec<StoredSubscription>) {
+        self.subscriptions.lock().streams = Some(Box::new(streams));
+    }
+
+    #[must_use]
+    pub fn subscription_count(&self) -> usize {
+        let all = self.subscriptions.lock();
+        all.topics.len() + all.streams().len()
+    }
+
+    /// The ordinary, shared and stream subscriptions, sorted by target.
+    #[must_use]
+    pub fn list_subscriptions(&self) -> Vec<StoredSubscription> {
+        let all = self.subscriptions.lock();
+        let (topics, mut list) = (all.topics.clone(), all.streams().to_vec());
+        drop(all);
+        list.extend(topics.iter().filter_map(|(filter, _)| topics.get(filter)));
+        list.extend(self.memberships.lock().iter().flat_map(|groups| groups.subscriptions()));
+        list.sort_by(|a, b| a.target.cmp(&b.target));
+        list
+    }
+
+    /// Identifies the connection in events. A later connection of the client ID has a higher number.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        u64::from(self.first.owner.0) << 32 | u64::from(self.first.counter)
+    }
+
+    #[must_use]
+    pub fn connected_event(&self) -> Event<&str> {
+        Event::Connected {
+            connection: self.number(),
+            address: self.origin.address,
+            listener: &self.origin.entrance.name,
+            user: self.request.user.as_deref(),
+            is_persistent: self.request.lifetime.expiry_secs() > 0,
+            clean_start: self.accepted.clean_start,
+            session_present: self.accepted.session_present,
+        }
+    }
+
     /// Identifies the connection as its current owner does.
     #[must_use]
     pub fn receiver_id(&self) -> ReceiverId {
@@ -69,6 +153,18 @@ impl Registered {
             *connection = meant;
         }
         *connection == meant
+    }
+
+    pub(crate) fn is_banned(&self, bans: &Bans) -> bool {
+        let (client_id, user) = (&self.request.client_id, self.request.user.as_deref());
+        bans.find(Subject { client_id, user, address: Some(self.origin.address) }).is_some()
+    }
+
+    /// MQTT does not allow the reason code Banned (0x8A) in DISCONNECT.
+    pub fn close_if_banned(&self, bans: &Bans) {
+        if self.is_banned(bans) {
+            self.mailbox.close(CloseReason::Broker(ReasonCode::ADMINISTRATIVE_ACTION));
+        }
     }
 
     /// Whether the session outlives the connection.

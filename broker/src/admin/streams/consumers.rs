@@ -1,12 +1,13 @@
 //! The operations that list, show and reset the consumers of a stream.
 
 use super::{Admin, CONSUMER, Names, STREAM, named, streams};
+use crate::admin::audit::Audit;
 use crate::admin::paging::{ListQuery, Span};
 use crate::admin::route::Route;
-use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, Request};
 use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -106,7 +107,12 @@ async fn show(state: Admin, names: Names<(String, String)>) -> Result<Json<Strea
     found.map(|found| Json(found.into())).ok_or_else(|| not_found(&name, &consumer))
 }
 
-async fn reset(state: Admin, name: Names<String>, request: Request) -> Result<StatusCode, Failure> {
+async fn reset(
+    state: Admin,
+    audit: Extension<Audit>,
+    name: Names<String>,
+    request: Request,
+) -> Result<StatusCode, Failure> {
     let name = named(name)?;
     let Reset { consumer, last } =
         state.parts.streams.read(request).await.map_err(|failure| failure.of_stream(&name))?;
@@ -115,6 +121,7 @@ async fn reset(state: Admin, name: Names<String>, request: Request) -> Result<St
             Failure::invalid("last: expected a position, such as earliest or latest").of_stream(&name)
         );
     };
+    audit.target(format_args!("consumer {consumer:?} to {last:?}"));
     let exists = streams(&state).reset_consumer(&name, &consumer, &last).await?;
     exists.then_some(StatusCode::NO_CONTENT).ok_or_else(|| not_found(&name, &consumer))
 }

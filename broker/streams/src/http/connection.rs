@@ -20,6 +20,8 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::network::names_this_machine;
+use tidemill_server::access::LoginError;
+use tidemill_server::access::bans::Subject;
 use tidemill_server::connection::{Origin, PendingLogin};
 use tidemill_server::listener::upgrade::Pages;
 use tidemill_server::listener::{Acceptor, Channel, HttpConnection, HttpHandler};
@@ -195,7 +197,17 @@ impl RequestHandler {
         let authorization = authorization.map(HeaderValue::as_bytes).unwrap_or_default();
         let caller = self.login.renew(&self.api.services, &origin, authorization).await?;
         self.wait = None;
-        self.api.answer(&call, caller, request).await
+        let (services, user) =
+            (&self.api.services, caller.guard.as_ref().and_then(|guard| guard.session_user()));
+        let subject = Subject { client_id: "", user: user.as_deref(), address: Some(address) };
+        // A login is reused for later requests, and a receive can wait.
+        let error = tokio::select! {
+            biased;
+            ban = services.gate.bans().until_banned(subject) => LoginError::Banned(ban),
+            response = self.api.answer(&call, caller, request) => return response,
+        };
+        services.metrics.access().refused(origin.visitor(), "banned", &error);
+        Ok(([(header::CONNECTION, "close")], Failure::from(error)).into_response())
     }
 }
 

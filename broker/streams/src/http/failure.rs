@@ -99,6 +99,7 @@ impl From<LoginError> for Failure {
             LoginError::Wrong(_) | LoginError::Denied(_) => {
                 Self::new(StatusCode::UNAUTHORIZED, "the credentials were rejected")
             }
+            LoginError::Banned(_) => Self::new(StatusCode::FORBIDDEN, "the client is banned"),
             LoginError::Unavailable(_) => {
                 Self::unavailable("the authentication or authorization service is unavailable")
             }

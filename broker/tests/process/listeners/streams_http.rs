@@ -1,5 +1,6 @@
 //! Streams over HTTP: documents, users, web pages and limits.
 
+mod bans;
 mod input;
 mod permissions;
 

@@ -1,8 +1,10 @@
 //! Keeps the store a copy of a log of retained messages that all brokers share: reads it without end, tells subscribers when
 //! the copy is up to date, and fences brokers that are gone.
 
+use super::bans::{ban_id, ban_message};
 use super::line::Line;
 use super::{Retained, Router};
+use crate::access::bans::Bans;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -71,7 +73,11 @@ impl SharedLog {
     }
 
     pub(super) fn has_read(&self, version: Offset) -> bool {
-        self.versions.lock().read_to() > version
+        self.read_to() > version
+    }
+
+    pub(super) fn read_to(&self) -> Offset {
+        self.versions.lock().read_to()
     }
 
     /// Asks until the log answers; the log itself reports that it is away.
@@ -86,7 +92,7 @@ impl SharedLog {
     }
 
     /// Answers all questions that wait with one look at the end of the log. Returns when the copy is stale.
-    async fn answer(&self, mut read_to: watch::Receiver<Offset>) {
+    async fn answer(&self, mut read_to: watch::Receiver<Offset>, bans: &Bans) {
         let (mut asked, mut current_at) = (self.asked.subscribe(), boot_time_nanos());
         loop {
             let question = *asked.borrow_and_update();
@@ -98,6 +104,7 @@ impl SharedLog {
                 return;
             }
             *self.asking_since.lock() = None;
+            bans.finish_load();
             self.answered.send_replace(question);
             drop(timeout(CHECK_EVERY, asked.changed()).await);
         }
@@ -168,7 +175,7 @@ impl Router {
             let (progress, read_to) = watch::channel(0);
             tokio::select! {
                 () = self.read_changes(retained, shared, &progress) => {}
-                () = shared.answer(read_to) => {}
+                () = shared.answer(read_to, &retained.bans) => {}
             }
             if shared.versions.lock().is_fenced(self.own.incarnation) {
                 return;
@@ -183,6 +190,7 @@ impl Router {
     fn drop_copy(&self, retained: &Retained, shared: &SharedLog) {
         let mut versions = shared.versions.lock();
         *versions = Versions::default();
+        retained.bans.begin_reload();
         let former = std::mem::take(&mut *retained.store.write());
         let (filter, now_ms) = (TopicFilter::parse("$SYS/#").expect("it is a filter"), unix_ms());
         former.search(Search { filter: &filter, from: None, visits_max: usize::MAX, now_ms }, |message| {
@@ -246,7 +254,9 @@ impl Router {
         stored: StoredRecord,
     ) -> Result<(), Offset> {
         let is_change = |message: &Message| {
-            message.retain && !message.topic.is_of_broker() || message.topic.as_str() == fence::TOPIC
+            message.retain && !message.topic.is_of_broker()
+                || message.topic.as_str() == fence::TOPIC
+                || ban_id(&message.topic).is_some()
         };
         let record = Record::decode(stored.bytes)
             .ok()
@@ -254,7 +264,10 @@ impl Router {
             .ok_or(stored.offset)?;
         let (mut versions, now_ms) = (shared.versions.lock(), unix_ms());
         if versions.handle_read(stored.offset, &record, now_ms) {
-            retained.set_in_memory(&record.message, &self.metrics, now_ms);
+            match ban_id(&record.message.topic) {
+                Some(id) => retained.bans.apply(id, &record.message.payload, stored.offset),
+                None => retained.set_in_memory(&record.message, &self.metrics, now_ms),
+            }
         }
         Ok(())
     }
@@ -263,7 +276,10 @@ impl Router {
     fn append_hidden(&self, retained: &Retained, shared: &SharedLog) {
         let mut versions = shared.versions.lock();
         for topic in versions.take_hidden() {
-            let message = retained.store.read().get(&topic, 0).cloned();
+            let message = match ban_id(&topic) {
+                Some(id) => Some(ban_message(id, retained.bans.stored(id).as_deref())),
+                None => retained.store.read().get(&topic, 0).cloned(),
+            };
             let message = message.unwrap_or_else(|| Arc::new(Message::clearing(topic, unix_ms())));
             let read_to = Some(versions.read_to().into());
             shared.append(

@@ -1,7 +1,9 @@
 //! Loads the stored retained messages when the broker starts.
 
+use super::bans::ban_id;
 use super::copy::SharedLog;
 use super::{Retained, Router};
+use crate::access::bans::Bans;
 use bytestring::ByteString;
 use std::sync::Arc;
 use tidemill_core::message::Message;
@@ -34,6 +36,7 @@ impl Router {
         &self,
         bytes_max: u64,
         storage: Option<RetainedStorage>,
+        bans: Arc<Bans>,
     ) -> Result<(), LoadError> {
         let (log, shared) = match storage {
             Some(RetainedStorage::Own(log)) => (Some(log), None),
@@ -43,12 +46,16 @@ impl Router {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let mut store = RetainedStore::new();
         if let Some(log) = &log {
-            let found = load(&mut store, bytes_max, &**log).await?;
+            let found = load(&mut store, bytes_max, &**log, &bans).await?;
             self.metrics.set_retained(store.len(), store.bytes());
             self.metrics.set_retained_left(found.damaged, found.no_room);
             found.log(&store);
         }
-        let is_first = self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log) }).is_ok();
+        if shared.is_some() {
+            bans.begin_load();
+        }
+        let is_first =
+            self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log, bans) }).is_ok();
         debug_assert!(is_first, "a router begins to retain once");
         Ok(())
     }
@@ -59,6 +66,7 @@ async fn load(
     store: &mut RetainedStore,
     bytes_max: usize,
     log: &dyn RetainedLog,
+    bans: &Bans,
 ) -> Result<Found, LoadError> {
     let mut found = Found::default();
     let mut next = log.load(None);
@@ -69,8 +77,11 @@ async fn load(
         next = log.load(Some(last.topic.clone()));
         let now_ms = unix_ms();
         for entry in entries {
+            let version = entry.version;
             let Some(message) = found.decode(entry) else { continue };
-            if message.is_expired(now_ms) {
+            if let Some(id) = ban_id(&message.topic) {
+                bans.apply(id, &message.payload, version);
+            } else if message.is_expired(now_ms) {
                 found.expired += 1;
                 log.store(message.topic.text(), None, None);
             } else if store.set(Arc::new(message), bytes_max, now_ms).is_err() {

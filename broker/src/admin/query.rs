@@ -1,0 +1,162 @@
+//! Queries that each broker answers from its own memory. A broker that does not answer is named in the result.
+
+use super::AdminState;
+use super::survey::documents::{Failure, Inquiry};
+use super::survey::{ask_peer, decode};
+use crate::assembly::DataPath;
+use futures::future::{BoxFuture, join_all};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tidemill_cluster::node::ClusterNode;
+use tidemill_cluster::peer::protocol::DIAGNOSTICS;
+use tidemill_cluster_api::ClusterView;
+use tidemill_core::member::MemberId;
+use tidemill_diagnostics::documents::MissingBroker;
+use tidemill_owner::service::OwnerService;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// All queries that peers can send.
+const HANDLERS: &[(&str, Handler)] = &[
+    handler::<super::clients::queries::Backlogs>(),
+    handler::<super::clients::queries::DisconnectClient>(),
+    handler::<super::clients::queries::ListClients>(),
+    handler::<super::clients::queries::ShowClient>(),
+    handler::<super::events::ReadEvents>(),
+    handler::<super::explain::gather::FindNearTopic>(),
+    handler::<super::explain::gather::ReadDeliveries>(),
+    handler::<super::explain::gather::ReadQueues>(),
+    handler::<super::explain::gather::ReadRecords>(),
+    handler::<super::findings::CollectFindings>(),
+    handler::<super::tail::OpenTail>(),
+    handler::<super::tail::ReadTail>(),
+    handler::<super::tail::CloseTail>(),
+    handler::<super::traces::peers::ListTraces>(),
+    handler::<super::traces::peers::MergeTraces>(),
+    handler::<super::traces::peers::ReadTrace>(),
+    handler::<super::bans::sync::ApplyBans>(),
+    handler::<super::bans::sync::CopyBans>(),
+    // One entry for each implementation of `Query`.
+    handler::<super::overview::OverviewQuery>(),
+    handler::<super::topics::RecentTopics>(),
+];
+
+type Handler = for<'a> fn(Value, &'a Local) -> BoxFuture<'a, Result<Value, Failure>>;
+
+const fn handler<Q: Query>() -> (&'static str, Handler) {
+    (Q::NAME, |body, local| {
+        Box::pin(async move {
+            let query: Q = serde_json::from_value(body).map_err(|_| Failure::Malformed)?;
+            serde_json::to_value(query.answer(local).await).map_err(|_| Failure::Malformed)
+        })
+    })
+}
+
+/// A request to one broker. Its name and its JSON are part of the peer protocol.
+pub(crate) trait Query: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    const NAME: &'static str;
+    /// After this time, a broker counts as missing.
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    type Answer: Serialize + DeserializeOwned + Send;
+
+    fn answer(self, local: &Local) -> impl Future<Output = Self::Answer> + Send;
+}
+
+/// The parts of this broker that queries read.
+pub(crate) struct Local {
+    pub(crate) data_path: DataPath,
+    /// `None` if the broker is assembled with another implementation of owners.
+    pub(crate) owner: Option<Arc<OwnerService>>,
+    /// Set when the admin port is bound.
+    admin: OnceLock<Weak<AdminState>>,
+}
+
+impl Local {
+    /// `None` during startup and shutdown.
+    pub(super) fn admin(&self) -> Option<Arc<AdminState>> {
+        self.admin.get()?.upgrade()
+    }
+}
+
+/// The answers of all brokers, sorted by member ID.
+pub(crate) struct Answers<T> {
+    pub(crate) answers: Vec<(MemberId, T)>,
+    pub(crate) missing: Vec<MissingBroker>,
+}
+
+/// Sends queries to the brokers of the cluster, including this one. Cheap to clone.
+#[derive(Clone)]
+pub struct Brokers {
+    local: Arc<Local>,
+    view: watch::Receiver<Arc<ClusterView>>,
+    node: Option<Arc<ClusterNode>>,
+}
+
+impl Brokers {
+    #[must_use]
+    pub fn new(
+        data_path: &DataPath,
+        view: watch::Receiver<Arc<ClusterView>>,
+        owner: Option<Arc<OwnerService>>,
+        node: Option<Arc<ClusterNode>>,
+    ) -> Self {
+        let local = Local { data_path: data_path.clone(), owner, admin: OnceLock::new() };
+        Self { local: Arc::new(local), view, node }
+    }
+
+    pub(super) fn set_admin(&self, state: &Arc<AdminState>) {
+        self.local.admin.get_or_init(|| Arc::downgrade(state));
+    }
+
+    pub(crate) fn local(&self) -> &Local {
+        &self.local
+    }
+
+    /// Includes this broker even if it has not joined.
+    pub(crate) fn members(&self) -> BTreeSet<MemberId> {
+        self.view.borrow().members.keys().chain([&self.local.data_path.own.id]).cloned().collect()
+    }
+
+    pub(crate) async fn ask<Q: Query>(
+        &self,
+        member: &MemberId,
+        query: &Q,
+    ) -> Result<Q::Answer, MissingBroker> {
+        let asking = async {
+            if *member == self.local.data_path.own.id {
+                return Ok(query.clone().answer(self.local()).await);
+            }
+            let node = self.node.as_ref().ok_or(Failure::Unreachable)?;
+            if !node.links().get(member).ok_or(Failure::Unreachable)?.protocol().has(DIAGNOSTICS) {
+                return Err(Failure::Outdated);
+            }
+            let inquiry = Inquiry::Query { name: Q::NAME.to_owned(), body: json!(query) };
+            Ok(decode(&ask_peer(node, member, &inquiry).await?)?.content)
+        };
+        let answer = timeout(Q::TIMEOUT, asking).await.unwrap_or(Err(Failure::Late));
+        answer.map_err(|failure| MissingBroker { broker: member.to_string(), reason: failure.to_string() })
+    }
+
+    pub(crate) async fn ask_all<Q: Query>(&self, query: &Q) -> Answers<Q::Answer> {
+        let members = self.members();
+        let asking: Vec<_> = members.iter().map(|member| self.ask(member, query)).collect();
+        let results = join_all(asking).await;
+        let mut all = Answers { answers: Vec::new(), missing: Vec::new() };
+        for (member, result) in members.into_iter().zip(results) {
+            match result {
+                Ok(answer) => all.answers.push((member, answer)),
+                Err(missing) => all.missing.push(missing),
+            }
+        }
+        all
+    }
+
+    pub(super) async fn answer_peer(&self, name: &str, body: Value) -> Result<Value, Failure> {
+        let (_, handler) = HANDLERS.iter().find(|(known, _)| *known == name).ok_or(Failure::Outdated)?;
+        handler(body, self.local()).await
+    }
+}

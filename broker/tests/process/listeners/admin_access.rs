@@ -1,0 +1,157 @@
+//! The roles, the origin checks and the audit log of the admin API.
+
+use super::authority::Authority;
+use super::site::{Folder, Site};
+use super::streams_http::CHAT;
+use super::wire::Wire;
+use rustls::version::TLS13;
+use serde_json::{Value, json};
+use std::net::{SocketAddr, TcpListener};
+
+const FILES: &[(&str, &str)] =
+    &[("admin", "secret-admin-0123456789"), ("reader", "secret-reader-0123456789")];
+const ADMIN: &str = "host: b\r\nauthorization: Bearer secret-admin-0123456789";
+const READER: &str = "host: localhost\r\nauthorization: Bearer secret-reader-0123456789";
+/// A change that responds with 404 if the caller may make it.
+const CHANGE: &str = "DELETE /v1/retained/none";
+
+async fn start_with_tokens() -> Site {
+    let admin = "admin: {address: '127.0.0.1:0', tokenFile: admin, readOnlyTokenFile: reader}";
+    Folder::with(FILES).serve(&format!("{CHAT}{admin}")).await
+}
+
+fn send(wire: Wire, request: &str, headers: &str, body: &str) -> Wire {
+    let common =
+        format!("connection: close\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    wire.after(format!("{request} HTTP/1.1\r\n{headers}\r\n{common}\r\n\r\n{body}").as_bytes())
+}
+
+/// Reads only the status line, because a tail does not end.
+fn status(wire: Wire, request: &str, headers: &str) -> u16 {
+    let line = send(wire, request, headers, "").take(12).unwrap();
+    str::from_utf8(&line[9..]).unwrap().parse().unwrap()
+}
+
+fn get(wire: Wire, path: &str, headers: &str) -> Value {
+    let response = send(wire, &format!("GET {path}"), headers, "").rest();
+    serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+}
+
+/// Two adjacent free ports below the ephemeral range. Each test passes its own `first`.
+fn free_addresses(first: u16) -> [SocketAddr; 2] {
+    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok()?.local_addr().ok();
+    (first..first + 100).find_map(|port| Some([bind(port)?, bind(port + 1)?])).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn every_operation_checks_the_token_the_role_and_the_origin() {
+    let site = start_with_tokens().await;
+    let wire = || Wire::to(site.admin);
+    assert_eq!(get(wire(), "/v1/caller", READER), json!({"name": "read-only-token", "role": "readOnly"}));
+    assert_eq!(get(wire(), "/v1/caller", ADMIN), json!({"name": "token", "role": "admin"}));
+
+    let mut changes = 0;
+    for (path, operations) in get(wire(), "/v1/openapi.json", READER)["paths"].as_object().unwrap() {
+        for (method, operation) in operations.as_object().unwrap() {
+            let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
+            let is_read = method == "get" || operation["operationId"] == "history";
+            let is_allowed = |headers: &str| ![401, 403].contains(&status(wire(), &request, headers));
+            let cross_site = format!("{ADMIN}\r\norigin: https://page.example");
+            let allowed = ["host: localhost", &cross_site, READER, ADMIN].map(is_allowed);
+            assert_eq!(allowed, [false, false, is_read, true], "{request}");
+            if !is_read {
+                let line = site.line_with(&format!(r#""operation":{}"#, operation["operationId"])).await;
+                assert!(line.contains(r#""author":"token""#), "{line}");
+                changes += 1;
+            }
+        }
+    }
+    assert!(changes >= 15, "{changes}");
+    for proxy in [
+        "origin: https://b",
+        "origin: https://proxy\r\nsec-fetch-site: same-origin",
+        "origin: http://proxy\r\nx-tidemill-request: 1",
+    ] {
+        assert_eq!(status(wire(), CHANGE, &format!("{ADMIN}\r\n{proxy}")), 404, "{proxy}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_only_a_read_only_token_the_next_port_has_the_admin_role() {
+    let [main, local] = free_addresses(9_400);
+    let site =
+        Folder::with(FILES).serve(&format!("admin: {{address: '{main}', readOnlyTokenFile: reader}}")).await;
+
+    assert_eq!(
+        ["host: localhost", READER].map(|headers| status(Wire::to(main), CHANGE, headers)),
+        [401, 403]
+    );
+    for (headers, expected) in [
+        ("host: localhost", 404),
+        (READER, 403),
+        ("host: localhost:5\r\norigin: http://localhost:5\r\nsec-fetch-site: same-origin", 404),
+        ("host: localhost:5\r\norigin: http://localhost:6", 403),
+        ("host: localhost:5\r\norigin: null", 403),
+        ("host: localhost:5\r\nsec-fetch-site: same-site", 403),
+        ("host: page.example\r\norigin: http://page.example\r\nsec-fetch-site: same-origin", 403),
+    ] {
+        assert_eq!(status(Wire::to(local), CHANGE, headers), expected, "{headers}");
+    }
+    assert!(site.line_with("web console").await.contains(&format!("http://{local}/")));
+    for address in [main, local] {
+        let page = send(Wire::to(address), "GET /", "host: localhost", "").rest();
+        assert!(page.starts_with("HTTP/1.1 200") && page.contains("script-src 'self'"), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_listed_certificates_have_the_admin_role() {
+    let (ca, [address, _]) = (Authority::new(), free_addresses(9_600));
+    let tls = format!(
+        "{{address: '{address}', caFile: ca, certificateFile: own, keyFile: own, adminCommonNames: [ann]}}"
+    );
+    let folder = Folder::with(&[("ca", &ca.pem()), ("own", &ca.issue("localhost"))]);
+    let _site = folder.serve(&format!("admin: {{address: '127.0.0.1:0', tls: {tls}}}")).await;
+    let wire = |name| Wire::to(address).tls(&ca.client(&TLS13, Some(&ca.issue(name))));
+
+    assert_eq!(
+        get(wire("bob"), "/v1/caller", "host: b"),
+        json!({"name": "certificate:bob", "role": "readOnly"})
+    );
+    assert_eq!(["ann", "bob"].map(|name| status(wire(name), CHANGE, "host: b")), [404, 403]);
+    let from = |origin| status(wire("ann"), CHANGE, &format!("host: b\r\norigin: {origin}"));
+    assert_eq!(["https://b", "http://b", "https://page.example"].map(from), [404, 403, 403]);
+    assert_eq!(status(wire("bob"), "GET /", "host: b"), 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_audit_log_escapes_text_omits_secrets_and_limits_stream_calls() {
+    let site = start_with_tokens().await;
+    let post = |path, body: Value| {
+        send(Wire::to(site.admin), &format!("POST {path}"), ADMIN, &body.to_string()).rest()
+    };
+    for _ in 0..100 {
+        post("/v1/streams/none/messages", json!({"topic": "chat/a", "payload": "secret-payload"}));
+    }
+    post(
+        "/v1/bans?token=secret-query",
+        json!({"kind": "clientId", "value": "a\n\u{1b}[2J", "duration": "1h"}),
+    );
+    post("/v1/traces", json!({"client": "traced", "payloads": true}));
+    post("/v1/publish", json!({"topic": "published", "payloadText": "secret-payload"}));
+    assert_eq!(status(Wire::to(site.admin), "GET /v1/tail?filter=tailed", READER), 200);
+    assert_eq!(status(Wire::to(site.admin), CHANGE, READER), 403);
+
+    let line: Value = serde_json::from_str(&site.line_with("createBan").await).unwrap();
+    let expected = json!({
+        "message": "admin request", "author": "token", "address": "127.0.0.1", "operation": "createBan",
+        "path": "/v1/bans", "object": r#"clientId "a\n\u{1b}[2J" for 1h"#, "result": "201",
+    });
+    assert_eq!(line["fields"], expected);
+    let log = site.hang_up().await;
+    for text in ["traced", "published", "tailed", "rejected"] {
+        assert!(log.lines().any(|line| line.contains(text) && line.contains(r#""author":"#)), "{text}");
+    }
+    assert!(!log.contains("secret-"));
+    assert!((1..100).contains(&log.matches(r#""operation":"send""#).count()));
+}
