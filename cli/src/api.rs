@@ -1,0 +1,165 @@
+//! The client of the admin API.
+
+pub(crate) mod endpoint;
+mod path;
+mod response;
+
+use crate::error::{Error, Exit, Result};
+use crate::kubernetes::{ADMIN_PORT, Cluster, Forward};
+use crate::output::Progress;
+use bytes::Bytes;
+use endpoint::Endpoint;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::{Method, Request, header};
+pub(crate) use path::Path;
+pub(crate) use response::Lines;
+use serde::Serialize;
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// The time limit for finding out whether a pod responds.
+const PROBE_MAX: Duration = Duration::from_secs(10);
+
+enum Target {
+    Direct(Endpoint),
+    /// The port forward starts with the first request, and again after a failure.
+    Cluster(Arc<Cluster>, Mutex<Option<Box<Forward>>>),
+}
+
+pub(crate) struct Api {
+    target: Target,
+    pub(crate) token: Option<String>,
+    timeout: Duration,
+}
+
+impl Api {
+    /// The forwarded port needs no token. Kubernetes authorizes the port forward.
+    pub(crate) fn in_cluster(cluster: Arc<Cluster>, timeout: Duration) -> Self {
+        Self { target: Target::Cluster(cluster, Mutex::new(None)), token: None, timeout }
+    }
+
+    pub(crate) fn at(endpoint: Endpoint, token: Option<String>, timeout: Duration) -> Result<Self> {
+        let is_valid =
+            |token: &String| !token.is_empty() && token.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        if !token.as_ref().is_none_or(is_valid) {
+            return Err(Error::new(Exit::Usage, "the token must be one line of ASCII text")
+                .remedy("Use the content of the broker's admin.tokenFile."));
+        }
+        Ok(Self { target: Target::Direct(endpoint), token, timeout })
+    }
+
+    /// A client for one pod.
+    pub(crate) fn through(&self, forward: &Forward) -> Result<Self> {
+        Self::at(Endpoint::local(forward.address)?, None, self.timeout)
+    }
+
+    pub(crate) async fn get(&self, path: &Path) -> Result<Value> {
+        self.json(Method::GET, path, Bytes::new()).await
+    }
+
+    pub(crate) async fn delete(&self, path: &Path) -> Result<Value> {
+        self.json(Method::DELETE, path, Bytes::new()).await
+    }
+
+    pub(crate) async fn post(&self, path: &Path, body: &impl Serialize) -> Result<Value> {
+        self.json(Method::POST, path, serde_json::to_vec(body)?.into()).await
+    }
+
+    pub(crate) async fn text(&self, path: &Path) -> Result<String> {
+        let body = self.send(Method::GET, path, Bytes::new()).await?;
+        Ok(String::from_utf8_lossy(&response::read(body, self.timeout).await?).into_owned())
+    }
+
+    pub(crate) async fn lines(&self, path: &Path) -> Result<Lines> {
+        self.send(Method::GET, path, Bytes::new()).await.map(Lines::new)
+    }
+
+    async fn json(&self, method: Method, path: &Path, body: Bytes) -> Result<Value> {
+        let body = response::read(self.send(method, path, body).await?, self.timeout).await?;
+        Ok(if body.is_empty() { Value::Null } else { serde_json::from_slice(&body)? })
+    }
+
+    async fn send(&self, method: Method, path: &Path, body: Bytes) -> Result<Incoming> {
+        let endpoint = self.endpoint().await?;
+        let is_change = method != Method::GET;
+        let request = self.request(&endpoint, method, path, body)?;
+        let error = match tokio::time::timeout(self.timeout, Box::pin(endpoint.send(request))).await {
+            Ok(Ok(response)) => return response::accept(response, self.timeout).await,
+            Ok(Err(error)) => response::connection_failed(&endpoint, &error),
+            Err(_) if is_change => response::timed_out(self.timeout).remedy(
+                "The broker may have applied the change. Check the result before you repeat the command.",
+            ),
+            Err(_) => response::timed_out(self.timeout),
+        };
+        let Target::Cluster(_, forward) = &self.target else { return Err(error) };
+        *forward.lock().await = None;
+        Err(if is_change { error } else { error.remedy("The pod may be restarting. Repeat the command.") })
+    }
+
+    fn request(
+        &self,
+        endpoint: &Endpoint,
+        method: Method,
+        path: &Path,
+        body: Bytes,
+    ) -> Result<Request<Full<Bytes>>> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", endpoint.url.path().trim_end_matches('/')))
+            .header(header::HOST, endpoint.url.authority())
+            .header(header::USER_AGENT, concat!("tidemill/", env!("CARGO_PKG_VERSION")));
+        if !body.is_empty() {
+            request = request.header(header::CONTENT_TYPE, "application/json");
+        }
+        if let Some(token) = &self.token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        request
+            .body(Full::new(body))
+            .map_err(|error| Error::new(Exit::Usage, format!("cannot build the request: {error}")))
+    }
+
+    pub(crate) async fn endpoint(&self) -> Result<Endpoint> {
+        let (cluster, mut current) = match &self.target {
+            Target::Direct(endpoint) => return Ok(endpoint.clone()),
+            Target::Cluster(cluster, forward) => (cluster, forward.lock().await),
+        };
+        current.take_if(|forward| forward.has_exited());
+        let forward = match current.take() {
+            Some(forward) => forward,
+            None => Box::new(Box::pin(self.find_pod(cluster)).await?),
+        };
+        Endpoint::local(current.insert(forward).address)
+    }
+
+    async fn find_pod(&self, cluster: &Cluster) -> Result<Forward> {
+        let (progress, mut failures) = (Progress, Vec::new());
+        for pod in cluster.pods().await? {
+            progress.set(&format!("Connecting to pod {pod}"));
+            let error = match cluster.forward(&pod, ADMIN_PORT).await {
+                Ok(forward) => match self.probe(forward.address).await {
+                    Ok(()) => return Ok(forward),
+                    Err(error) => error,
+                },
+                Err(error) if error.exit == Exit::Denied => return Err(error),
+                Err(error) => error,
+            };
+            failures.push(format!("{pod}: {}", error.message));
+        }
+        Err(Error::new(Exit::Unreachable, format!("no broker pod responds: {}", failures.join("; ")))
+            .remedy(cluster.remedy()))
+    }
+
+    async fn probe(&self, address: SocketAddr) -> Result<()> {
+        let (endpoint, limit) = (Endpoint::local(address)?, self.timeout.min(PROBE_MAX));
+        let request = self.request(&endpoint, Method::GET, &Path::new("/v1/status"), Bytes::new())?;
+        let response = tokio::time::timeout(limit, endpoint.send(request))
+            .await
+            .map_err(|_| response::timed_out(limit))??;
+        response::read(response::accept(response, limit).await?, limit).await.map(drop)
+    }
+}

@@ -1,0 +1,162 @@
+//! HTTP/1.1 requests to one address, with or without TLS.
+
+use crate::context::read_file;
+use crate::error::{Error, Exit, Result};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use url::Url;
+
+const PEM_BYTES_MAX: u64 = 4 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) url: Url,
+    tls: Option<TlsConnector>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(url: &str, tls: impl FnOnce() -> Result<Arc<ClientConfig>>) -> Result<Self> {
+        let url = parse(url)?;
+        let tls = (url.scheme() == "https").then(tls).transpose()?.map(TlsConnector::from);
+        Ok(Self { url, tls })
+    }
+
+    pub(super) fn local(address: SocketAddr) -> Result<Self> {
+        Ok(Self { url: parse(&address.to_string())?, tls: None })
+    }
+
+    pub(super) fn lacks_client_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.config().client_auth_cert_resolver.has_certs())
+    }
+
+    /// Each request has its own connection, so no request fails because an idle connection was closed.
+    pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Incoming>> {
+        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, self.url.port_or_known_default().unwrap_or_default())).await?;
+        stream.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => {
+                exchange(
+                    Box::new(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?),
+                    request,
+                )
+                .await
+            }
+            None => exchange(stream, request).await,
+        }
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    request: Request<Full<Bytes>>,
+) -> anyhow::Result<Response<Incoming>> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let connection = tokio::spawn(connection);
+    match sender.send_request(request).await {
+        // The connection has the cause, such as a TLS alert.
+        Err(error) if error.is_canceled() => Err(connection.await?.err().unwrap_or(error).into()),
+        response => Ok(response?),
+    }
+}
+
+/// Errors do not repeat the URL, because it can contain a password.
+fn parse(text: &str) -> Result<Url> {
+    let invalid = |cause: &str| {
+        Error::new(Exit::Usage, format!("invalid URL: {cause}"))
+            .remedy("Use the address of the admin API, such as http://127.0.0.1:8080.")
+    };
+    let text = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    let mut url = Url::parse(&text).map_err(|error| invalid(&error.to_string()))?;
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err(invalid("the scheme must be http or https"));
+    }
+    if url.authority().contains('@') || url.query().is_some() {
+        return Err(
+            invalid("it must not contain credentials or a query").remedy("Pass a token with --token-file.")
+        );
+    }
+    let prefix = format!("{}/", url.path().trim_end_matches('/').trim_end_matches("/v1"));
+    url.set_path(&prefix);
+    url.set_fragment(None);
+    Ok(url)
+}
+
+pub(crate) fn tls_config(
+    ca: Option<&Path>,
+    certificate: Option<&Path>,
+    key: Option<&Path>,
+) -> Result<Arc<ClientConfig>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match ca {
+        Some(path) => read_pem("--ca-file", path, "certificate")?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(anyhow::Error::from)?
+        .with_root_certificates(roots);
+    let config = match (certificate, key) {
+        (None, None) => builder.with_no_client_auth(),
+        (Some(certificate), Some(key)) => {
+            let chain: Vec<CertificateDer> = read_pem("--cert-file", certificate, "certificate")?;
+            let mut keys: Vec<PrivateKeyDer> = read_pem("--key-file", key, "unencrypted private key")?;
+            builder
+                .with_client_auth_cert(chain, keys.remove(0))
+                .map_err(|error| Error::file("--key-file", key, error))?
+        }
+        _ => {
+            return Err(Error::new(
+                Exit::Usage,
+                "a client certificate requires both --cert-file and --key-file",
+            ));
+        }
+    };
+    Ok(Arc::new(config))
+}
+
+/// Returns at least one item.
+fn read_pem<T: PemObject>(option: &str, path: &Path, kind: &str) -> Result<Vec<T>> {
+    let content = read_file(option, path, PEM_BYTES_MAX)?;
+    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content);
+    let items: Option<Vec<T>> = T::pem_slice_iter(content).map(|item| item.ok()).collect();
+    items
+        .filter(|items| !items.is_empty())
+        .ok_or_else(|| Error::file(option, path, format!("it contains no valid {kind} in PEM format")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_normalized() {
+        for (given, expected) in [
+            ("localhost:8080", "http://localhost:8080/"),
+            ("https://[::1]:8443/v1/", "https://[::1]:8443/"),
+            ("http://proxy/mqtt#/clients", "http://proxy/mqtt/"),
+        ] {
+            assert_eq!(parse(given).unwrap().as_str(), expected);
+        }
+    }
+
+    #[test]
+    fn invalid_urls_are_rejected_and_not_repeated() {
+        for given in ["", "mqtt://a", "http://u:hunter2@a", "http://a?token=hunter2", "a:99999"] {
+            let error = parse(given).unwrap_err();
+            assert!(error.exit == Exit::Usage && !error.message.contains("hunter2"), "{error:?}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! One module for each command.
+
+mod bans;
+mod bridges;
+mod clients;
+pub(crate) mod completion;
+mod console;
+mod groups;
+mod listing;
+mod publish;
+mod report;
+mod retained;
+mod sessions;
+mod status;
+mod streams;
+mod subscribe;
+mod top;
+mod trace;
+mod why;
+
+use crate::Context;
+use crate::error::Result;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Show the brokers, their health issues and their findings
+    Status(status::Args),
+    /// Show live rates and latencies for each broker
+    Top(top::Args),
+    /// Explain why a client did or did not receive a message
+    Why(why::Args),
+    /// Record the events and messages of a client or a topic filter
+    Trace(trace::Args),
+    /// List, inspect, disconnect and ban clients
+    #[command(alias = "client")]
+    Clients(clients::Args),
+    /// List, inspect and delete persistent sessions
+    #[command(alias = "session")]
+    Sessions(sessions::Args),
+    /// List, read and delete retained messages
+    Retained(retained::Args),
+    /// List and inspect shared subscription groups
+    #[command(alias = "group")]
+    Groups(groups::Args),
+    /// Manage streams and their consumers
+    #[command(alias = "stream")]
+    Streams(streams::Args),
+    /// List and inspect bridges
+    #[command(alias = "bridge")]
+    Bridges(bridges::Args),
+    /// Publish a message
+    #[command(alias = "publish")]
+    Pub(publish::Args),
+    /// Print the messages that match a topic filter
+    #[command(alias = "subscribe")]
+    Sub(subscribe::Args),
+    /// Generate MQTT load, and count lost, repeated and late messages
+    Bench(crate::bench::Args),
+    /// Print the URL of the web console, and forward its port on Kubernetes
+    Console(console::Args),
+    /// Write a support bundle without secrets or payloads
+    Report(report::Args),
+    /// Print a shell completion script
+    Completion(completion::Args),
+}
+
+impl Command {
+    /// All other commands are dropped when a signal arrives.
+    pub(crate) fn handles_interrupt(&self) -> bool {
+        matches!(self, Self::Trace(_) | Self::Bench(_))
+    }
+
+    pub(crate) async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Status(_) => status::run(context).await,
+            Self::Top(args) => top::run(args, context).await,
+            Self::Why(args) => why::run(args, context).await,
+            Self::Trace(args) => Box::pin(trace::run(args, context)).await,
+            Self::Clients(args) => clients::run(args, context).await,
+            Self::Sessions(args) => sessions::run(args, context).await,
+            Self::Retained(args) => retained::run(args, context).await,
+            Self::Groups(args) => groups::run(args, context).await,
+            Self::Streams(args) => streams::run(args, context).await,
+            Self::Bridges(args) => bridges::run(args, context).await,
+            Self::Pub(args) => publish::run(args, context).await,
+            Self::Sub(args) => context.out.while_open(Box::pin(subscribe::run(args, context))).await,
+            Self::Bench(args) => Box::pin(crate::bench::run(args, context)).await,
+            Self::Console(args) => console::run(args, context).await,
+            Self::Report(args) => Box::pin(report::run(args, context)).await,
+            Self::Completion(args) => completion::run(&args, &context.out),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! `tidemill bridges`. It reads the overview, because `/v1/bridges` describes only one broker.
+
+use super::listing::{Missing, parse};
+use crate::api::Path;
+use crate::error::{Error, Exit, Result};
+use crate::output::{Cell, Output, row};
+use crate::{Context, format};
+use serde::Serialize;
+use serde_json::json;
+use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
+use tidemill_diagnostics::documents::overview::Overview;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tidemill bridges
+  tidemill bridges show telemetry")]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// List the bridges with their state on each broker (default)
+    #[command(alias = "ls")]
+    List,
+    /// Show the topics, tasks and dead letters of a bridge
+    Show {
+        /// Name of the bridge
+        bridge: String,
+    },
+}
+
+/// One bridge on one broker.
+#[derive(Serialize)]
+struct Instance {
+    broker: String,
+    #[serde(flatten)]
+    status: BridgeStatus,
+}
+
+pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+    let (document, out) = (context.api().await?.get(&Path::new("/v1/overview")).await?, &context.out);
+    let (overview, missing) = (parse::<Overview>(&document)?, Missing::of(out, &document));
+    let mut instances = Vec::new();
+    for one in overview.brokers {
+        instances.extend(
+            one.bridges.into_iter().map(|status| Instance { broker: one.status.member.clone(), status }),
+        );
+    }
+    instances.sort_by(|a, b| a.status.name.cmp(&b.status.name));
+    if let Some(Action::Show { bridge }) = &args.action {
+        instances.retain(|one| one.status.name == *bridge);
+        if instances.is_empty() {
+            return Err(Error::new(Exit::NotFound, format!("the bridge {bridge} does not exist"))
+                .remedy("`tidemill bridges` lists the bridges."));
+        }
+    }
+    if out.is_json() {
+        out.json(&json!({"bridges": instances, "missing": overview.missing}))?;
+    } else if instances.is_empty() {
+        out.note("No bridges found.");
+    } else {
+        out.table(
+            ["BRIDGE", "BROKER", "STATE", "BACKLOG", "OLDEST", "LAST-ERROR"],
+            instances.iter().map(summary),
+        )?;
+        if let Some(Action::Show { .. }) = args.action {
+            print_details(out, instances)?;
+        }
+    }
+    missing.into_result()
+}
+
+fn summary(Instance { broker, status }: &Instance) -> [Cell; 6] {
+    row![
+        status.name.as_str(),
+        broker.as_str(),
+        state(status.state),
+        status.backlog,
+        (status.backlog > 0).then(|| format::duration(status.backlog_age_ms / 1_000)),
+        status.last_error.as_ref().map(|error| format!(
+            "{}: {}",
+            format::relative(&error.time),
+            error.reason
+        ))
+    ]
+}
+
+fn print_details(out: &Output, instances: Vec<Instance>) -> Result<()> {
+    let (mut topics, mut tasks, mut letters) = (Vec::new(), Vec::new(), Vec::new());
+    for Instance { broker, status } in instances {
+        let broker = broker.as_str();
+        topics.extend(
+            status
+                .topics
+                .into_iter()
+                .map(|one| row![one.name, broker, state(one.state), one.backlog, one.error]),
+        );
+        tasks.extend(
+            status
+                .tasks
+                .into_iter()
+                .map(|one| row![one.name, broker, state(one.state), one.backlog, one.error]),
+        );
+        letters.extend(
+            status
+                .dead_letters
+                .into_iter()
+                .map(|one| row![format::timestamp(&one.time), one.topic, one.client_id, one.reason]),
+        );
+    }
+    out.section(["TOPIC", "BROKER", "STATE", "BACKLOG", "ERROR"], topics)?;
+    out.section(["TASK", "BROKER", "STATE", "BACKLOG", "ERROR"], tasks)?;
+    out.section(["DEAD-LETTER", "TOPIC", "CLIENT", "REASON"], letters)
+}
+
+fn state(state: BridgeState) -> Cell {
+    let name = Cell::from(format::name(&state));
+    match state {
+        BridgeState::Standby => name.dim(),
+        BridgeState::Running => name.good(),
+        BridgeState::Paused | BridgeState::Connecting => name.warning(),
+        BridgeState::Failing => name.bad(),
+    }
+}

@@ -1,0 +1,198 @@
+//! `tidemill status`.
+
+use super::listing::{Missing, parse};
+use crate::api::Path;
+use crate::error::{Exit, Result};
+use crate::kubernetes::{Cluster, elements};
+use crate::output::{Cell, Output, Table, row};
+use crate::{Context, format};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tidemill_contract::admin::BrokerStatus;
+use tidemill_contract::admin::bridges::BridgeState;
+use tidemill_diagnostics::documents::findings::Findings;
+use tidemill_diagnostics::documents::overview::{BrokerOverview, Overview};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "The exit code is 6 if there is a health issue. Findings do not change the exit code.
+
+Examples:
+  tidemill status
+  kubectl tidemill status -n messaging --cluster prod -o json")]
+pub(crate) struct Args {}
+
+pub(super) async fn run(context: &Context) -> Result<()> {
+    let (api, out) = (context.api().await?, &context.out);
+    let mut issues = context.cluster().await?.map(|cluster| resource_issues(cluster)).unwrap_or_default();
+    // Every release serves this route. Without a broker, only the conditions of the resource explain the failure.
+    let status = api.get(&Path::new("/v1/status")).await;
+    let status = status.inspect_err(|_| issues.iter().for_each(|issue| out.warn(issue)))?;
+    let mut document = match api.get(&Path::new("/v1/overview")).await {
+        Ok(document) => document,
+        Err(error) => {
+            if error.exit == Exit::Unsupported {
+                out.warn("this broker is too old for the cluster overview and for findings; upgrade it");
+            } else {
+                issues.push(format!("the cluster overview is unavailable: {}", error.message));
+            }
+            return print_one_broker(out, &status, issues);
+        }
+    };
+    let overview: Overview = parse(&document)?;
+    issues.extend(cluster_issues(&overview));
+    if !out.is_json() {
+        print_overview(out, &overview, &issues)?;
+    }
+    let findings = api.get(&Path::new("/v1/findings")).await?;
+    if out.is_json() {
+        document["healthy"] = issues.is_empty().into();
+        document["issues"] = json!(issues);
+        document["findings"] = findings["findings"].clone();
+        out.json(&document)?;
+    } else {
+        print_findings(out, parse(&findings)?)?;
+    }
+    if issues.is_empty() { Missing::of(out, &findings).into_result() } else { Err(Exit::Problem.into()) }
+}
+
+fn resource_issues(cluster: &Cluster) -> Vec<String> {
+    let issue = |condition: &Value| {
+        let [kind, status, message] =
+            ["type", "status", "message"].map(|key| condition[key].as_str().unwrap_or_default());
+        matches!((kind, status), ("Ready", "False" | "Unknown") | ("Degraded", "True"))
+            .then(|| format!("MqttCluster {} has {kind}={status}: {message}", cluster.name))
+    };
+    elements(&cluster.resource["status"]["conditions"]).iter().filter_map(issue).collect()
+}
+
+fn broker_issues(status: &BrokerStatus) -> impl Iterator<Item = String> {
+    let waiting =
+        (!status.ready).then(|| format!("{} is not ready: {}", status.member, status.waiting_for.join(", ")));
+    waiting.into_iter().chain(status.troubles.iter().map(|issue| format!("{}: {issue}", status.member)))
+}
+
+fn cluster_issues(overview: &Overview) -> Vec<String> {
+    let mut issues: Vec<_> =
+        overview.missing.iter().map(|one| format!("{} {}", one.broker, one.reason)).collect();
+    for broker in &overview.brokers {
+        issues.extend(broker_issues(&broker.status));
+        let failing = broker.bridges.iter().filter(|bridge| bridge.state == BridgeState::Failing);
+        issues.extend(
+            failing.map(|bridge| format!("{}: the bridge {} is failing", broker.status.member, bridge.name)),
+        );
+    }
+    if let count @ 1.. = usize::from(overview.partition_groups).saturating_sub(served_groups(overview)) {
+        issues.push(format!(
+            "{count} of {} partition groups are not served by a responding broker",
+            overview.partition_groups
+        ));
+    }
+    issues
+}
+
+fn served_groups(overview: &Overview) -> usize {
+    let owned = overview.brokers.iter().flat_map(|broker| &broker.status.partition_groups);
+    owned.filter(|one| one.serving).map(|one| one.group).collect::<BTreeSet<_>>().len()
+}
+
+fn health(issues: &[String]) -> Cell {
+    if issues.is_empty() { Cell::from("healthy").good() } else { Cell::from("degraded").bad() }
+}
+
+fn print_overview(out: &Output, overview: &Overview, issues: &[String]) -> Result<()> {
+    let brokers = &overview.brokers;
+    let sum = |value: fn(&BrokerOverview) -> u64| brokers.iter().map(value).sum::<u64>();
+    let ready = sum(|one| one.status.ready.into());
+    out.fields([
+        ("Cluster", overview.cluster.as_str().into()),
+        ("Health", health(issues)),
+        ("Brokers", format!("{ready} of {} ready", brokers.len() + overview.missing.len()).into()),
+        (
+            "Partition groups",
+            format!("{} of {} served", served_groups(overview), overview.partition_groups).into(),
+        ),
+        ("Clients", sum(|one| one.status.connections).into()),
+        ("Subscriptions", sum(|one| one.gauges.subscriptions).into()),
+        (
+            "Retained messages",
+            brokers
+                .iter()
+                .map(|one| one.gauges.retained)
+                .max()
+                .map(|count| format!("{count}, including $SYS"))
+                .into(),
+        ),
+    ])?;
+    let rows = brokers.iter().map(|BrokerOverview { status, gauges, uptime_ms, .. }| {
+        let state = match (status.ready, status.troubles.is_empty()) {
+            (true, true) => Cell::from("ready").good(),
+            (true, false) => Cell::from("degraded").warning(),
+            (false, _) => Cell::from("not ready").bad(),
+        };
+        row![
+            status.member.as_str(),
+            state,
+            status.version.as_str(),
+            format::duration(uptime_ms / 1_000),
+            status.connections,
+            gauges.sessions,
+            gauges.backlog,
+            status.partition_groups.len() as u64,
+            Cell::bytes(gauges.memory_bytes)
+        ]
+    });
+    out.section(
+        ["BROKER", "STATE", "VERSION", "UPTIME", "CLIENTS", "SESSIONS", "BACKLOG", "GROUPS", "MEMORY"],
+        rows,
+    )?;
+    print_issues(out, issues)
+}
+
+fn print_issues(out: &Output, issues: &[String]) -> Result<()> {
+    out.section(["HEALTH ISSUES"], issues.iter().map(|issue| [Cell::from(issue.as_str()).bad()]))
+}
+
+fn print_findings(out: &Output, Findings { findings, .. }: Findings) -> Result<()> {
+    out.line("")?;
+    out.line(if findings.is_empty() { Cell::from("No findings.") } else { Cell::from("FINDINGS").bold() })?;
+    let mut rows = Vec::new();
+    for similar in findings.chunk_by(|a, b| a.kind == b.kind && a.remedy == b.remedy) {
+        for finding in similar {
+            rows.push(row![
+                Cell::from(format::name(&finding.kind)).warning(),
+                Cell::from(finding.subject.as_str()).bold()
+            ]);
+            rows.push(row!["", finding.summary.as_str()]);
+            rows.extend(finding.evidence.iter().map(|fact| row!["", Cell::from(fact.as_str()).dim()]));
+        }
+        rows.push(row!["", format!("Remedy: {}", similar[0].remedy)]);
+    }
+    out.rows(&mut Table::without_headings(), rows)
+}
+
+/// For a broker that has no overview, because it is old or still starting.
+fn print_one_broker(out: &Output, document: &Value, mut issues: Vec<String>) -> Result<()> {
+    let status: BrokerStatus = parse(document)?;
+    issues.extend(broker_issues(&status));
+    issues.extend(
+        status
+            .members
+            .iter()
+            .filter(|one| !one.reachable)
+            .map(|one| format!("{} is unreachable", one.member)),
+    );
+    if out.is_json() {
+        out.json(
+            &json!({"healthy": issues.is_empty(), "issues": issues, "brokers": [{"status": document}]}),
+        )?;
+    } else {
+        out.fields([
+            ("Broker", status.member.into()),
+            ("Version", status.version.into()),
+            ("Health", health(&issues)),
+            ("Clients", status.connections.into()),
+        ])?;
+        print_issues(out, &issues)?;
+    }
+    if issues.is_empty() { Ok(()) } else { Err(Exit::Problem.into()) }
+}

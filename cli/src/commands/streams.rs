@@ -1,0 +1,167 @@
+//! `tidemill streams`. The types of these documents belong to the streams service, so they are read as JSON values.
+
+use super::listing::{ByPrefix, delete, show};
+use crate::api::Path;
+use crate::args::non_empty;
+use crate::error::Result;
+use crate::kubernetes::elements;
+use crate::output::{Cell, Output, row};
+use crate::{Context, format};
+use serde_json::{Value, json};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tidemill streams show chat
+  tidemill streams consumers push
+  tidemill streams reset-consumer push mailer --to earliest")]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// List the streams (default)
+    #[command(alias = "ls")]
+    List,
+    /// Show the definition and the partitions of a stream
+    Show {
+        /// Name of the stream
+        #[arg(value_parser = non_empty)]
+        stream: String,
+    },
+    /// List the consumers of a stream
+    Consumers {
+        /// Name of the stream
+        #[arg(value_parser = non_empty)]
+        stream: String,
+        #[command(flatten)]
+        range: ByPrefix,
+    },
+    /// Move a consumer to another position
+    ResetConsumer {
+        #[command(flatten)]
+        change: Change,
+        /// Name of the consumer
+        consumer: String,
+        /// earliest, latest, an RFC 3339 time, or a position token
+        #[arg(long, value_name = "POSITION")]
+        to: String,
+    },
+    /// Delete a consumer
+    DeleteConsumer {
+        #[command(flatten)]
+        change: Change,
+        /// Name of the consumer
+        #[arg(value_parser = non_empty)]
+        consumer: String,
+    },
+    /// Delete all messages of a stream, including its archive
+    Purge(Change),
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    /// Name of the stream
+    #[arg(value_parser = non_empty)]
+    stream: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+    let result = act(args.action.unwrap_or(Action::List), context).await;
+    result.map_err(|error| {
+        error.if_not_found("`tidemill streams` and `tidemill streams consumers STREAM` list the names.")
+    })
+}
+
+async fn act(action: Action, context: &Context) -> Result<()> {
+    let (path, out) = (Path::new("/v1/streams"), &context.out);
+    match action {
+        Action::List => show(context, &path, print_list).await,
+        Action::Show { stream } => show(context, &path.join(&stream), print_stream).await,
+        Action::Consumers { stream, range } => {
+            let row = |one: Value| {
+                let active = one["lastActiveAt"].as_str().map(format::relative);
+                row![
+                    cell(&one["name"]),
+                    cell(&one["lag"]),
+                    cell(&one["unfinished"]),
+                    cell(&one["highestAttempt"]),
+                    active
+                ]
+            };
+            let list = range.list(path.join(&stream).join("consumers"), "consumers");
+            list.print(context, ["CONSUMER", "LAG", "UNFINISHED", "HIGHEST-ATTEMPT", "ACTIVE"], row).await
+        }
+        Action::ResetConsumer { change: Change { stream, yes }, consumer, to } => {
+            out.confirm(yes, &format!("move the consumer {consumer} to {to}")).await?;
+            let request = json!({"consumer": consumer, "last": to});
+            context.api().await?.post(&path.join(&stream).join("reset-consumer"), &request).await?;
+            out.done(format!("Moved the consumer {consumer} to {to}."), &request)
+        }
+        Action::DeleteConsumer { change: Change { stream, yes }, consumer } => {
+            delete(context, &path.join(&stream).join("consumers").join(&consumer), "consumer", &consumer, yes)
+                .await
+        }
+        Action::Purge(Change { stream, yes }) => {
+            out.confirm(yes, &format!("permanently delete all messages of the stream {stream}")).await?;
+            context.api().await?.post(&path.join(&stream).join("purge"), &json!({})).await?;
+            out.done(format!("Purged the stream {stream}."), &json!({"purged": stream}))
+        }
+    }
+}
+
+fn print_list(out: &Output, list: Value) -> Result<()> {
+    let streams = elements(&list["streams"]);
+    if streams.is_empty() {
+        out.note("No streams found.");
+    }
+    let rows = streams.iter().map(|one| {
+        [&one["name"], &one["filters"], &one["partitions"], &one["retention"], &one["archive"]["url"]]
+            .map(cell)
+    });
+    out.table(["STREAM", "FILTERS", "PARTITIONS", "RETENTION", "ARCHIVE"], rows)
+}
+
+fn print_stream(out: &Output, stream: Value) -> Result<()> {
+    let mut keys: Vec<_> = stream["definition"].as_object().into_iter().flatten().collect();
+    keys.sort_by_key(|(key, _)| *key != "name");
+    let keys = keys.into_iter().map(|(key, value)| (key.as_str(), cell(value)));
+    out.fields(keys.chain([("capturing", cell(&stream["capturing"]))]))?;
+    let rows = elements(&stream["partitions"]).iter().map(|one| {
+        row![
+            cell(&one["partition"]),
+            cell(&one["owner"]),
+            cell(&one["hotMessages"]),
+            one["hotBytes"].as_u64().map(Cell::bytes),
+            cell(&one["archivedMessages"]),
+            one["archivedBytes"].as_u64().map(Cell::bytes),
+            cell(&one["consumers"]),
+            one["trouble"].as_str().map(|issue| Cell::from(issue).bad())
+        ]
+    });
+    out.section(
+        ["PARTITION", "OWNER", "MESSAGES", "SIZE", "ARCHIVED", "ARCHIVE-SIZE", "CONSUMERS", "HEALTH-ISSUE"],
+        rows,
+    )
+}
+
+fn cell(value: &Value) -> Cell {
+    value.as_u64().map_or_else(|| Some(text(value)).filter(|text| !text.is_empty()).into(), Cell::from)
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(", "),
+        Value::Object(fields) => {
+            let set = fields.iter().filter(|(_, value)| !value.is_null());
+            set.map(|(key, value)| format!("{key}={}", text(value))).collect::<Vec<_>>().join(", ")
+        }
+        Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
