@@ -14,6 +14,9 @@ help: ## Show this list
 
 run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' passes flags
 	@deploy/local/packages.sh build clients
+	@cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill
+	@printf '\nInspect the broker from another terminal (docs/cli.md):\n  export PATH="%s/quick:$$PATH"\n  tidemill status\n\n' \
+	  "$$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
 	@exec cargo run --profile quick --locked --bin tidemill-broker -- serve $(ARGS)
 
 demo: ## Start a local Kubernetes cluster with the operator and three brokers; STORE=kafka, postgres or valkey (root)
@@ -40,7 +43,7 @@ test: ## Run check, then the end-to-end tests on real stores and Kubernetes (roo
 	@deploy/ci/steps.sh check services
 
 bench: ## Run the benchmarks and print the results; ARGS='...' passes options
-	@deploy/local/packages.sh build mosquitto kafka
+	@deploy/local/packages.sh build mosquitto kafka valgrind
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	@deploy/local/tools.sh mosquitto || echo "using the Mosquitto in PATH for the MQTT bridge benchmark"

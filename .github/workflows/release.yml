@@ -34,6 +34,10 @@ jobs:
           git config --system --add safe.directory "$PWD"
           make dist "TAG=${TAG#v}" "REGISTRY=${REGISTRY,,}"
         shell: bash
+      - name: Check the CLI archive
+        run: |
+          tar -C /tmp --strip-components=1 -xzf dist/tidemill-cli-*.tar.gz
+          /tmp/kubectl-tidemill --version
       - uses: actions/upload-artifact@v6
         with:
           name: dist-${{ runner.arch }}

@@ -17,6 +17,7 @@ die() { echo "newcomer: $*" >&2; exit 1; }
 
 finish() {
   local status=$?
+  [ -z "${console_pid:-}" ] || kill "$console_pid" 2>/dev/null || true
   # The broker may already have ended.
   broker_pid | xargs -r kill 2>/dev/null || true
   [ "$status" -eq 0 ] || tail -n 40 "$work"/*.log 2>/dev/null || true
@@ -87,6 +88,7 @@ check_run() {
   until_ok 30 grep -qs '^Subscribed' "$work/first.log"
   bash -c "$publish"
   until_ok 30 has_line "$work/first.log" "orders/1 hello"
+  bash -c "$(grep -m1 '^  export PATH=' "$work/run.log"); tidemill clients show reader" > "$work/cli.log"
   # "Stop the subscriber, publish again, kill -9 the broker, start it and the subscriber again: the message is there."
   kill "$subscriber"
   wait "$subscriber" || true
@@ -109,6 +111,48 @@ printed() {
   said "${line#  }"
 }
 
+# prints PATTERN COMMAND...: whether the output of COMMAND matches, with any exit code.
+prints() {
+  "${@:2}" > "$work/cli.log" 2>&1 < /dev/null || true
+  grep -qE -- "$1" "$work/cli.log"
+}
+
+fetch() { curl --silent --show-error --fail --noproxy '*' --max-time 10 "$1"; }
+has_exited() { ! ps -o stat= -p "$1" | grep -qv Z; }
+
+# Expects the queued message of the client keeper.
+check_plugin() {
+  prints '<html' fetch "$(printed 'http://')" || die "the console URL of the demo does not work"
+  until_ok 60 prints '^Health: +healthy' bash -c "$(printed 'kubectl tidemill status')"
+  until_ok 30 prints '^Brokers: +3 of 3 ready' kubectl exec demo-0 -- tidemill status
+  until_ok 30 prints '^backend +demo-2 ' kubectl tidemill bridges
+  until_ok 30 prints '"verdict": "queued"' kubectl tidemill why keeper keep/this -o json
+  kubectl tidemill report --file "$work/report.tar.gz" > "$work/report.log" 2>&1 || die "the report is incomplete"
+  prints '/logs/demo-2.log$' tar -tzf "$work/report.tar.gz" || die "the report has no broker log"
+  timeout 120 kubectl tidemill bench --pairs 3 --rate 100 --duration 2s --persistent > "$work/bench.log" 2>&1 < /dev/null ||
+    die "the benchmark failed"
+  # Later tests do not need the port forward of the demo.
+  "$clone/deploy/local/cluster.sh" stop console
+}
+
+# Connects a console to the pod that the demo deletes.
+start_console() {
+  kubectl tidemill console --pod "$(printed 'kubectl delete pod' | cut -d' ' -f4)" > "$work/console.log" 2>&1 < /dev/null &
+  console_pid=$!
+  until_ok 60 grep -qs '^http://' "$work/console.log"
+}
+
+check_console_reconnects() {
+  local forward
+  until_ok 180 has_line "$work/console.log" Reconnected.
+  until_ok 120 prints '"ready":true' fetch "$(grep -m1 '^http://' "$work/console.log")v1/status"
+  forward=$(pgrep --newest --parent "$console_pid") || die "the console has no port forward"
+  kill "$console_pid"
+  wait "$console_pid" || true
+  console_pid=
+  until_ok 30 has_exited "$forward"
+}
+
 check_demo() {
   said "make demo" >/dev/null
   as_newcomer make demo > "$work/demo.log" 2>&1
@@ -128,9 +172,13 @@ check_demo() {
   has_line "$work/command.log" "devices/valve-3/cmd close" || die "the command from Kafka did not arrive"
   bash -c "$(printed 'mosquitto_sub .*keeper.* -E')"
   bash -c "$(printed 'mosquitto_pub .*keep/this')"
-  bash -c "$(printed 'eval .*env'); $(printed 'kubectl delete pod')"
+  eval "$(printed 'eval .*env')"
+  check_plugin
+  start_console
+  bash -c "$(printed 'kubectl delete pod')"
   until_ok 60 timeout 20 bash -c "$(printed 'mosquitto_sub .*keeper.* -C 1 -v') > $work/story2.log"
   has_line "$work/story2.log" "keep/this still here" || die "the kept message did not come"
+  check_console_reconnects
   echo "newcomer: make demo keeps its promises"
 }
 
@@ -146,7 +194,7 @@ rm -f "$work/cloned"
 if [ "${1:-}" = compile ]; then
   echo "$head" > "$work/cloned"
   # The same build as in `make run` and deploy/images/build.sh.
-  as_newcomer cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator
+  as_newcomer cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
   exit
 fi
 trap finish EXIT

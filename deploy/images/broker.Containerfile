@@ -1,4 +1,4 @@
-# The broker. The context is made by build.sh: base.tar (the Debian libraries it loads) and the binary.
+# The broker. The context is made by build.sh: base.tar (the Debian libraries it loads) and the binaries.
 FROM scratch
 ARG VERSION
 ARG REVISION
@@ -9,7 +9,8 @@ LABEL org.opencontainers.image.title="tidemill-broker" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.revision="$REVISION"
 ADD base.tar /
-COPY tidemill-broker /usr/bin/tidemill-broker
+# tidemill-broker and the CLI tidemill. Release 0.1.0 has no CLI.
+COPY tidemill* /usr/bin/
 # The only place the broker writes to, and its user's; everything else may be read-only.
 WORKDIR /var/lib/tidemill
 USER 65532:65532

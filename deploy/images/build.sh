@@ -7,7 +7,7 @@
 #   build.sh valkey | postgres           a database for pods of the local cluster, from tools.sh or packages.sh
 #   build.sh released COMMIT             the broker of an earlier commit, with the commit as its tag, for upgrade tests
 #
-# With TIDEMILL_PROGRAMS=DIRECTORY, the broker and the operator are taken from there instead of being compiled.
+# With TIDEMILL_PROGRAMS=DIRECTORY, the broker, the CLI and the operator are taken from there instead of being compiled.
 #
 # Results: tidemill-<name>.tar in $TIDEMILL_IMAGE_FOLDER (default $TIDEMILL_CACHE/images), to be imported by
 # `deploy/local/cluster.sh load`, `ctr images import`, `podman load` or `skopeo copy`.
@@ -30,7 +30,7 @@ TAG=${TIDEMILL_IMAGE_TAG:-$(version)}
 
 # compile NAME...: with the features of the whole workspace, as `make run` does it, so that dependencies are compiled once.
 compile() {
-  local name programs=()
+  local name programs=(--bin tidemill)
   for name in "$@"; do programs+=(--bin "tidemill-$name"); done
   cargo build --profile "$PROFILE" --locked --workspace "${programs[@]}"
 }
@@ -137,6 +137,8 @@ build_program() {
   # An archive, because only that keeps owners.
   tar -C "$base" --sort=name --numeric-owner -cf "$context/base.tar" .
   cp "$binary" "$context/"
+  # The CLI needs a subset of the broker's libraries. ARCHIVE is set only for earlier releases.
+  if [ "$name" = broker ] && [ -z "${3:-}" ]; then cp "$2/tidemill" "$context/"; fi
   pack "$name" "$PREFIX$name:$TAG" "$context" "${3:-}"
   printf '    binary %s, base %s (%s)\n' "$(size_of "$binary")" "$(du -sh --apparent-size "$base" | cut -f1)" "$(tr '\n' ' ' < "$base/../packages")"
 }

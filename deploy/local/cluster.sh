@@ -5,6 +5,7 @@
 #   cluster.sh api             only etcd and the API server: for processes that use Leases; no pods
 #   cluster.sh kafka [N]       N Kafka brokers (default 1)
 #   cluster.sh load FILE...    imports image archives (OCI or Docker) into every node                   (root)
+#   cluster.sh console CLI ... installs CLI as `kubectl tidemill`, starts its console with these options, prints the URL
 #   cluster.sh start NAME      starts a part again that was stopped or killed: etcd, apiserver, kafka1, kubelet1, ...
 #   cluster.sh stop NAME       kills a part (SIGKILL), for fault tests
 #   cluster.sh status          the parts and the nodes
@@ -33,7 +34,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=lib/teardown.sh
 . "$here/lib/teardown.sh"
 
-usage() { sed -n '4,12s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 2; }
+usage() { sed -n '4,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 2; }
 
 cmd_up() {
   local nodes=${1:-1} n
@@ -93,6 +94,19 @@ cmd_load() {
   nodes_load "$@"
 }
 
+cmd_console() {
+  local program=${1:?console takes the path of the program tidemill} log=$RUN/logs/console.log name
+  runs apiserver || die "the local Kubernetes is not running; start it with 'make demo'"
+  lock
+  kill_service console
+  install -D "$program" "$RUN/bin/tidemill"
+  for name in kubectl-tidemill kubectl_complete-tidemill; do ln -sf tidemill "$RUN/bin/$name"; done
+  rm -f "$log"
+  service console env "PATH=$(tool kubernetes)/bin:$PATH" "$RUN/bin/tidemill" console --kubeconfig "$ADMIN_KUBECONFIG" "${@:2}"
+  await 60 console grep -q '^http://' "$log"
+  grep -m1 '^http://' "$log"
+}
+
 cmd_start() {
   local name=${1:?start takes the name of a part, see status}
   [ -x "$RUN/services/$name" ] || die "there is no part '$name' here; see 'cluster.sh status'"
@@ -140,11 +154,13 @@ cmd_env() {
   [ ! -d "$hbase" ] || echo "export TIDEMILL_E2E_HBASE='$hbase'"
   local cnpg=$TOOLS/cnpg-$CNPG_VERSION/clusters.yaml
   [ ! -f "$cnpg" ] || echo "export TIDEMILL_E2E_CNPG='$cnpg'"
+  local crds=$TOOLS/prometheus-crds-$PROMETHEUS_OPERATOR_VERSION/crds.yaml
+  [ ! -f "$crds" ] || echo "export TIDEMILL_E2E_PROMETHEUS_CRDS='$crds'"
   local mosquitto=$TOOLS/mosquitto-$MOSQUITTO_VERSION/bin/mosquitto
   [ ! -x "$mosquitto" ] || echo "export TIDEMILL_E2E_BRIDGE_MOSQUITTO='$mosquitto'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"
   if [ "$ROOTED" = yes ] && [ -e "/run/netns/$NETNS" ]; then echo "export TIDEMILL_E2E_NETNS='$NETNS'"; fi
-  echo "export PATH='$TOOLS/kubernetes-$KUBERNETES_VERSION/bin:$TOOLS/helm-$HELM_VERSION/bin:'\"\$PATH\""
+  echo "export PATH='$RUN/bin:$TOOLS/kubernetes-$KUBERNETES_VERSION/bin:$TOOLS/helm-$HELM_VERSION/bin:'\"\$PATH\""
 }
 
 cmd_down() {
@@ -157,6 +173,6 @@ cmd_down() {
 command=$1
 shift
 case $command in
-  up | api | kafka | load | start | stop | status | env | down) "cmd_$command" "$@" ;;
+  up | api | kafka | load | console | start | stop | status | env | down) "cmd_$command" "$@" ;;
   *) usage ;;
 esac

@@ -73,8 +73,16 @@ apply() {
   echo "ready after $((SECONDS - applied)) s"
 }
 
+# Prints the URL. The port forward runs until `make down`.
+start_console() {
+  local target
+  target=$(cd "$repo" && cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+  "$cluster" console "${TIDEMILL_PROGRAMS:-$target/quick}/tidemill" --namespace "$namespace" --cluster "$name"
+}
+
 usage() {
-  local addresses service
+  local addresses service console
+  console=$(start_console)
   mapfile -t addresses < <(kubectl get pods --namespace "$namespace" --selector "tidemill.dev/cluster=$name" \
     -o jsonpath='{range .items[*]}{.status.podIP}{"\n"}{end}')
   service=$(kubectl get service "$name-mqtt" --namespace "$namespace" -o jsonpath='{.spec.clusterIP}')
@@ -109,8 +117,12 @@ TEXT
 Any broker, through the Service $name-mqtt:
   mosquitto_sub -h $service -t 'demo/#' -v
 
-kubectl and helm of this cluster:
+Add kubectl, helm and the CLI tidemill to this shell, and inspect the cluster (docs/cli.md):
   eval "\$($cluster env)"
+  kubectl tidemill status -n $namespace
+
+Open the web console:
+  $console
 
 Stop and remove everything:
   make down

@@ -34,13 +34,15 @@ platform() {
 }
 
 programs() {
-  local name folder=tidemill-$tag-$platform target
-  cargo build --release --locked --workspace --bin tidemill-broker --bin tidemill-operator
+  local name folder=tidemill-$tag-$platform cli=tidemill-cli-$tag-$platform target
+  cargo build --release --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
   target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
-  mkdir "$work/$folder"
+  mkdir "$work/$cli"
+  cp LICENSE "$target/release/tidemill" "$work/$cli/"
+  for name in kubectl-tidemill kubectl_complete-tidemill; do ln -s tidemill "$work/$cli/$name"; done
+  cp -a "$work/$cli" "$work/$folder"
   for name in broker operator; do cp "$target/release/tidemill-$name" "$work/$folder/"; done
-  cp LICENSE "$work/$folder/"
-  tar -C "$work" --owner=0 --group=0 -czf "$out/$folder.tar.gz" "$folder"
+  for name in "$folder" "$cli"; do tar -C "$work" --owner=0 --group=0 -czf "$out/$name.tar.gz" "$name"; done
 }
 
 images() {

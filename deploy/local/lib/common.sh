@@ -130,7 +130,8 @@ any_dead() {
   local file
   for file in "$RUN"/pids/*; do
     [ -e "$file" ] || continue
-    runs "${file##*/}" || return 0
+    # The console has no state, so its exit does not require a new cluster.
+    [ "${file##*/}" = console ] || runs "${file##*/}" || return 0
   done
   return 1
 }
