@@ -1934,7 +1934,7 @@ spec:
                           maxLength: 4096
                           minLength: 0
                           type: string
-                        description: "Annotations of the ConfigMap, for example to select a Grafana folder. Default: none."
+                        description: "Annotations of the ConfigMap, for example to select the target directory of the sidecar. Default: none."
                         maxProperties: 32
                         type: object
                       labels:

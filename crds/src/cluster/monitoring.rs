@@ -57,7 +57,7 @@ pub struct DashboardSettings {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub labels: BTreeMap<String, Text>,
-    /// Annotations of the ConfigMap, for example to select a Grafana folder. Default: none.
+    /// Annotations of the ConfigMap, for example to select the target directory of the sidecar. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub annotations: BTreeMap<String, Text>,
