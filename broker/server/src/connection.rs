@@ -5,6 +5,7 @@ mod arrival;
 mod authorization;
 mod closing;
 mod drain;
+mod events;
 mod exactly_once;
 mod fairness;
 mod feeds;
@@ -23,7 +24,8 @@ mod sweep;
 mod threads;
 mod unfinished;
 
-pub use arrival::{Arrival, ListenerInfo, Origin};
+pub use crate::registry::{ListenerInfo, Origin};
+pub use arrival::Arrival;
 pub use drain::ACKNOWLEDGE_WAIT;
 pub use limiter::{ConnectionLimiter, ConnectionPermit, PendingLogin};
 pub use services::{OwnerHandle, ServiceParts, Services};
@@ -56,7 +58,6 @@ use tidemill_core::packet::{Answer, PublishPacket, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
 use tidemill_core::session::pace::Pace;
-use tidemill_core::session::state::Subscriptions;
 
 use tokio::net::tcp::OwnedWriteHalf;
 
@@ -87,7 +88,6 @@ struct Connection {
     registered: Arc<Registered>,
     inbound: Inbound,
     cache: RouteCache,
-    subscriptions: Subscriptions,
     /// A PUBLISH that must wait: for an acknowledgement, the log, its rate or its right. Nothing is read meanwhile.
     held: Option<Box<PublishPacket>>,
     /// Completes when it can be tried again.
@@ -104,7 +104,7 @@ struct Connection {
     work: SubscriptionWork,
     /// Retained messages that follow a SUBACK.
     retained: RetainedFeed,
-    /// Subscriptions to streams, which are not among `subscriptions`.
+    /// Subscriptions to streams, which are not among [`Registered::subscriptions`].
     feeds: Feeds,
     /// QoS 2 publishes that wait for the owner.
     exactly_once: ExactlyOnceWork,
@@ -116,7 +116,6 @@ struct Connection {
     words: Option<Box<ByteString>>,
     /// As requested by CONNECT; DISCONNECT may change it.
     session_expiry_secs: Option<u32>,
-    origin: Origin,
     place: ConnectionPermit,
     /// Its mailbox has a guard.
     is_guarded: bool,
@@ -133,7 +132,6 @@ impl Connection {
         writer: Arc<OwnedWriteHalf>,
         input: Input,
         connected: Connected,
-        origin: Origin,
         place: ConnectionPermit,
     ) -> Self {
         let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
@@ -144,8 +142,6 @@ impl Connection {
             is_guarded: mailbox.with_guard(|_| ()).is_some(),
             cache: RouteCache::new(Publisher::Connection(mailbox.id()))
                 .with_username(mailbox.with_guard(|guard| guard.client().user.clone()).flatten()),
-            // A resumed session keeps its subscriptions even if the limit was lowered.
-            subscriptions: Subscriptions::new(u32::MAX),
             settings,
             services,
             mailbox,
@@ -167,7 +163,6 @@ impl Connection {
             is_member: false,
             words: None,
             session_expiry_secs: None,
-            origin,
             place,
             pace: Pace::default(),
             heard_us: began_us,
@@ -176,7 +171,7 @@ impl Connection {
         connection.resume_feeds(&mut grant.subscriptions);
         connection.rejoin(&grant.subscriptions);
         let gate = connection.restore(grant.subscriptions);
-        connection.subscriptions.set_maximum(connection.settings.limits.subscriptions);
+        connection.registered.subscriptions().set_maximum(connection.settings.limits.subscriptions);
         connection.restore_retained(resumed.retained, gate);
         connection.begin_shared();
         connection
@@ -199,6 +194,7 @@ impl Connection {
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
     async fn finish(mut self: Box<Self>, reason: CloseReason) {
         self.mailbox.close(reason);
+        self.record_close(reason);
         self.drop_unfinished();
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         // The next connection must not get again what this one has acknowledged.
@@ -216,12 +212,17 @@ impl Connection {
             let _ = tokio::time::timeout_at(deadline, routed).await;
         }
         self.end(reason);
-        let words = self.words.take().filter(|_| self.mailbox.closing() == Some(reason)).map(|words| *words);
-        let words = words.or_else(|| Some(self.login_end()?.to_string().into()));
+        let words = self.close_words(reason);
         self.report_end(reason, words.clone());
         let farewell = self.mailbox.closing().and_then(|reason| farewell(reason, words));
         let Self { services, mailbox, writer, input, place: _until_closed, .. } = *self;
         close(&services, &mailbox, writer, input, farewell).await;
+    }
+
+    /// The reason string of DISCONNECT, if it is more specific than that of the reason code.
+    fn close_words(&self, reason: CloseReason) -> Option<ByteString> {
+        let words = self.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
+        words.cloned().or_else(|| Some(self.login_end()?.to_string().into()))
     }
 
     fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
@@ -236,7 +237,7 @@ impl Connection {
         let visitor = ClientInfo {
             client_id: Some(&request.client_id),
             user: request.user.as_deref(),
-            ..self.origin.visitor()
+            ..self.registered.origin.visitor()
         };
         self.services.metrics.access().closed(visitor, kind, &words.or(usual).unwrap_or_default());
     }
@@ -252,6 +253,7 @@ impl Connection {
             CloseReason::Broker(_) => ClosedBy::Broker,
         });
         self.forget_subscriptions();
+        self.mailbox.record_close();
         self.end_shared();
         let will = self.will_outcome(reason);
         let in_flight = self.registered.is_persistent().then(|| {

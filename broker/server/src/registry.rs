@@ -1,11 +1,15 @@
 //! Which clients are connected here, and the host's side of the calls between hosts and owners.
 
+mod listing;
 mod memberships;
+mod origin;
 mod registered;
 mod slot;
 
+pub use listing::Listing;
 pub use memberships::MemberTerms;
-pub use registered::Registered;
+pub use origin::{ListenerInfo, Origin};
+pub use registered::{Accepted, Registered};
 
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::metrics::{DropReason, Metrics};
@@ -27,6 +31,7 @@ use tidemill_core::attach::{
 use tidemill_core::member::Member;
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
+use tidemill_runtime::clock::unix_ms;
 use tokio::sync::SetOnce;
 
 /// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
@@ -47,6 +52,7 @@ pub struct Registry {
     owner: OnceLock<Arc<dyn OwnerSide>>,
     /// Numbers the changes of members of shared subscriptions.
     members_version: AtomicU64,
+    started_ms: u64,
 }
 
 /// A client id whose attach is under way. Dropping it without [`Attaching::complete`] leaves no trace.
@@ -79,6 +85,7 @@ impl Registry {
             shards_per_group,
             owner: OnceLock::new(),
             members_version: AtomicU64::new(0),
+            started_ms: unix_ms(),
         }
     }
 
@@ -304,6 +311,8 @@ impl Attaching {
         mailbox: Arc<Mailbox>,
         request: AttachRequest,
         grant: &AttachGrant,
+        origin: Origin,
+        accepted: Accepted,
     ) -> Result<Arc<Registered>, TakenOver> {
         let registered = Arc::new(Registered {
             mailbox,
@@ -315,6 +324,9 @@ impl Attaching {
             memberships: Mutex::new(None),
             connection: Mutex::new(grant.connection),
             closed: SetOnce::new(),
+            origin,
+            accepted,
+            subscriptions: Mutex::default(),
         });
         self.is_completed = true;
         let registry = Arc::clone(&self.registry);
@@ -325,6 +337,11 @@ impl Attaching {
             Slot::remove_if_idle(&mut slots, &self.client_id);
             return Err(TakenOver);
         }
+        registry.metrics.diagnostics().record_event(
+            &self.client_id,
+            accepted.time_ms,
+            registered.connected_event(),
+        );
         let early = slot.take_early(grant.connection);
         slot.end_attach();
         let former = slot.current.replace(Arc::clone(&registered));

@@ -7,10 +7,9 @@ use super::limiter::{ConnectionPermit, PendingLogin};
 use super::{Connection, Services};
 use crate::access::Certificate;
 use crate::mailbox::{Flush, Mailbox};
-use crate::metrics::ClientInfo;
+use crate::registry::Origin;
 use crate::transport::{Layered, Layers};
-use bytestring::ByteString;
-use std::net::{self, IpAddr};
+use std::net;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
@@ -22,33 +21,6 @@ pub struct Arrival {
     pub certificate: Option<Certificate>,
     pub place: ConnectionPermit,
     pub wait: PendingLogin,
-}
-
-/// A listener, as its connections know it.
-#[derive(Debug)]
-pub struct ListenerInfo {
-    pub name: ByteString,
-    pub admits_anonymous: bool,
-    pub ignores_credentials: bool,
-    /// For clients without an MQTT keep alive. 0 disables TCP keep-alive.
-    pub tcp_keep_alive_secs: u16,
-}
-
-/// Where a client comes from.
-#[derive(Debug, Clone)]
-pub struct Origin {
-    pub entrance: Arc<ListenerInfo>,
-    /// Behind a proxy, the one that the proxy names.
-    pub address: IpAddr,
-    /// The source port of the TCP connection, which can be that of a proxy.
-    pub port: u16,
-}
-
-impl Origin {
-    #[must_use]
-    pub fn visitor(&self) -> ClientInfo<'_> {
-        ClientInfo { address: self.address, listener: &self.entrance.name, client_id: None, user: None }
-    }
 }
 
 /// Performs the handshake; a refused client is told why, and closed.
@@ -73,9 +45,7 @@ pub(super) async fn begin(services: Arc<Services>, arrival: Box<Arrival>) -> Opt
         wait,
     };
     match handshake.run().await {
-        Ok(connected) => {
-            Some(Box::new(Connection::new(services, mailbox, writer, input, connected, origin, place)))
-        }
+        Ok(connected) => Some(Box::new(Connection::new(services, mailbox, writer, input, connected, place))),
         Err(HandshakeError::Silent) => None,
         Err(error) => {
             // Before CONNACK says success there is no DISCONNECT.

@@ -223,6 +223,14 @@ impl Connection {
             ));
             false
         });
+        self.register_feeds();
+    }
+
+    /// Copies the stream subscriptions to the registry, where the admin API reads them.
+    pub(super) fn register_feeds(&self) {
+        if let Some(lists) = &self.feeds.0 {
+            self.registered.set_streams(lists.running.iter().map(|feed| feed.subscription.clone()).collect());
+        }
     }
 
     /// Deletes the consumers of the session that a clean start has ended.

@@ -139,7 +139,7 @@ impl Connection {
             self.retained.wait_for(gate.then(move |()| router.catch_up_retained()).boxed());
         }
         for RetainedDue { filter, from } in due {
-            let Some(subscription) = self.subscriptions.get(&filter) else { continue };
+            let Some(subscription) = self.registered.subscriptions().get(&filter) else { continue };
             let request = self.retained_request(&filter, subscription.options, subscription.identifier);
             let requests = self.retained.0.get_or_insert_default();
             match from {

@@ -53,7 +53,7 @@ impl Connection {
     fn replace_settings(&mut self) {
         self.settings = self.services.settings();
         self.inbound.set_payload_format(self.settings.payload_format);
-        self.subscriptions.set_maximum(self.settings.limits.subscriptions);
+        self.registered.subscriptions().set_maximum(self.settings.limits.subscriptions);
         self.update_memberships();
     }
 }

@@ -83,7 +83,7 @@ impl Connection {
     pub(super) fn confirm_joins(&self) {
         if self.is_member {
             self.services.registry.confirm_joins(&self.registered, |target| {
-                self.subscriptions.contains(&SubscriptionTarget::Shared(target.clone()))
+                self.registered.subscriptions().contains(&SubscriptionTarget::Shared(target.clone()))
             });
         }
     }
@@ -95,7 +95,7 @@ impl Connection {
         options: SubscriptionOptions,
         identifier: Option<u32>,
     ) {
-        if !self.subscriptions.insert_shared(target.clone()) {
+        if !self.registered.subscriptions().insert_shared(target.clone()) {
             return;
         }
         let subscription = SharedSubscription { target, options, identifier };
@@ -104,7 +104,7 @@ impl Connection {
 
     /// Leaves one group on UNSUBSCRIBE. The client keeps what it has in flight.
     pub(super) fn drop_shared(&mut self, target: &SharedFilter) -> ReasonCode {
-        if !self.subscriptions.remove_shared(target) {
+        if !self.registered.subscriptions().remove_shared(target) {
             return ReasonCode::NO_SUBSCRIPTION_EXISTED;
         }
         self.services.router.leave_shared(&self.mailbox, [target], MemberLeaves::ForGood);
@@ -116,7 +116,7 @@ impl Connection {
     /// Takes what waits in the client's groups, as far as it has room. Cheap when nothing waits anywhere.
     pub(super) fn drain_shared(&self, batch: &mut WriteBatch) {
         if self.services.router.has_shared_backlog() {
-            self.services.router.drain_shared(&self.mailbox, self.subscriptions.shared(), batch);
+            self.services.router.drain_shared(&self.mailbox, self.registered.subscriptions().shared(), batch);
         }
     }
 
@@ -137,7 +137,7 @@ impl Connection {
     pub(super) fn end_shared(&self) {
         let lost = self.mailbox.take_lost();
         let leaves = self.leaves(monotonic_us() / 1_000);
-        self.services.router.leave_shared(&self.mailbox, self.subscriptions.shared(), leaves);
+        self.services.router.leave_shared(&self.mailbox, self.registered.subscriptions().shared(), leaves);
         self.announce_groups();
         self.services.registry.leave_all(&self.registered, self.expiry_secs());
         if !lost.is_empty() {
@@ -149,7 +149,7 @@ impl Connection {
 
     fn announce_groups(&self) {
         if self.is_member {
-            drop(self.services.router.announce_groups(self.subscriptions.shared()));
+            drop(self.services.router.announce_groups(self.registered.subscriptions().shared()));
         }
     }
 

@@ -21,9 +21,7 @@ use tidemill_cluster_api::OwnerSideExt;
 use tidemill_core::attach::{
     OwnerError, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
 };
-use tidemill_core::packet::{
-    Answer, Packet, PacketId, QoS, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe,
-};
+use tidemill_core::packet::{Answer, Packet, QoS, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe};
 use tidemill_core::topic::SubscriptionTarget;
 use tokio::time::timeout;
 
@@ -140,6 +138,7 @@ impl Connection {
                 let behind = ready!(gate.as_mut().poll(context));
                 self.mailbox.send(answer, batch);
                 self.feeds.start_opened();
+                self.register_feeds();
                 retained.drain(..).for_each(|request| self.retained.begin(request));
                 if let Some(behind) = behind {
                     self.retained.wait_for(behind);
@@ -195,8 +194,12 @@ impl Connection {
         planned.newest().into_iter().filter(|entry| !self.feeds.is_opened(&entry.target)).collect()
     }
 
-    fn build_suback(&mut self, packet_id: PacketId, reasons: Vec<ReasonCode>) -> SubAck {
-        SubAck { packet_id, reasons, reason_string: self.feeds.take_words() }
+    fn build_suback(&mut self, planned: &Planned<StoredSubscription>, reasons: Vec<ReasonCode>) -> SubAck {
+        let reason_string = self.feeds.take_words();
+        for (entry, code) in planned.requested.iter().zip(&reasons) {
+            self.record_subscribe(entry, *code, reason_string.as_ref());
+        }
+        SubAck { packet_id: planned.packet_id, reasons, reason_string }
     }
 
     fn check_rights(
@@ -224,7 +227,7 @@ impl Connection {
     fn subscribe(&mut self, planned: Planned<StoredSubscription>, batch: &mut WriteBatch) -> Option<Stage> {
         let accepted = planned.newest();
         if accepted.is_empty() {
-            let answer = self.build_suback(planned.packet_id, planned.reasons([]));
+            let answer = self.build_suback(&planned, planned.reasons([]));
             self.mailbox.send(&Packet::SubAck(answer), batch);
             self.confirm_joins();
             return None;
@@ -244,7 +247,7 @@ impl Connection {
             return Some(Stage::Subscribing(asked.boxed(), planned, lowered));
         }
         let reasons = planned.granted_reasons(|_| None);
-        let answer = self.build_suback(planned.packet_id, reasons);
+        let answer = self.build_suback(&planned, reasons);
         Some(self.serve_live(accepted, answer))
     }
 
@@ -252,7 +255,7 @@ impl Connection {
     fn serve_live(&mut self, mut accepted: Vec<StoredSubscription>, answer: SubAck) -> Stage {
         for stream in self.feeds.take_accepted(&mut accepted) {
             // It was an ordinary subscription while there was no such stream.
-            if self.subscriptions.contains(&stream.target) {
+            if self.registered.subscriptions().contains(&stream.target) {
                 self.drop_subscription(&stream.target);
             }
         }
@@ -260,8 +263,9 @@ impl Connection {
         let retained: Vec<_> =
             live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
         let gate = self.services.router.subscribe_live(&self.mailbox, live);
-        let groups =
-            self.is_member.then(|| self.services.router.announce_groups(self.subscriptions.shared()));
+        let groups = self
+            .is_member
+            .then(|| self.services.router.announce_groups(self.registered.subscriptions().shared()));
         let router = self
             .needs_copy(retained.iter().map(|request| &request.filter))
             .then(|| Arc::clone(&self.services.router));
@@ -281,7 +285,7 @@ impl Connection {
         let mut live = Vec::new();
         for entry in accepted.iter().filter(|entry| entry.options.qos == QoS::AtMostOnce) {
             let SubscriptionTarget::Filter(filter) = &entry.target else { continue };
-            let former = self.subscriptions.get(filter);
+            let former = self.registered.subscriptions().get(filter);
             if let Some(former) = former.filter(|former| former.options.qos > QoS::AtMostOnce) {
                 lowered.push(former);
                 live.extend(self.take_subscriptions(vec![entry.clone()]));
@@ -321,14 +325,14 @@ impl Connection {
         let reasons = planned.granted_reasons(failure);
         let accepted: Vec<_> = asked.into_iter().filter(|entry| failure(&entry.target).is_none()).collect();
         self.raise_again(lowered, &accepted);
-        let answer = self.build_suback(planned.packet_id, reasons);
+        let answer = self.build_suback(planned, reasons);
         Some(self.serve_live(accepted, answer))
     }
 
     fn begin_unsubscribe(&mut self, unsubscribe: &Unsubscribe, batch: &mut WriteBatch) -> Option<Stage> {
         let plan = |text| SubscriptionTarget::parse(text).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID);
         let entries: Vec<_> = unsubscribe.filters.iter().map(plan).collect();
-        let planned = Planned { packet_id: unsubscribe.packet_id, entries };
+        let planned = Planned { packet_id: unsubscribe.packet_id, entries, requested: Arc::default() };
         let targets: Vec<_> =
             planned.entries.iter().filter_map(|entry| entry.as_ref().ok().cloned()).collect();
         if self.registered.is_persistent() && !targets.is_empty() {
@@ -340,7 +344,7 @@ impl Connection {
             let asked = self.services.owner.call(self.registered.group, request);
             return Some(Stage::Unsubscribing(asked, planned));
         }
-        let reasons = targets.iter().map(|target| self.drop_subscription(target)).collect::<Vec<_>>();
+        let reasons = targets.iter().map(|target| self.unsubscribe(target)).collect::<Vec<_>>();
         let reasons = planned.reasons(reasons);
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });
         if self.feeds.is_ending() {
@@ -358,7 +362,7 @@ impl Connection {
         let reasons = planned.reasons(self.answers(answer, planned.entries.len()));
         for (entry, reason) in planned.entries.iter().zip(&reasons) {
             if let (Ok(target), false) = (entry, reason.is_failure()) {
-                self.drop_subscription(target);
+                self.unsubscribe(target);
             }
         }
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });

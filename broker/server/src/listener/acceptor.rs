@@ -133,6 +133,7 @@ impl Acceptor {
         };
         if wait.refusal().is_none() {
             self.metrics.access().refused(origin.visitor(), reason, error);
+            origin.record_rejection(&self.metrics, "", None, error);
         }
     }
 

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::attach::group::{GroupLeave, GroupMember, HostMembers, partition_of, queue_of};
-use tidemill_core::attach::{Acked, Deliver, DeliveriesDone, Delivery, OwnerNotice, QueueId};
+use tidemill_core::attach::{
+    Acked, Deliver, DeliveriesDone, Delivery, OwnerNotice, QueueId, StoredSubscription,
+};
 use tidemill_core::packet::{QoS, SubscriptionOptions};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::shared::ShareId;
 use tidemill_core::shared::strategy::Strategy;
-use tidemill_core::topic::SharedFilter;
+use tidemill_core::topic::{SharedFilter, SubscriptionTarget};
 
 /// The window of a member whose keys nobody else may get, whatever its client takes at a time: the group waits when it is full.
 const KEYED_WINDOW: u16 = 1_000;
@@ -41,6 +43,16 @@ impl MemberTerms {
 pub(super) struct Memberships {
     all: VecDeque<Membership>,
     next_id: u32,
+}
+
+impl Memberships {
+    pub(super) fn subscriptions(&self) -> impl Iterator<Item = StoredSubscription> {
+        self.all.iter().filter(|one| one.stage == Stage::Receiving).map(|one| StoredSubscription {
+            target: SubscriptionTarget::Shared(one.target.clone()),
+            options: one.terms.options,
+            identifier: one.terms.identifiers.as_ref().and_then(|all| all.first().copied()),
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,7 +35,7 @@ type Step<T> = Option<BoxFuture<'static, T>>;
 
 pub(super) struct Feed {
     source: Arc<Source>,
-    subscription: StoredSubscription,
+    pub(super) subscription: StoredSubscription,
     right: Right,
     /// `None` when a session resumes: its consumer knows. If that has expired, the earliest message loses nothing.
     last: Option<String>,

@@ -7,6 +7,7 @@ use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::state::Subscribed;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
+use tidemill_diagnostics::events::Event;
 
 impl Connection {
     /// Adds subscriptions to the session; returns those that the router must learn.
@@ -32,7 +33,7 @@ impl Connection {
         options: SubscriptionOptions,
         identifier: Option<u32>,
     ) -> Option<LiveSubscription> {
-        let replaces = match self.subscriptions.insert(filter.clone(), options, identifier) {
+        let replaces = match self.registered.subscriptions().insert(filter.clone(), options, identifier) {
             Subscribed::New => None,
             Subscribed::Replaced(former) => Some(self.class_of(former)),
             Subscribed::QuotaExceeded => return None,
@@ -40,15 +41,25 @@ impl Connection {
         Some(LiveSubscription { filter, options, identifier, class: self.class_of(options), replaces })
     }
 
+    /// Handles one topic filter of an UNSUBSCRIBE.
+    pub(super) fn unsubscribe(&mut self, target: &SubscriptionTarget) -> ReasonCode {
+        let reason = self.drop_subscription(target);
+        if reason == ReasonCode::SUCCESS {
+            self.record(Event::Unsubscribed { filter: &target.to_string() });
+        }
+        reason
+    }
+
     pub(super) fn drop_subscription(&mut self, target: &SubscriptionTarget) -> ReasonCode {
         if self.feeds.remove(target) {
+            self.register_feeds();
             return ReasonCode::SUCCESS;
         }
         let filter = match target {
             SubscriptionTarget::Filter(filter) => filter,
             SubscriptionTarget::Shared(shared) => return self.drop_shared(shared),
         };
-        let Some(options) = self.subscriptions.remove(filter) else {
+        let Some(options) = self.registered.subscriptions().remove(filter) else {
             return ReasonCode::NO_SUBSCRIPTION_EXISTED;
         };
         self.retained.forget(filter);
@@ -59,9 +70,10 @@ impl Connection {
 
     /// Removes all but the shared subscriptions from the router, at the end of the connection.
     pub(in crate::connection) fn forget_subscriptions(&mut self) {
-        let all: Vec<_> = self.subscriptions.iter().collect();
-        let all: Vec<_> = all
-            .into_iter()
+        let all: Vec<_> = self
+            .registered
+            .subscriptions()
+            .iter()
             .map(|(filter, options)| (filter.clone(), options, self.class_of(options)))
             .collect();
         self.services.router.unsubscribe_live(&self.mailbox, &all);

@@ -2,6 +2,7 @@
 
 use crate::connection::Connection;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode, Subscribe, SubscribeEntry, SubscriptionOptions};
 use tidemill_core::topic::SubscriptionTarget;
@@ -10,6 +11,8 @@ use tidemill_core::topic::SubscriptionTarget;
 pub(super) struct Planned<T> {
     pub(super) packet_id: PacketId,
     pub(super) entries: Vec<Result<T, ReasonCode>>,
+    /// The entries as the client sent them. Empty for UNSUBSCRIBE.
+    pub(super) requested: Arc<[SubscribeEntry]>,
 }
 
 impl<T> Planned<T> {
@@ -27,6 +30,7 @@ impl Planned<StoredSubscription> {
         let check = |entry: StoredSubscription| failures.get(&entry.target).copied().map_or(Ok(entry), Err);
         Self {
             packet_id: self.packet_id,
+            requested: Arc::clone(&self.requested),
             entries: self.entries.iter().map(|entry| entry.clone().and_then(check)).collect(),
         }
     }
@@ -66,11 +70,16 @@ impl Connection {
             }
             let is_counted = new.contains(&target) || self.feeds.has(&target);
             if !is_counted
-                && !self.subscriptions.has_room_for(&target, new.len() + self.feeds.count(), new_bytes)
+                && !self.registered.subscriptions().has_room_for(
+                    &target,
+                    new.len() + self.feeds.count(),
+                    new_bytes,
+                )
             {
                 return Err(ReasonCode::QUOTA_EXCEEDED);
             }
-            if !is_counted && !self.subscriptions.contains(&target) && new.insert(target.clone()) {
+            if !is_counted && !self.registered.subscriptions().contains(&target) && new.insert(target.clone())
+            {
                 new_bytes += target.filter().as_str().len();
             }
             // Exactly once would need the owners of both the group and the session for each message.
@@ -80,6 +89,10 @@ impl Connection {
             let options = SubscriptionOptions { qos, ..entry.options };
             Ok(StoredSubscription { target, options, identifier: subscribe.identifier })
         };
-        Planned { packet_id: subscribe.packet_id, entries: subscribe.entries.iter().map(plan).collect() }
+        Planned {
+            packet_id: subscribe.packet_id,
+            entries: subscribe.entries.iter().map(plan).collect(),
+            requested: subscribe.entries.as_slice().into(),
+        }
     }
 }
