@@ -39,14 +39,23 @@ impl Span {
     /// The page that `query` asks for and one more name, which shows whether there is another page.
     pub(super) fn parse(query: Result<Query<ListQuery>, QueryRejection>) -> Result<Self, Refusal> {
         let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-        let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
+        Self::new(query.prefix, query.limit, query.after.as_deref())
+    }
+
+    /// Like [`Self::parse`], for a route with further parameters.
+    pub(super) fn new(
+        prefix: Option<String>,
+        limit: Option<usize>,
+        after: Option<&str>,
+    ) -> Result<Self, Refusal> {
+        let limit = limit.unwrap_or(LIMIT_DEFAULT);
         if !(1..=LIMIT_MAX).contains(&limit) {
             return Err(Refusal::BadRequest(format!(
                 "limit {limit} is out of range; expected 1 to {LIMIT_MAX}"
             )));
         }
-        let after = query.after.as_deref().map(decode_cursor).transpose()?;
-        Ok(Self { prefix: query.prefix.unwrap_or_default(), after, limit: limit + 1 })
+        let after = after.map(decode_cursor).transpose()?;
+        Ok(Self { prefix: prefix.unwrap_or_default(), after, limit: limit + 1 })
     }
 
     /// Cuts what was `found` for a parsed span down to its page. Returns the cursor of the next page, if there is one.
@@ -57,7 +66,7 @@ impl Span {
     }
 }
 
-fn encode_cursor(name: &str) -> String {
+pub(super) fn encode_cursor(name: &str) -> String {
     URL_SAFE_NO_PAD.encode([&[CURSOR_VERSION], name.as_bytes()].concat())
 }
 

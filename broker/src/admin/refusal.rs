@@ -19,6 +19,10 @@ pub enum Refusal {
     NoGroup { name: String },
     #[error("bridge {name:?} does not exist")]
     NoBridge { name: String },
+    #[error("client {client_id:?} is not connected; check its events for the reason")]
+    NoClient { client_id: String },
+    #[error("the client was not found, but {reason}; try again")]
+    ClientsUnavailable { reason: String },
     /// An owner cannot answer at the moment. A retry can succeed.
     #[error("sessions are temporarily unavailable: {reason}")]
     SessionsUnavailable { reason: String },
@@ -32,6 +36,8 @@ impl IntoResponse for Refusal {
         let (status, title) = match self {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "bad request"),
             Self::NoSession { .. } => (StatusCode::NOT_FOUND, "no session"),
+            Self::NoClient { .. } => (StatusCode::NOT_FOUND, "no client"),
+            Self::ClientsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "clients unavailable"),
             Self::NoGroup { .. } => (StatusCode::NOT_FOUND, "no group"),
             Self::NoBridge { .. } => (StatusCode::NOT_FOUND, "no bridge"),
             Self::SessionsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable"),

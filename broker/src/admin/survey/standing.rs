@@ -23,12 +23,7 @@ pub(super) fn build_summary(session: &SessionStanding) -> SessionSummary {
         client_id: session.client_id.to_string(),
         connected: session.host.is_some(),
         host: session.host.as_ref().map(|host| host.id.to_string()),
-        protocol_version: match session.version {
-            Version::V3_1 => "3.1",
-            Version::V3_1_1 => "3.1.1",
-            Version::V5 => "5.0",
-        }
-        .to_owned(),
+        protocol_version: version_name(session.version).to_owned(),
         expiry_secs: (session.expiry_secs != u32::MAX).then_some(session.expiry_secs),
         created_time: rfc_3339(session.created_at_ms),
         disconnected_time: session.disconnected_at_ms.map(rfc_3339),
@@ -86,7 +81,15 @@ pub(super) fn build_group(group: &GroupStanding) -> Group {
     }
 }
 
-fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
+pub(in crate::admin) fn version_name(version: Version) -> &'static str {
+    match version {
+        Version::V3_1 => "3.1",
+        Version::V3_1_1 => "3.1.1",
+        Version::V5 => "5.0",
+    }
+}
+
+pub(in crate::admin) fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
     SessionLag {
         messages: queue.waiting.messages,
         bytes: queue.waiting.bytes,
