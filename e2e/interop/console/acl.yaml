@@ -1,0 +1,3 @@
+rules:
+  - {deny: all, topics: "secret/#"}
+  - {allow: all}
