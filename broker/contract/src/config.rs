@@ -4,6 +4,7 @@
 mod auth;
 mod check;
 mod databases;
+mod diagnostics;
 mod drain;
 mod kafka;
 mod listeners;
@@ -12,6 +13,7 @@ mod sections;
 mod sessions;
 mod shared;
 mod store;
+mod tracing;
 
 pub use auth::{
     Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Ldap, Mosquitto,
@@ -20,6 +22,7 @@ pub use auth::{
 pub use check::ConfigError;
 pub(crate) use check::conflict;
 pub use databases::{Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability};
+pub use diagnostics::Diagnostics;
 pub use drain::Drain;
 pub use kafka::{
     Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
@@ -32,6 +35,7 @@ pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use store::Store;
+pub use tracing::{Otlp, Ratio, Tracing};
 
 use crate::bridges::{Bridge, not_null};
 use crate::streams::Stream;
@@ -51,6 +55,12 @@ pub struct Config {
     pub listeners: Listeners,
     /// Health, readiness, metrics and the admin API.
     pub admin: Admin,
+    /// The memory for client events and for the records of messages.
+    #[serde(skip_serializing_if = "sections::is_default")]
+    pub diagnostics: Diagnostics,
+    /// The export of sampled messages to OpenTelemetry.
+    #[serde(skip_serializing_if = "sections::is_default")]
+    pub tracing: Tracing,
     /// The directory with the embedded log and with the lock that keeps a second broker out.
     pub data: Data,
     /// Who may connect.

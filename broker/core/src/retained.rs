@@ -173,6 +173,15 @@ impl RetainedStore {
         }
     }
 
+    /// The levels directly below `parent`, starting at the name `from`. Each has a flag that is set if it has children.
+    #[must_use]
+    pub fn levels(&self, parent: Option<&str>, from: &str, limit: usize) -> Vec<(String, bool)> {
+        let mut levels = [&self.plain, &self.reserved].map(|root| root.levels(parent, from, limit)).concat();
+        levels.sort_unstable();
+        levels.truncate(limit);
+        levels
+    }
+
     /// Whether [`Self::sweep`] would remove a message at `now_ms`.
     #[must_use]
     pub fn has_expired(&self, now_ms: u64) -> bool {

@@ -2,13 +2,14 @@
 //! groups is complete, or it is refused.
 
 mod coverage;
-mod documents;
+pub(super) mod documents;
 mod reporter;
-mod standing;
+pub(super) mod standing;
 
 use crate::admin::groups::GroupDirectory;
 use crate::admin::paging::Span;
 use crate::admin::partitions::{AcceptLossError, ClusterPartitions, LossAccepted};
+use crate::admin::query::Brokers;
 use crate::admin::refusal::Refusal;
 use crate::admin::sessions::SessionDirectory;
 use crate::assembly::DataPath;
@@ -54,13 +55,18 @@ impl Survey {
         node: &Arc<ClusterNode>,
         view: watch::Receiver<Arc<ClusterView>>,
     ) -> Arc<Self> {
+        let brokers = Brokers::new(data_path, view.clone(), Some(Arc::clone(owner)), Some(Arc::clone(node)));
         Arc::new(Self {
             own: data_path.own.id.clone(),
             partitioning: data_path.partitioning,
             view,
             node: Arc::clone(node),
-            reporter: Arc::new(Reporter::new(data_path.clone(), Arc::clone(owner))),
+            reporter: Arc::new(Reporter::new(data_path.clone(), Arc::clone(owner), brokers)),
         })
+    }
+
+    pub(crate) fn brokers(&self) -> Brokers {
+        self.reporter.brokers.clone()
     }
 
     /// Answers the inquiries of peers until it is dropped.
@@ -81,14 +87,9 @@ impl Survey {
         let answer = if *member == self.own {
             self.reporter.answer(inquiry.clone()).await
         } else {
-            let inquiry = serde_json::to_vec(inquiry).expect("an inquiry has only text as keys");
-            let answer = timeout(REPORT_WAIT, self.node.requests().query_admin(member, inquiry.into())).await;
-            answer.map_err(|_| Failure::Late)?.map_err(|error| match error {
-                RequestError::Unreachable | RequestError::Overloaded => Failure::Unreachable,
-                RequestError::Unimplemented | RequestError::Invalid { .. } => Failure::Malformed,
-            })?
+            timeout(REPORT_WAIT, ask_peer(&self.node, member, inquiry)).await.map_err(|_| Failure::Late)??
         };
-        serde_json::from_slice(&answer).map_err(|_| Failure::Malformed)?
+        decode(&answer)
     }
 
     async fn ask_each<T: DeserializeOwned>(
@@ -215,6 +216,22 @@ impl PeerFigures for Survey {
             reports.map(|(member, report)| (member, report.ok().and_then(|report| report.content))).collect()
         })
     }
+}
+
+pub(super) async fn ask_peer(
+    node: &ClusterNode,
+    member: &MemberId,
+    inquiry: &Inquiry,
+) -> Result<Bytes, Failure> {
+    let inquiry = serde_json::to_vec(inquiry).expect("an inquiry has only text as keys");
+    node.requests().query_admin(member, inquiry.into()).await.map_err(|error| match error {
+        RequestError::Unreachable | RequestError::Overloaded => Failure::Unreachable,
+        RequestError::Unimplemented | RequestError::Invalid { .. } => Failure::Malformed,
+    })
+}
+
+pub(super) fn decode<T: DeserializeOwned>(answer: &[u8]) -> Result<Report<T>, Failure> {
+    serde_json::from_slice(answer).map_err(|_| Failure::Malformed)?
 }
 
 fn sessions_unavailable(gaps: Gaps) -> Refusal {

@@ -123,6 +123,16 @@ impl StreamApi {
         Ok(if accepts_gzip { gzip::compress(response).await } else { response })
     }
 
+    /// Reads a body that has one message.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`] is the answer.
+    pub async fn read_message<T: DeserializeOwned>(&self, request: Request) -> Result<T, Failure> {
+        let bytes_max = self.services.packet_bytes_max as usize / 3 * 4 + DOCUMENT_BYTES_MAX;
+        bodies::parse(&self.bodies.read(request, bytes_max).await?)
+    }
+
     /// Reads a body that has no messages.
     ///
     /// # Errors

@@ -37,6 +37,7 @@ const CRATES: &[(&str, &[&str])] = &[
 const SERVER: &[&str] = &[
     "listener",
     "sys",
+    "otlp",
     "connection",
     "stream_service",
     "router",
@@ -98,6 +99,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         "broker/access/src/",
         &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
     ),
+    ("broker/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
     (
         "broker/core/src/",
         &[

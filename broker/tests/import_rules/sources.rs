@@ -102,7 +102,10 @@ pub(crate) fn root() -> PathBuf {
 }
 
 pub(crate) fn all_sources() -> Vec<(String, String)> {
-    ["broker/", "operator/src/", "crds/src/", "e2e/"].iter().flat_map(|folder| sources(folder)).collect()
+    ["broker/", "operator/src/", "cli/", "crds/src/", "e2e/", "load/"]
+        .iter()
+        .flat_map(|folder| sources(folder))
+        .collect()
 }
 
 /// Rust files below `folder`, with paths relative to the repository.

@@ -1,6 +1,7 @@
 //! `/v1/openapi.json` describes the responses of `/v1`, and it is compatible with the released document.
 
 mod released;
+mod traces;
 
 use crate::broker::Broker;
 use crate::client::{Client, publish};
@@ -8,7 +9,7 @@ use crate::http::{request, request_with};
 use crate::standalone;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, Version};
+use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, QoS, Version};
 
 /// Follows `$ref`.
 fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
@@ -123,6 +124,8 @@ async fn every_path_that_is_described_answers_as_described() {
     let broker = Broker::start_with(&config).await;
     let address = broker.running.admin_address();
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
+    let mut client = Client::connect(broker.address(), Version::V5, "c").await;
+    client.subscribe(&[("t", QoS::AtMostOnce)]).await;
     let properties = PublishProperties {
         payload_is_utf8: Some(true),
         message_expiry_secs: Some(60),
@@ -143,14 +146,31 @@ async fn every_path_that_is_described_answers_as_described() {
 
     assert_eq!(document["openapi"], "3.1.0");
     let mut errors = Vec::new();
-    for (path, item) in paths.iter().filter(|(path, _)| !path.starts_with("/v1/streams")) {
+    let has_own_test =
+        |path: &str| ["/v1/streams", "/v1/traces", "/v1/tail"].iter().any(|own| path.starts_with(own));
+    for (path, item) in paths.iter().filter(|(path, _)| !has_own_test(path)) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
         let filled = filled.replace("{name}", "$share/g/t").replace("{bridge}", "b");
-        // GET runs before DELETE, which would remove what GET shows.
+        // POST creates what GET shows and DELETE removes.
         let mut operations: Vec<_> = operations(item).collect();
-        operations.sort_by_key(|(name, _)| *name != "get");
+        operations
+            .sort_by_key(|(name, _)| ["post", "get", "delete"].iter().position(|method| method == name));
         for (method, operation) in operations {
-            let answer = request(address, &method.to_uppercase(), &filled).await;
+            let example = |operation: &Value| {
+                operation.pointer("/requestBody/content/application~1json/example").cloned()
+            };
+            let query = match (method.as_str(), path.as_str()) {
+                (_, "/v1/events") => "?client=c".to_owned(),
+                (_, "/v1/explain") => "?client=c&topic=t".to_owned(),
+                ("delete", "/v1/bans") => {
+                    let ban = example(&item["post"]).unwrap();
+                    format!("?kind={}&value={}", ban["kind"], ban["value"]).replace('"', "")
+                }
+                _ => String::new(),
+            };
+            let body = example(operation).map(|body| body.to_string()).unwrap_or_default();
+            let answer =
+                request_with(address, &method.to_uppercase(), &format!("{filled}{query}"), &body).await;
             let described = &operation["responses"][answer.status.to_string()];
             // An upload rejects the empty body.
             let is_upload = operation.pointer("/requestBody/content/application~1octet-stream").is_some();

@@ -141,6 +141,8 @@ impl Config {
         self.check_bridges()?;
         self.check_membership()?;
         self.drain.check()?;
+        self.diagnostics.check()?;
+        self.tracing.check()?;
         self.check_paths()?;
         self.check_addresses()?;
         self.check_access()

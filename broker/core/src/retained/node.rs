@@ -77,6 +77,18 @@ impl Node {
         (node.message.as_ref(), 0)
     }
 
+    pub(super) fn levels(&self, parent: Option<&str>, from: &str, limit: usize) -> Vec<(String, bool)> {
+        let mut levels = Vec::new();
+        let mut path = parent.into_iter().flat_map(|parent| parent.split('/'));
+        if let Some(node) = path.try_fold(self, |node, level| node.children.get(level)) {
+            let _ = node.children.try_for_each_from(Some(from), |name, child| {
+                levels.push((name.to_owned(), !child.children.is_empty()));
+                if levels.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+        }
+        levels
+    }
+
     /// Replaces the message at `levels` below this node; returns the former one.
     pub(super) fn insert(&mut self, levels: &str, message: Arc<Message>) -> Option<Arc<Message>> {
         let mut node = self;

@@ -2,11 +2,12 @@
 
 use crate::admin::paging::Span;
 use serde::{Deserialize, Serialize};
+use tidemill_core::attach::OwnerError;
 
 /// A question to one broker. Each names the content of its [`Report`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum Inquiry {
+pub(in crate::admin) enum Inquiry {
     /// A list of `SessionSummary`.
     Sessions(Span),
     /// The `Session` of a client id, if it has one.
@@ -21,20 +22,22 @@ pub(super) enum Inquiry {
     Figures,
     /// A `Result<LossAccepted, AcceptLossError>`. The broker accepts the loss in all partitions that it owns.
     AcceptLosses,
+    /// The answer to the query with this name. Requires the capability `diagnostics`.
+    Query { name: String, body: serde_json::Value },
 }
 
 /// The answer to an inquiry. It travels as `Result<Report<T>, Failure>`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Report<T> {
+pub(in crate::admin) struct Report<T> {
     /// The partition groups that the broker had before and after it looked.
-    pub(super) covers: Vec<u16>,
-    pub(super) content: T,
+    pub(in crate::admin) covers: Vec<u16>,
+    pub(in crate::admin) content: T,
 }
 
 /// Why there is no report. The text follows the name of the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum Failure {
+pub(in crate::admin) enum Failure {
     #[error("is unreachable")]
     Unreachable,
     #[error("did not respond in time")]
@@ -45,6 +48,14 @@ pub(super) enum Failure {
     TooLarge,
     #[error("and this broker use incompatible request or response formats")]
     Malformed,
+    #[error("runs an older version that does not support this request")]
+    Outdated,
+}
+
+impl From<OwnerError> for Failure {
+    fn from(_: OwnerError) -> Self {
+        Self::NotServing
+    }
 }
 
 #[cfg(test)]

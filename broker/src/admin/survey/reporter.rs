@@ -4,6 +4,7 @@ use super::documents::{Failure, Inquiry, Report};
 use super::standing::{build_group, build_session, build_summary};
 use crate::admin::paging::Span;
 use crate::admin::partitions::{LossAccepted, accept};
+use crate::admin::query::Brokers;
 use crate::assembly::DataPath;
 use crate::assembly::partitions::OwnedPartitions;
 use bytes::Bytes;
@@ -29,13 +30,14 @@ const REPORT_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Reporter {
     data_path: DataPath,
     owner: Arc<OwnerService>,
+    pub(super) brokers: Brokers,
     /// Computed once in each interval, however many peers ask.
     figures: Mutex<Option<Figures>>,
 }
 
 impl Reporter {
-    pub(super) fn new(data_path: DataPath, owner: Arc<OwnerService>) -> Self {
-        Self { data_path, owner, figures: Mutex::new(None) }
+    pub(super) fn new(data_path: DataPath, owner: Arc<OwnerService>, brokers: Brokers) -> Self {
+        Self { data_path, owner, brokers, figures: Mutex::new(None) }
     }
 
     pub(super) fn offer_figures(&self, figures: Figures) {
@@ -52,13 +54,13 @@ impl Reporter {
 
     pub(super) async fn answer(&self, inquiry: Inquiry) -> Bytes {
         let before = self.owner.started_groups();
-        let content = self.carry_out(inquiry).await.map_err(|_| Failure::NotServing);
+        let content = self.carry_out(inquiry).await;
         let after = self.owner.started_groups().into_iter();
         let covers = after.filter(|group| before.contains(group)).map(|group| group.0).collect();
         encode(&content.map(|content| Report { covers, content }))
     }
 
-    async fn carry_out(&self, inquiry: Inquiry) -> Result<Value, OwnerError> {
+    async fn carry_out(&self, inquiry: Inquiry) -> Result<Value, Failure> {
         let query = |Span { prefix, after, limit }| SessionQuery { prefix, after, limit };
         Ok(match inquiry {
             Inquiry::Sessions(span) => {
@@ -90,6 +92,7 @@ impl Reporter {
                     own.into_iter().map(|partition| accept(&owned, streams, partition)).collect();
                 json!(LossAccepted::of_all(join_all(accepting).await))
             }
+            Inquiry::Query { name, body } => self.brokers.answer_peer(&name, body).await?,
             Inquiry::Figures => json!(*self.figures.lock()),
         })
     }

@@ -1,11 +1,6 @@
 //! Timestamps in JSON documents.
 
-/// Formats a time as RFC 3339; one that is too late for the format becomes the last possible one.
-#[must_use]
-pub fn rfc_3339(unix_ms: u64) -> String {
-    let moment = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    moment.unwrap_or(jiff::Timestamp::MAX).to_string()
-}
+pub use tidemill_diagnostics::documents::time as rfc_3339;
 
 #[cfg(test)]
 mod tests {

@@ -67,6 +67,25 @@ impl Router {
         Some(page)
     }
 
+    /// See [`RetainedStore::levels`](tidemill_core::retained::RetainedStore::levels).
+    #[must_use]
+    pub fn retained_levels(&self, parent: Option<&str>, from: &str, limit: usize) -> Vec<(String, bool)> {
+        self.retained
+            .get()
+            .map(|retained| retained.store.read().levels(parent, from, limit))
+            .unwrap_or_default()
+    }
+
+    /// Whether `message` fits in `limits.retainedBytes` at the moment.
+    #[must_use]
+    pub fn can_retain(&self, message: &Message) -> bool {
+        message.payload.is_empty()
+            || self.retained.get().is_some_and(|retained| {
+                let store = retained.store.read();
+                store.bytes_with(message) <= retained.bytes_max_of(&store)
+            })
+    }
+
     /// The retained message of `topic`.
     #[must_use]
     pub fn find_retained(&self, topic: &TopicName) -> Option<Arc<Message>> {

@@ -1,0 +1,32 @@
+//! The JSON documents of the diagnostic routes. Brokers, the CLI and the console read them.
+
+pub mod bans;
+pub mod caller;
+pub mod clients;
+pub mod events;
+pub mod findings;
+pub mod explain;
+pub mod overview;
+pub mod publish;
+pub mod topics;
+pub mod traces;
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A broker whose data is not part of a response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MissingBroker {
+    /// The member ID.
+    pub broker: String,
+    /// The cause. It continues a sentence that starts with the member ID, as in `is unreachable`.
+    pub reason: String,
+}
+
+/// Formats milliseconds since the Unix epoch as RFC 3339.
+#[must_use]
+pub fn time(ms: u64) -> String {
+    let time = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
+}
