@@ -47,6 +47,14 @@ def exchange(client, request, expected):
         sys.exit(f"unexpected response from the broker: {response[:40]!r}")
 
 
+def wait_for_port(process, log):
+    while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
+        if process.poll() is not None:
+            sys.exit(log.read_text())
+        time.sleep(0.05)
+    return int(json.loads(started[0])["fields"]["addresses"].strip("[]").split(":")[1])
+
+
 def write_files(directory, shape, count):
     rules = "".join(SHAPES[shape][0].replace("N", f"{n:05}") + "\n" for n in range(count))
     digest = base64.b64encode(hashlib.sha512(b"secret").digest()).decode()
@@ -80,11 +88,7 @@ class Broker:
             self.process = subprocess.Popen([binary, "--config", "config"], cwd=directory, stderr=output, env={})
         stack.enter_context(self.process)
         stack.callback(self.process.kill)
-        while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
-            if self.process.poll() is not None:
-                sys.exit(log.read_text())
-            time.sleep(0.05)
-        self.port = int(json.loads(started[0])["fields"]["addresses"].strip("[]").split(":")[1])
+        self.port = wait_for_port(self.process, log)
         self.startup = f"{self.cpu_micros() / 1e6:.2f} s, {self.memory_kib() / 1024:.0f} MiB"
 
     def cpu_micros(self):

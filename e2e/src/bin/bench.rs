@@ -249,7 +249,7 @@ async fn main() -> Result<()> {
     }
     for (name, file) in scripts::ROWS.into_iter().filter(|(name, _)| arguments.chooses(name)) {
         println!("\n{name}:\n");
-        scripts::run(file).await.context(name)?;
+        scripts::run(file, arguments.beside.as_deref()).await.context(name)?;
     }
     Ok(())
 }
