@@ -46,8 +46,7 @@ struct Queue {
     id: QueueId,
     subscriptions: Subscriptions,
     progress: Progress,
-    // Boxed: most queues never drop anything.
-    drops: Option<Box<DropHistory>>,
+    drops: DropHistory,
     redelivered: u64,
     /// Time of the last acknowledgement, milliseconds since the Unix epoch; 0 if there was none.
     acked_ms: u64,
@@ -64,7 +63,7 @@ impl Queue {
             id,
             subscriptions: Subscriptions::default(),
             progress,
-            drops: None,
+            drops: DropHistory::default(),
             redelivered: 0,
             acked_ms: 0,
             is_idle_stored: false,

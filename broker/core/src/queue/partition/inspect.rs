@@ -13,13 +13,41 @@ use std::collections::BinaryHeap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// The drops of one queue since it was loaded.
+/// The drops of one queue since it was loaded. To save memory, it has entries only for the reasons that occurred.
 #[derive(Debug, Default)]
-pub(super) struct DropHistory {
-    pub(super) total: Drops,
-    pub(super) unreported: Drops,
-    /// When each reason was last reported, in milliseconds since the Unix epoch.
-    reported_ms: [u64; DropReason::ALL.len()],
+pub(super) struct DropHistory(Box<[DropCount]>);
+
+#[derive(Debug, Clone, Copy)]
+struct DropCount {
+    reason: DropReason,
+    total: u64,
+    unreported: u32,
+    /// The time of the last report, in milliseconds since the Unix epoch.
+    reported_ms: u64,
+}
+
+impl DropHistory {
+    /// Returns whether all earlier drops were reported.
+    pub(super) fn add(&mut self, reason: DropReason, messages: u64) -> bool {
+        let was_reported = self.0.iter().all(|count| count.unreported == 0);
+        let unreported = u32::try_from(messages).unwrap_or(u32::MAX);
+        if let Some(count) = self.0.iter_mut().find(|count| count.reason == reason) {
+            count.total += messages;
+            count.unreported = count.unreported.saturating_add(unreported);
+        } else {
+            let new = DropCount { reason, total: messages, unreported, reported_ms: 0 };
+            self.0 = self.0.iter().copied().chain([new]).collect();
+        }
+        was_reported
+    }
+
+    pub(super) fn total(&self) -> Drops {
+        let mut drops = Drops::default();
+        for count in &self.0 {
+            drops.add(count.reason, count.total);
+        }
+        drops
+    }
 }
 
 /// The state of a message in a queue.
@@ -88,8 +116,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     #[must_use]
     pub fn snapshot(&self, slot: QueueSlot, now_ms: u64) -> Option<QueueSnapshot> {
         let queue = self.queue(slot)?;
-        let drops = queue.drops.iter().flat_map(|drops| drops.unreported.iter().zip(drops.reported_ms));
-        let last_drops = drops.map(|((reason, new), at_ms)| (reason, if new > 0 { now_ms } else { at_ms }));
+        let last_drop =
+            |count: &DropCount| (count.reason, if count.unreported > 0 { now_ms } else { count.reported_ms });
         let parked = self.parked.range((slot, 0)..=(slot, Offset::MAX));
         Some(QueueSnapshot {
             id: queue.id.clone(),
@@ -98,7 +126,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             head: self.head,
             limits: self.limits,
             standing: self.standing(slot)?,
-            last_drops: last_drops.filter(|(_, at_ms)| *at_ms > 0).collect(),
+            last_drops: queue.drops.0.iter().map(last_drop).collect(),
             parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
         })
     }
@@ -118,13 +146,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     ) {
         for slot in self.dropping.drain(..limit.min(self.dropping.len())) {
             let Some(queue) = self.queues.get_mut(slot) else { continue };
-            let Some(drops) = &mut queue.drops else { continue };
-            let new = std::mem::take(&mut drops.unreported);
-            for ((reason, messages), at_ms) in new.iter().zip(&mut drops.reported_ms) {
-                if messages > 0 {
-                    *at_ms = now_ms;
-                    report(&queue.id, reason, messages);
-                }
+            for count in queue.drops.0.iter_mut().filter(|count| count.unreported > 0) {
+                count.reported_ms = now_ms;
+                report(&queue.id, count.reason, std::mem::take(&mut count.unreported).into());
             }
         }
     }

@@ -43,7 +43,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             parked: progress.parked_count(),
             redelivered: queue.redelivered,
             acked_ms: (queue.acked_ms > 0).then_some(queue.acked_ms),
-            drops: queue.drops.as_ref().map(|drops| drops.total).unwrap_or_default(),
+            drops: queue.drops.total(),
         })
     }
 
@@ -68,12 +68,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub(super) fn drop_message(&mut self, slot: QueueSlot, reason: DropReason, messages: u64) {
         self.drops.add(reason, messages);
         let Some(queue) = self.queues.get_mut(slot) else { return };
-        let drops = queue.drops.get_or_insert_default();
-        if drops.unreported.is_empty() {
+        if queue.drops.add(reason, messages) {
             self.dropping.push_back(slot);
         }
-        drops.total.add(reason, messages);
-        drops.unreported.add(reason, messages);
         let is_bound = matches!(reason, DropReason::Messages | DropReason::Bytes);
         if is_bound && !std::mem::replace(&mut queue.is_at_limit, true) {
             self.at_limit.push((slot, reason));
