@@ -12,7 +12,8 @@ eval "$("$here/cluster.sh" env)"
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$repo/Cargo.toml")
 known=no
 if helm status tidemill --namespace tidemill-system >/dev/null 2>&1; then known=yes; fi
-helm upgrade --install tidemill-crds "$repo/charts/tidemill-crds" --wait --timeout 1m >/dev/null
+# `make e2e` may have created the CRDs without Helm.
+helm upgrade --install tidemill-crds "$repo/charts/tidemill-crds" --take-ownership --wait --timeout 1m >/dev/null
 helm upgrade --install tidemill "$repo/charts/tidemill" --namespace tidemill-system --create-namespace \
   --set image.repository=localhost/tidemill-operator --set "image.tag=$version" \
   --set "brokerImage=localhost/tidemill-broker:$version" >/dev/null
