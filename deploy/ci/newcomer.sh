@@ -155,7 +155,8 @@ check_console_reconnects() {
 
 check_demo() {
   said "make demo" >/dev/null
-  as_newcomer make demo > "$work/demo.log" 2>&1
+  # Without `|| die`, the exit trap would inherit the redirection and print nothing.
+  as_newcomer make demo > "$work/demo.log" 2>&1 || die "make demo failed"
   bash -c "exec stdbuf -oL $(printed "mosquitto_sub .*'demo/#' -v") -d" > "$work/story1.log" 2>&1 &
   local subscriber=$!
   until_ok 30 grep -qs '^Subscribed' "$work/story1.log"
