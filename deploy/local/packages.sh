@@ -50,7 +50,7 @@ for set in "$@"; do
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 
