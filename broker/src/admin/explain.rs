@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::span::Span;
 use tidemill_core::topic::TopicName;
-use tidemill_diagnostics::documents::explain::{Explanation, Verdict};
+use tidemill_diagnostics::documents::explain::{Explanation, Outcome, Verdict};
 use tidemill_diagnostics::documents::time;
 use tidemill_runtime::clock::unix_ms;
 
@@ -75,9 +75,10 @@ async fn explain(
     gather::records(state.brokers(), &mut evidence).await;
     evidence.departure.clone_from(&state.departure.lock());
     gather::progress(state.brokers(), &mut evidence).await;
-    if evidence.subject().is_some_and(|subject| evidence.may_be_in_transit(subject))
-        && decide::decide(&evidence).verdict == Verdict::Unknown
-    {
+    let first = decide::decide(&evidence);
+    let can_change = first.verdict == Verdict::Unknown
+        || (first.outcome == Outcome::Pending && evidence.acknowledged().is_some());
+    if can_change && evidence.subject().is_some_and(|subject| evidence.may_be_in_transit(subject)) {
         tokio::time::sleep(RETRY_DELAY).await;
         gather::progress(state.brokers(), &mut evidence).await;
     }

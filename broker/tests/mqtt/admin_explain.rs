@@ -25,6 +25,7 @@ in_both_worlds!(
     other_limits_are_named,
     an_old_message_is_dropped,
     a_shared_subscription_selects_one_member,
+    a_former_member_is_explained,
     evicted_records_give_no_verdict,
 );
 
@@ -400,6 +401,24 @@ async fn a_shared_subscription_selects_one_member() {
         stage.expect(selected, "t", verdict, "").await;
         stage.expect(other, "t", "otherMember", &format!("member {selected:?}")).await;
     }
+}
+
+async fn a_former_member_is_explained() {
+    let mut stage = Stage::start("").await;
+    let mut former = stage.subscribe(clean("former"), "$share/g/t").await;
+    stage.publish("t").await;
+    former.receive().await;
+    let mut other = stage.subscribe(clean("other"), "$share/g/t").await;
+    stage.leave(former, "former").await;
+    let id = other.receive().await.message().1.unwrap();
+    other.puback(id).await;
+
+    let found = stage.expect("former", "t", "otherMember", "first sent to the client").await;
+    assert_eq!(found["outcome"], "unknown");
+    stage.expect("other", "t", "delivered", "").await;
+    stage.publish("t").await;
+    let found = stage.expect("other", "t", "unacknowledged", "").await;
+    assert!(found["links"].to_string().contains("last acknowledged message"), "{found}");
 }
 
 async fn evicted_records_give_no_verdict() {

@@ -146,6 +146,20 @@ impl Mailbox {
         }
     }
 
+    /// The latest completed delivery of `topic`, if the client acknowledged it. Later messages can be in flight.
+    #[must_use]
+    pub fn last_acknowledged(&self, topic: &str) -> Option<Delivery> {
+        let messages = &self.context.metrics.diagnostics().messages;
+        let key = messages.topic_key(topic);
+        let inner = self.inner.lock();
+        let latest =
+            inner.records.as_ref().and_then(|records| records.latest).filter(|(known, _)| *known == key);
+        latest
+            .map(|(_, delivery)| delivery)
+            .or_else(|| messages.last_delivery(&inner.client_id, topic).record)
+            .filter(|delivery| delivery.outcome == Outcome::Acknowledged)
+    }
+
     /// Whether the socket is full. The latest messages are then still in the broker's write buffer.
     #[must_use]
     pub fn is_blocked(&self) -> bool {

@@ -50,6 +50,12 @@ fn last_attempt(evidence: &Evidence) -> (Finding, Option<Subject<'_>>) {
         Some((finding, later)) => Some((finding, None, later.id.publish_time_ms)),
         None => subject.map(|subject| (follow(evidence, subject), Some(subject), subject.time_ms())),
     };
+    let accepted = accepted.map(|(finding, subject, time_ms)| {
+        let acknowledged = acknowledged_during_request(evidence, time_ms);
+        acknowledged
+            .filter(|_| matches!(finding.outcome, Outcome::Pending | Outcome::Unknown))
+            .unwrap_or((finding, subject, time_ms))
+    });
     let (mut finding, subject, time_ms) = match (evidence.rejection(), accepted) {
         (Some(rejection), None) => (rejected(rejection), None, rejection.time_ms),
         (Some(rejection), Some((earlier, _, time_ms))) if rejection.time_ms >= time_ms => {
@@ -74,6 +80,26 @@ fn last_attempt(evidence: &Evidence) -> (Finding, Option<Subject<'_>>) {
     (finding, subject)
 }
 
+/// On a busy topic, the newest message is always in flight. This explains an acknowledged message instead, if it is
+/// not older than the last message at the start of the request.
+fn acknowledged_during_request(
+    evidence: &Evidence,
+    newest_ms: u64,
+) -> Option<(Finding, Option<Subject<'_>>, u64)> {
+    let recorded = evidence
+        .brokers
+        .iter()
+        .filter_map(|one| Some(Subject { broker: &one.broker, publish: one.publish.as_ref()? }));
+    let (last, acknowledged) = (recorded.max_by_key(|one| one.time_ms())?, evidence.acknowledged()?);
+    let (time_ms, is_last) = (acknowledged.id.publish_time_ms, acknowledged.id == last.publish.id);
+    let applies = (is_last || time_ms > last.time_ms())
+        && time_ms < newest_ms
+        && evidence.is_in_range(time_ms)
+        && evidence.publish_gaps(time_ms).is_empty();
+    let finding = delivery::explain(evidence, &acknowledged).filter(|_| applies)?;
+    Some((finding, is_last.then_some(last), time_ms))
+}
+
 fn follow(evidence: &Evidence, subject: Subject<'_>) -> Finding {
     let own = evidence.delivery().map(|(_, own)| own).filter(|own| own.id == subject.publish.id);
     let delivered = own.and_then(|own| delivery::explain(evidence, &own));
@@ -96,12 +122,36 @@ fn follow(evidence: &Evidence, subject: Subject<'_>) -> Finding {
                 finding.summary += " An earlier delivery of the retained message cannot be excluded.";
                 (finding.outcome, finding.gaps) = (Outcome::Unknown, gaps);
             }
+            if finding.verdict == Verdict::SubscribedLater
+                && subject.publish.retain
+                && !evidence.is_retained(subject)
+            {
+                let (cause, remedy) = retained_removal(evidence, subject);
+                finding.summary += cause;
+                finding.remedy = remedy;
+            }
             finding
         }
         Some(unknown) => elsewhere.unwrap_or(unknown),
         None => elsewhere
             .or_else(|| queue::infer_drop(evidence, subject))
+            .or_else(|| timeline::undelivered_at_session_end(evidence, subject))
             .unwrap_or_else(|| no_record(evidence, subject)),
+    }
+}
+
+/// Why a message with the RETAIN flag is not retained, and the remedy.
+fn retained_removal(evidence: &Evidence, subject: Subject<'_>) -> (&'static str, &'static str) {
+    let age_secs = evidence.now_ms.saturating_sub(subject.time_ms()) / 1_000;
+    if subject.publish.payload_bytes == 0 {
+        (" The empty payload deleted the retained message.", "Publish a retained message with a payload.")
+    } else if subject.publish.expiry_secs.is_some_and(|secs| u64::from(secs) <= age_secs) {
+        (" The retained message has expired.", "Increase the Message Expiry Interval.")
+    } else {
+        (
+            " The message had the RETAIN flag, but it is not retained.",
+            "Check limits.retainedBytes, and check whether an administrator deleted the retained message.",
+        )
     }
 }
 

@@ -95,7 +95,9 @@ pub(super) fn interrupted(evidence: &Evidence, delivery: &Delivery) -> Finding {
         };
     }
     let has_session = !evidence.has_owner() || evidence.brokers.iter().any(|one| one.session.is_some());
-    if delivery.qos == 0 || (gaps.is_empty() && !has_session) {
+    let is_replaced =
+        evidence.events().iter().any(|event| event.starts_session() && event.first_ms >= delivery.time_ms);
+    if delivery.qos == 0 || (gaps.is_empty() && (!has_session || is_replaced)) {
         return dropped(DropReason::NoConnection);
     }
     Finding::unknown(
@@ -106,27 +108,41 @@ pub(super) fn interrupted(evidence: &Evidence, delivery: &Delivery) -> Finding {
 }
 
 pub(super) fn to_other_member(evidence: &Evidence, subject: Subject<'_>) -> Option<Finding> {
+    let matching = timeline::matching_now_or_at_publish(evidence);
     // The client gets its own copy through a subscription that is not shared.
-    if evidence.matching().any(|one| !one.is_shared()) {
+    if matching.is_empty() || matching.iter().any(|one| !one.is_shared()) {
         return None;
     }
     let selected = |group: &str| {
         let queues = || evidence.queues.iter().filter(|queue| queue.group.as_deref() == Some(group));
-        evidence.deliveries.iter().find_map(|report| {
+        let receivers = evidence.deliveries.iter().filter_map(|report| {
             let (member, delivery) = (report.member.as_ref()?, report.lookup.record?);
-            let is_selected = delivery.id == subject.publish.id
+            // On a busy topic, a later message replaces the record during the request.
+            let is_later = delivery.id.publish_time_ms > subject.time_ms();
+            let is_selected = (delivery.id == subject.publish.id || is_later)
                 && !matches!(delivery.outcome, Outcome::ClosedWaiting | Outcome::ClosedInFlight)
                 && queues().flat_map(|queue| &queue.members).any(|id| truncated(id) == *member);
-            is_selected.then(|| {
-                format!(
-                    "The shared subscription {} assigned the message to the member {}.",
-                    quoted(group),
-                    quoted(member)
-                )
-            })
-        })
+            is_selected.then_some((is_later, member))
+        });
+        let (is_later, member) = receivers.min()?;
+        let message = if is_later { "a later message on the topic" } else { "the message" };
+        Some(format!(
+            "The shared subscription {} assigned {message} to the member {}.",
+            quoted(group),
+            quoted(member)
+        ))
     };
     let sentences: Vec<_> =
-        evidence.matching().map(|one| selected(&truncated(&one.filter))).collect::<Option<_>>()?;
-    (!sentences.is_empty()).then(|| Finding::new(Verdict::OtherMember, sentences.join(" ")))
+        matching.iter().map(|one| selected(&truncated(&one.filter))).collect::<Option<_>>()?;
+    let mut finding = Finding::new(Verdict::OtherMember, sentences.join(" "));
+    if evidence
+        .delivery()
+        .is_some_and(|(_, own)| own.id == subject.publish.id && own.outcome == Outcome::ClosedInFlight)
+    {
+        finding.summary +=
+            " The message was first sent to the client, whose connection closed without an acknowledgment.";
+        finding.outcome = explain::Outcome::Unknown;
+        finding.remedy = "Check why the connection of the client closed.";
+    }
+    Some(finding)
 }

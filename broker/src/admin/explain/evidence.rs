@@ -111,6 +111,8 @@ pub(crate) struct DeliveryReport {
     /// Another member of a shared subscription. `None` for the client.
     pub(super) member: Option<String>,
     pub(super) lookup: Lookup<Delivery>,
+    /// The last delivery that the connected client acknowledged. `None` for another member.
+    pub(super) acknowledged: Option<Delivery>,
 }
 
 /// The message to explain.
@@ -193,6 +195,13 @@ impl Evidence {
         let own = self.deliveries.iter().filter(|report| report.member.is_none());
         own.filter_map(|report| Some((report.broker.as_str(), report.lookup.record?)))
             .max_by_key(|(_, delivery)| (delivery.id.publish_time_ms, delivery.time_ms))
+    }
+
+    pub(super) fn acknowledged(&self) -> Option<Delivery> {
+        self.deliveries
+            .iter()
+            .filter_map(|report| report.acknowledged)
+            .max_by_key(|one| one.id.publish_time_ms)
     }
 
     pub(super) fn is_in_range(&self, time_ms: u64) -> bool {

@@ -3,7 +3,7 @@
 use super::evidence::{
     Connection, DeliveryReport, DurableQueue, Event, Evidence, Place, QueueReport, Records, Subscription,
 };
-use super::near_miss;
+use super::{near_miss, timeline};
 use crate::admin::query::{Brokers, Local, Query};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -41,10 +41,18 @@ pub(super) async fn progress(brokers: &Brokers, evidence: &mut Evidence) {
     let since_ms = evidence.since_ms.unwrap_or(0);
     let from_ms =
         evidence.subject().map_or(since_ms, |subject| subject.time_ms()).saturating_sub(SEARCH_MARGIN_MS);
-    let groups = evidence.matching().filter(|one| one.is_shared()).map(|one| one.filter.clone()).collect();
+    let shared = timeline::matching_now_or_at_publish(evidence).into_iter().filter(Subscription::is_shared);
+    let groups = shared.take(SUBSCRIPTIONS_MAX).map(|one| one.filter).collect();
     let query = ReadQueues { client: client.clone(), topic: topic.clone(), groups, from_ms };
     evidence.now_ms = unix_ms();
     evidence.queues = ask(brokers, evidence, &query).await.concat();
+
+    // The backlog of a shared subscription does not apply to a client that has left it.
+    if evidence.matching().next().is_none() {
+        for queue in evidence.queues.iter_mut().filter(|queue| queue.group.is_some()) {
+            (queue.in_memory, queue.dropped_from_memory, queue.durable) = (None, None, None);
+        }
+    }
 
     let members = evidence.queues.iter().flat_map(|queue| queue.members.clone()).collect();
     let query = ReadDeliveries { client, topic: topic.clone(), members };
@@ -255,11 +263,14 @@ impl Query for ReadDeliveries {
     async fn answer(self, local: &Local) -> Self::Answer {
         let path = &local.data_path;
         let Ok(topic) = TopicName::parse(self.topic.as_str()) else { return Vec::new() };
-        let lookup = match path.registry.find(&self.client) {
+        let connection = path.registry.find(&self.client);
+        let acknowledged = connection.as_ref().and_then(|one| one.mailbox.last_acknowledged(&self.topic));
+        let lookup = match connection {
             Some(registered) => registered.mailbox.last_delivery(&self.topic),
             None => path.metrics.diagnostics().messages.last_delivery(&self.client, &self.topic),
         };
-        let mut reports = vec![DeliveryReport { broker: path.own.id.to_string(), member: None, lookup }];
+        let mut reports =
+            vec![DeliveryReport { broker: path.own.id.to_string(), member: None, lookup, acknowledged }];
         for member in &self.members {
             let Some(registered) = path.registry.find(member) else { continue };
             // With a second matching subscription, a delivery does not prove that the group selected this member.
@@ -272,7 +283,12 @@ impl Query for ReadDeliveries {
             {
                 let (member, lookup) =
                     (Some(truncated(member)), registered.mailbox.last_delivery(&self.topic));
-                reports.push(DeliveryReport { broker: path.own.id.to_string(), member, lookup });
+                reports.push(DeliveryReport {
+                    broker: path.own.id.to_string(),
+                    member,
+                    lookup,
+                    acknowledged: None,
+                });
             }
             tokio::task::yield_now().await;
         }

@@ -127,7 +127,10 @@ fn delivery(evidence: &Evidence) -> Vec<String> {
             delivery.qos
         )
     });
-    lines.collect()
+    let acknowledged = evidence.acknowledged().map(|delivery| {
+        format!("The last acknowledged message was published at {}.", time(delivery.id.publish_time_ms))
+    });
+    lines.chain(acknowledged).collect()
 }
 
 fn events(evidence: &Evidence, is_relevant: impl Fn(&Event) -> bool) -> Vec<String> {

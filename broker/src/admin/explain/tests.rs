@@ -58,7 +58,12 @@ fn subscribed_at(time_ms: u64) -> Evidence {
 fn delivery(id: Option<MessageId>, complete_since_ms: u64) -> Vec<DeliveryReport> {
     let record =
         id.map(|id| Delivery { id, time_ms: 1_001, outcome: Outcome::Acknowledged, ..Delivery::default() });
-    vec![DeliveryReport { broker: "b".into(), member: None, lookup: Lookup { record, complete_since_ms } }]
+    vec![DeliveryReport {
+        broker: "b".into(),
+        member: None,
+        lookup: Lookup { record, complete_since_ms },
+        acknowledged: None,
+    }]
 }
 
 #[track_caller]
@@ -143,6 +148,103 @@ fn a_retained_message_can_have_been_delivered_before_a_restart() {
     evidence.brokers[1].connection = Some(Connection { since_ms: 3_000, ..Connection::default() });
     let found = decide(&evidence);
     assert_eq!((found.verdict, found.outcome), (Verdict::NoSubscription, explain::Outcome::Unknown));
+}
+
+#[test]
+fn a_message_published_during_the_request_does_not_hide_an_acknowledgment() {
+    let mut evidence = Evidence { deliveries: delivery(None, 0), ..subscribed_at(20) };
+    let record = |publish_time_ms, outcome| {
+        Some(Delivery { id: MessageId { publish_time_ms, ..ID }, outcome, ..Delivery::default() })
+    };
+    evidence.deliveries[0].lookup.record = record(1_200, Outcome::InFlight);
+    for (time_ms, verdict) in
+        [(999, Verdict::Unacknowledged), (1_000, Verdict::Delivered), (1_100, Verdict::Delivered)]
+    {
+        evidence.deliveries[0].acknowledged = record(time_ms, Outcome::Acknowledged);
+        assert_eq!(decide(&evidence).verdict, verdict);
+    }
+    evidence.departure = Some(("c".into(), 1_300));
+    assert_eq!(decide(&evidence).verdict, Verdict::Unacknowledged);
+}
+
+#[test]
+fn another_member_is_named_on_a_busy_topic() {
+    let (mut evidence, filter) = (subscribed_at(20), "$share/g/#");
+    evidence.brokers[1].events.pop();
+    evidence.brokers[1].connection.as_mut().unwrap().subscriptions[0].filter = filter.into();
+    evidence.queues =
+        vec![QueueReport { group: Some(filter.into()), members: vec!["m".into()], ..QueueReport::default() }];
+    for (publish_time_ms, verdict) in [(999, Verdict::Unknown), (1_001, Verdict::OtherMember)] {
+        evidence.deliveries = delivery(Some(MessageId { publish_time_ms, ..ID }), 0);
+        evidence.deliveries[0].member = Some("m".into());
+        assert_eq!(decide(&evidence).verdict, verdict);
+    }
+}
+
+#[test]
+fn a_wrong_filter_is_reported_after_the_events_were_evicted() {
+    let mut evidence = subscribed_at(20);
+    let host = &mut evidence.brokers[1];
+    (host.events, host.events_since_ms, host.connections_since_ms) = (Vec::new(), 2_000, 2_000);
+    host.connection.as_mut().unwrap().subscriptions[0].filter = "It's".into();
+    let found = decide(&evidence);
+    assert!(
+        found.summary.contains("letter case") && found.gaps.concat().contains("rejected SUBSCRIBE"),
+        "{found:#?}"
+    );
+    assert_unknown(evidence, |all| all.deliveries = delivery(None, 1_001), "eventBytes");
+}
+
+#[test]
+fn a_session_that_ends_after_the_publish_explains_an_unsent_message() {
+    let mut evidence = subscribed_at(20);
+    evidence.brokers[1].connection = Some(Connection { since_ms: 3_000, ..Connection::default() });
+    evidence.brokers[1].session = Some(Vec::new());
+    evidence.brokers[1].events.extend([
+        event(2_000, EventKind::Closed, |event| event.connection = Some(1)),
+        event(3_000, EventKind::Connected, |event| {
+            (event.session_present, event.clean_start) = (Some(false), Some(true))
+        }),
+    ]);
+    evidence.deliveries = delivery(Some(ID), 0);
+    evidence.deliveries[0].lookup.record.as_mut().unwrap().outcome = Outcome::ClosedWaiting;
+    assert_eq!(decide(&evidence).verdict, Verdict::Dropped);
+    evidence.deliveries.clear();
+    assert_eq!(decide(&evidence).verdict, Verdict::SessionReplaced);
+    assert_unknown(evidence, |all| all.deliveries = delivery(None, 1_001), "delivery records");
+}
+
+#[test]
+fn the_retain_flag_is_not_suggested_for_a_message_that_had_it() {
+    for (bytes, expiry_secs, cause) in
+        [(0, None, "empty payload"), (1, Some(1), "expired"), (1, Some(60), "not retained")]
+    {
+        let mut evidence = subscribed_at(5_000);
+        let publish = evidence.brokers[0].publish.as_mut().unwrap();
+        (publish.retain, publish.payload_bytes, publish.expiry_secs) = (true, bytes, expiry_secs);
+        let found = decide(&evidence);
+        assert!(found.summary.contains(cause) && !found.remedy.unwrap().contains("RETAIN"), "{cause}");
+    }
+}
+
+#[test]
+fn a_deleted_session_is_not_reported_as_a_wrong_client_id() {
+    let mut evidence = published();
+    evidence.brokers[1].events = vec![event(20, EventKind::Closed, |event| event.persistent = Some(true))];
+    assert!(decide(&evidence).remedy.unwrap().contains("deleted the session"));
+}
+
+#[test]
+fn the_last_disconnect_is_reported_after_another_broker_restarts() {
+    let mut evidence = published();
+    evidence.brokers[0].started_ms = 500;
+    evidence.brokers[1].events = vec![
+        event(10, EventKind::Rejected, |_| ()),
+        event(20, EventKind::Closed, |event| event.reason = "keep-alive timeout".into()),
+    ];
+    let found = decide(&evidence);
+    assert_eq!(found.verdict, Verdict::NotConnected);
+    assert!(found.summary.contains("keep-alive") && found.gaps.concat().contains("a started"), "{found:#?}");
 }
 
 #[test]

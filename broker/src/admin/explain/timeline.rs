@@ -53,6 +53,9 @@ pub(super) fn explain(evidence: &Evidence, subject: Subject<'_>) -> Option<Findi
     {
         return Some(finding);
     }
+    if host.is_some() && complete_since_ms > time_ms {
+        return Some(at(events.len()).connected_without_events());
+    }
     if connections_since_ms > time_ms || (host.is_none() && !evidence.missing.is_empty()) {
         return Some(at(0).unknown(LinkName::Connection, "whether the client was connected"));
     }
@@ -77,6 +80,39 @@ pub(super) fn explain(evidence: &Evidence, subject: Subject<'_>) -> Option<Findi
         return skipped_retained(evidence, later);
     }
     finding
+}
+
+/// The current matching subscriptions. If there are none, the matching subscriptions that the events show at the publish.
+pub(super) fn matching_now_or_at_publish(evidence: &Evidence) -> Vec<Subscription> {
+    let current: Vec<_> = evidence.matching().cloned().collect();
+    match evidence.subject() {
+        Some(subject) if current.is_empty() && evidence.delivery_gaps(subject.time_ms()).is_empty() => {
+            matching_at(evidence, subject)
+        }
+        Some(_) | None => current,
+    }
+}
+
+fn matching_at(evidence: &Evidence, subject: Subject<'_>) -> Vec<Subscription> {
+    let mut events = evidence.events();
+    events.retain(|event| event.first_ms < subject.time_ms());
+    replay(&events).into_iter().filter(|one| evidence.matches(&one.filter)).collect()
+}
+
+/// The verdict if the session ended after the publish, and complete records contain no delivery attempt.
+pub(super) fn undelivered_at_session_end(evidence: &Evidence, subject: Subject<'_>) -> Option<Finding> {
+    let (publish, time_ms) = (subject.publish, subject.time_ms());
+    let is_undelivered = publish.is_durable
+        && !publish.has_store_failed
+        && !evidence.is_retained(subject)
+        && evidence.delivery_gaps(time_ms).is_empty()
+        && evidence.delivery().is_none_or(|(_, own)| own.id.publish_time_ms < time_ms)
+        && matching_at(evidence, subject).iter().any(|one| !one.is_shared());
+    let mut later = evidence.events().into_iter().filter(|event| event.first_ms > time_ms);
+    let end = later.find(|event| event.starts_session() || event.is(EventKind::SessionExpired))?;
+    let mut finding = session_end(end).filter(|_| is_undelivered)?;
+    finding.summary += " The message had not been sent.";
+    Some(finding)
 }
 
 fn skipped_retained(evidence: &Evidence, subscribed: &Event) -> Option<Finding> {
@@ -126,6 +162,24 @@ impl<'a> Moment<'a> {
             .and_then(|next| session_end(next))
     }
 
+    /// The current connection is older than the message, but events since the publish were evicted.
+    fn connected_without_events(&self) -> Finding {
+        let (evidence, time_ms) = (self.evidence, self.subject.time_ms());
+        let has_match = evidence.matching().next().is_some()
+            || self
+                .before
+                .iter()
+                .any(|event| event.changes_subscription() && evidence.matches(event.filter()));
+        let can_be_delivered =
+            self.subject.publish.has_receivers && !evidence.delivery_gaps(time_ms).is_empty();
+        if has_match || can_be_delivered {
+            return self.unknown(LinkName::Subscription, "which subscriptions the client had");
+        }
+        let mut finding = self.without_subscription(evidence.subscriptions().unwrap_or_default());
+        finding.summary += " This result is based on the current subscriptions.";
+        finding
+    }
+
     /// A connection that was open at the publish is still open, or its close is among the later events.
     fn is_online(&self) -> bool {
         let connects = || self.after.iter().filter(|event| event.is(EventKind::Connected));
@@ -159,9 +213,16 @@ impl<'a> Moment<'a> {
                 vec![NO_OWNER.into()],
             );
         }
+        // `previous` excludes the events before a gap in the records.
+        let recorded = previous.or_else(|| {
+            self.evidence
+                .events()
+                .into_iter()
+                .rfind(|event| event.is_lifecycle() && event.first_ms < self.subject.time_ms())
+        });
         let offline = self.before.iter().chain(self.after.iter().take_while(|event| !event.is_lifecycle()));
         let rejections = offline.filter(|event| {
-            event.is(EventKind::Rejected) && Some(event.last_ms) >= previous.map(|previous| previous.last_ms)
+            event.is(EventKind::Rejected) && Some(event.last_ms) >= recorded.map(|recorded| recorded.last_ms)
         });
         if let Some(rejected) = rejections.max_by_key(|event| event.last_ms) {
             let (address, ClientEvent { last_time, reason, .. }) = (rejected.address(), &rejected.details);
@@ -187,15 +248,26 @@ impl<'a> Moment<'a> {
                 ),
             ),
             Some(_) | None => previous
-                .and_then(session_end)
+                .and_then(|event| session_end(event).or_else(|| missing_session(event)))
                 .or_else(|| self.later_subscription().map(subscribed_later))
-                .unwrap_or_else(|| {
-                    Finding::new(
-                        Verdict::NotConnected,
-                        "The client was not connected, and no session from that time exists.",
-                    )
-                }),
+                .unwrap_or_else(|| self.not_connected(recorded)),
         }
+    }
+
+    fn not_connected(&self, recorded: Option<&Event>) -> Finding {
+        let mut finding = Finding::new(
+            Verdict::NotConnected,
+            "The client was not connected, and no session from that time exists.",
+        );
+        if let Some(Event { details: ClientEvent { time, reason, .. }, .. }) = recorded {
+            finding.summary += &format!(" Its last recorded event was at {time}: {reason}.");
+            finding.remedy = "Check that the client reconnects. Use QoS 1 and a persistent session.";
+        }
+        let from_ms = recorded.map_or(0, |event| event.last_ms);
+        finding.gaps = self
+            .evidence
+            .gaps(from_ms, "client events", "diagnostics.eventBytes", |one| one.connections_since_ms);
+        finding
     }
 
     /// Splits the earlier events at the start of the session.
@@ -267,6 +339,11 @@ impl<'a> Moment<'a> {
             .unwrap_or_else(|| {
                 Finding::new(Verdict::NoSubscription, "No subscription of the client matched the topic.")
             });
+        let is_evicted =
+            self.evidence.connection().is_some_and(|(host, live)| host.events_since_ms > live.since_ms);
+        if finding.verdict == Verdict::NoSubscription && is_evicted {
+            finding.gaps.push("Events of this connection were evicted. They can include a rejected SUBSCRIBE or an UNSUBSCRIBE.".into());
+        }
         let filters = subscriptions.iter().map(|one| one.filter.as_str());
         if let Some(near) = near_miss::describe(filters, self.evidence.topic.as_str()) {
             finding.summary += &format!(" The nearest filter is {near}.");
@@ -332,6 +409,16 @@ fn session_end(event: &Event) -> Option<Finding> {
         "The client connected from {address} at {time} with Clean Start, so it did not resume its session."
     );
     (event.details.clean_start == Some(true)).then(|| Finding::new(Verdict::SessionReplaced, summary))
+}
+
+/// The session outlasted its last connection, and no event shows its end.
+fn missing_session(close: &Event) -> Option<Finding> {
+    let summary = format!(
+        "The client disconnected at {}. Its persistent session no longer exists, and the cause is not recorded.",
+        close.details.time
+    );
+    let remedy = "Check the Session Expiry Interval, and check whether an administrator deleted the session.";
+    close.is_close().then(|| Finding::new(Verdict::NotConnected, summary).with_remedy(remedy))
 }
 
 fn subscribed_later(event: &Event) -> Finding {
