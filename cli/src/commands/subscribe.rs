@@ -40,8 +40,11 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
     let path = Path::new("/v1/tail").with("filter", &args.filter).with("payloadBytes", args.payload_bytes);
-    let lines = context.api().await?.lines(&path).await?;
+    let mut lines = context.api().await?.lines(&path).await?;
     let mut tail = Tail::default();
+    // An unresponsive broker delays the first line. That time does not count toward --for.
+    tail.missing.warn(&context.out, &lines.next(SILENCE_MAX).await?);
+    context.out.note(&format!("Waiting for messages on {}. Press Ctrl-C to stop.", args.filter));
     match (
         tokio::time::timeout(args.duration.unwrap_or(Duration::MAX), tail.follow(lines, &args, &context.out))
             .await,
@@ -73,11 +76,7 @@ impl Tail {
         while args.count.is_none_or(|count| self.received < count.get()) {
             let line = lines.next(SILENCE_MAX).await?;
             match parse(&line)? {
-                TailLine::Started { filter, .. } => {
-                    self.missing.warn(out, &line);
-                    out.note(&format!("Waiting for messages on {filter}. Press Ctrl-C to stop."));
-                }
-                TailLine::Heartbeat { .. } => self.missing.warn(out, &line),
+                TailLine::Started { .. } | TailLine::Heartbeat { .. } => self.missing.warn(out, &line),
                 TailLine::Message(message) => {
                     self.received += 1;
                     match (out.is_json(), args.raw) {
