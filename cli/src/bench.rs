@@ -6,18 +6,18 @@ mod servers;
 use crate::Context;
 use crate::error::{Error, Exit, Result};
 use crate::format::parse_duration;
+use crate::interrupt::CLEANUP_MAX;
 use clap::value_parser;
-use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::hash::{BuildHasher, RandomState};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidemill_load::client::{Client, Server};
+use tidemill_load::client::{Client, Denied, Server};
 use tidemill_load::pair::{Pace, Pair, Plan};
 use tidemill_load::totals::Totals;
+use tokio::task::JoinSet;
 
 const PARALLEL_CONNECTS: usize = 16;
 
@@ -102,35 +102,80 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<()> {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let (servers, _forwards) = context.interrupt.cancels(args.servers.resolve(context)).await?;
     let (plans, mut pairs) = (args.plans(&servers), Vec::new());
-    let connected = context.interrupt.cancels(connect(&plans, &mut pairs, context)).await;
-    let count = pairs.len();
-    let result = async {
-        connected?;
-        measure(&args, &plans, pairs, context).await
-    }
-    .await;
-    let clients =
-        plans.into_iter().take(count + PARALLEL_CONNECTS).flat_map(|plan| [plan.subscriber, plan.publisher]);
-    let deleted = stream::iter(clients)
-        .map(Ok)
-        .try_for_each_concurrent(PARALLEL_CONNECTS, Client::delete_session)
-        .await;
-    if let Err(error) = deleted
-        && count > 0
-    {
-        context.out.warn(&format!("cannot delete the sessions that start with {:?}: {error:#}", args.prefix));
+    let mut result = Err(Exit::Interrupted.into());
+    let work = async {
+        let connected = context.interrupt.cancels(connect(&plans, &mut pairs, context)).await;
+        let count = pairs.len();
+        result = match connected {
+            Ok(()) => measure(&args, &plans, pairs, context).await,
+            Err(error) => Err(error),
+        };
+        let started = &plans[..plans.len().min(count + PARALLEL_CONNECTS)];
+        delete_sessions(started, &servers).await.err().filter(|_| count > 0).map(|error| format!("{error:#}"))
+    };
+    let before_exit = async {
+        context.interrupt.received().await;
+        tokio::time::sleep(CLEANUP_MAX.saturating_sub(Duration::from_secs(1))).await;
+    };
+    let failure = tokio::select! {
+        failure = Box::pin(work) => failure,
+        () = before_exit, if args.persistent => Some("the time limit after Ctrl-C is reached".to_owned()),
+    };
+    if let Some(cause) = failure {
+        context.out.warn(&format!("cannot delete the sessions that start with {:?}: {cause}", args.prefix));
     }
     result
+}
+
+/// If a server fails, its sessions are deleted through another one.
+async fn delete_sessions(plans: &[Plan], servers: &[Server]) -> anyhow::Result<()> {
+    for (index, own) in servers.iter().enumerate() {
+        let mut result = Ok(());
+        for server in servers.iter().cycle().skip(index).take(servers.len()) {
+            let clients = plans
+                .iter()
+                .flat_map(|plan| [&plan.subscriber, &plan.publisher])
+                .filter(|client| client.server.host == own.host && client.server.port == own.port)
+                .map(|client| Ok(Client { server: server.clone(), ..client.clone() }));
+            result = stream::iter(clients)
+                .try_for_each_concurrent(PARALLEL_CONNECTS, Client::delete_session)
+                .await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result?;
+    }
+    Ok(())
+}
+
+fn connection_failed(error: &anyhow::Error) -> Error {
+    let tls = error
+        .downcast_ref::<std::io::Error>()
+        .and_then(|error| error.get_ref()?.downcast_ref::<rustls::Error>());
+    let (exit, remedy) = match tls {
+        Some(rustls::Error::InvalidCertificate(_)) => (
+            Exit::Denied,
+            "Pass the CA of the listener with --ca-file. Use a host name from its certificate.",
+        ),
+        Some(rustls::Error::AlertReceived(_)) => (Exit::Denied, "Check --cert-file and --key-file."),
+        None if error.is::<Denied>() => (
+            Exit::Denied,
+            "Check --username and --password-file. The user needs access to the topics below --prefix.",
+        ),
+        Some(_) | None => (
+            Exit::Unreachable,
+            "Check the address and the connection limits. A TLS listener requires an mqtts address.",
+        ),
+    };
+    Error::new(exit, format!("{error:#}")).remedy(remedy)
 }
 
 async fn connect(plans: &[Plan], pairs: &mut Vec<Pair>, context: &Context) -> Result<()> {
     let progress = context.out.progress();
     let mut connecting = stream::iter(plans.iter().cloned()).map(Pair::connect).buffered(PARALLEL_CONNECTS);
     while let Some(pair) = connecting.next().await {
-        pairs.push(pair.map_err(|error| {
-            Error::new(Exit::Unreachable, format!("{error:#}"))
-                .remedy("Check the MQTT address, --username and --password-file. The user needs access to the topics below --prefix.")
-        })?);
+        pairs.push(pair.map_err(|error| connection_failed(&error))?);
         progress.set(&format!("connected {} of {} pairs", pairs.len(), plans.len()));
     }
     Ok(())
@@ -138,15 +183,19 @@ async fn connect(plans: &[Plan], pairs: &mut Vec<Pair>, context: &Context) -> Re
 
 async fn measure(args: &Args, plans: &[Plan], pairs: Vec<Pair>, context: &Context) -> Result<()> {
     let (totals, started) = (Arc::new(Mutex::new(Totals::default())), Instant::now());
-    let mut running = pin!(try_join_all(pairs.into_iter().map(|pair| {
+    // An error aborts the other pairs. Otherwise they would recreate their deleted sessions.
+    let mut running = JoinSet::new();
+    for pair in pairs {
         let (totals, late) = (Arc::clone(&totals), args.late);
-        let task = tokio::spawn(pair.run(move |observation| totals.lock().add(observation, late)));
-        async { task.await? }
-    })));
+        running.spawn(pair.run(move |observation| totals.lock().add(observation, late)));
+    }
     let (progress, mut ticks) = (context.out.progress(), tokio::time::interval(Duration::from_millis(500)));
     loop {
         tokio::select! {
-            result = &mut running => break drop(result?),
+            result = running.join_next() => match result {
+                Some(result) => result.map_err(anyhow::Error::from)??,
+                None => break,
+            },
             () = context.interrupt.received(), if !plans[0].stop.is_cancelled() => {
                 plans.iter().for_each(|plan| plan.stop.cancel());
             }
@@ -158,5 +207,5 @@ async fn measure(args: &Args, plans: &[Plan], pairs: Vec<Pair>, context: &Contex
     }
     drop(progress);
     let totals = totals.lock().clone();
-    report::print(args, &totals, started.elapsed(), &context.out)
+    report::print(args, &totals, started.elapsed(), plans[0].stop.is_cancelled(), &context.out)
 }

@@ -6,7 +6,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// The process exits after this time even if its cleanup or its output is blocked.
-const CLEANUP_MAX: Duration = Duration::from_secs(10);
+pub(crate) const CLEANUP_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Interrupt(watch::Receiver<bool>);
 

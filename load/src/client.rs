@@ -3,6 +3,7 @@
 use crate::wire::{Input, Login, RawPacket, kind, put_session_login, put_subscribe};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -30,6 +31,18 @@ pub struct Client {
     pub id: String,
     pub persistent: bool,
 }
+
+/// The broker has rejected the credentials or the subscription.
+#[derive(Debug)]
+pub struct Denied(String);
+
+impl fmt::Display for Denied {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Denied {}
 
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
@@ -61,7 +74,10 @@ impl Client {
             if let Some((topic, qos)) = subscription.filter(|_| !connection.session_present) {
                 put_subscribe(&mut connection.output, false, 1, &[(topic, *qos)]);
                 let granted = connection.exchange(kind::SUBACK).await?.body.get(2).copied();
-                ensure!(granted == Some(*qos), "the subscription to {topic:?} at QoS {qos} was rejected");
+                ensure!(
+                    granted == Some(*qos),
+                    Denied(format!("the subscription to {topic:?} at QoS {qos} was rejected"))
+                );
             }
             Ok(connection)
         };
@@ -89,8 +105,8 @@ impl Client {
             [flags, 0] => Ok(Connection { session_present: flags == 1, ..connection }),
             [_, 2] => bail!("the client ID {:?} was rejected", self.id),
             [_, 3] => bail!("the server is unavailable"),
-            [_, 4] => bail!("bad user name or password"),
-            [_, 5] => bail!("not authorized"),
+            [_, 4] => bail!(Denied("bad user name or password".to_owned())),
+            [_, 5] => bail!(Denied("not authorized".to_owned())),
             _ => bail!("the server does not support MQTT 3.1.1"),
         }
     }

@@ -32,7 +32,7 @@ pub struct Plan {
     pub duration: Duration,
     /// After that, the run ends if no message or acknowledgment arrives for this time.
     pub wait: Duration,
-    /// Ends the publishing early.
+    /// Ends the publishing early, and the run about 3 s later.
     pub stop: CancellationToken,
 }
 
@@ -83,6 +83,7 @@ pub struct Pair {
     started: Instant,
     /// When a new message or an acknowledgment last arrived.
     last_progress: Duration,
+    stopped: Option<Duration>,
 }
 
 impl Pair {
@@ -105,6 +106,7 @@ impl Pair {
             window_start: 0,
             started: Instant::now(),
             last_progress,
+            stopped: None,
         })
     }
 
@@ -124,8 +126,7 @@ impl Pair {
             let now = self.started.elapsed();
             if now < self.plan.duration {
                 self.fill_window(now, &mut observe);
-            } else if self.is_complete() || now > self.last_progress.max(self.plan.duration) + self.plan.wait
-            {
+            } else if self.is_complete() || now > self.deadline() {
                 break;
             } else {
                 ticks = None;
@@ -145,6 +146,11 @@ impl Pair {
             link.close().await;
         }
         Ok(())
+    }
+
+    fn deadline(&self) -> Duration {
+        let idle = self.last_progress.max(self.plan.duration) + self.plan.wait;
+        self.stopped.map_or(idle, |stopped| idle.min(stopped + WAIT_AFTER_STOP))
     }
 
     fn is_complete(&self) -> bool {
@@ -209,7 +215,7 @@ impl Pair {
     fn check(&mut self) {
         let now = self.started.elapsed();
         if self.plan.stop.is_cancelled() {
-            self.plan.wait = self.plan.wait.min(WAIT_AFTER_STOP);
+            self.stopped.get_or_insert(now);
             self.plan.duration = self.plan.duration.min(now);
         }
         if now > self.last_progress + CHECK_INTERVAL {

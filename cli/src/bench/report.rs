@@ -7,7 +7,13 @@ use serde_json::json;
 use std::time::Duration;
 use tidemill_load::totals::{Latencies, Totals};
 
-pub(super) fn print(args: &Args, totals: &Totals, elapsed: Duration, out: &Output) -> Result<()> {
+pub(super) fn print(
+    args: &Args,
+    totals: &Totals,
+    elapsed: Duration,
+    is_interrupted: bool,
+    out: &Output,
+) -> Result<()> {
     let active = elapsed.min(args.duration).max(Duration::from_micros(totals.last_arrival_micros));
     let rate = (totals.received as f64 / active.as_secs_f64()).round() as u64;
     if out.is_json() {
@@ -27,6 +33,12 @@ pub(super) fn print(args: &Args, totals: &Totals, elapsed: Duration, out: &Outpu
     let Some((count, fault)) = faults.into_iter().find(|(count, _)| *count > 0) else { return Ok(()) };
     let remedy = if totals.disconnects > 0 && (args.qos == 0 || !args.persistent) {
         "Clients were disconnected. Delivery across a reconnect requires --persistent and QoS 1 or 2."
+    } else if is_interrupted && totals.lost + totals.unacknowledged > 0 {
+        "Ctrl-C limits the wait to 3 s, so these messages may have been in flight. Repeat the run without Ctrl-C."
+    } else if totals.received > 0 && totals.disconnects > 0 {
+        "Clients were disconnected, and reconnect only to their own address. Check that each address was available again within --wait."
+    } else if totals.received > 0 {
+        "A queue limit or the ACL may have dropped messages. Run `tidemill status`, or reduce --rate or --window."
     } else {
         "Run `tidemill status`. Check that the ACL allows publishing below --prefix, and that --size is within the broker's limit."
     };

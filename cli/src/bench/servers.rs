@@ -5,7 +5,7 @@ use crate::context::{read_file, variable};
 use crate::error::{Error, Exit, Result};
 use crate::kubernetes::kubectl::Forward;
 use crate::kubernetes::{Cluster, elements};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tidemill_load::client::Server;
 use url::Url;
 
@@ -51,18 +51,23 @@ impl Servers {
     fn login(&self) -> Result<Option<(String, String)>> {
         let Some(user) = &self.username else { return Ok(None) };
         let password = match &self.password_file {
-            Some(path) => String::from_utf8(read_file("--password-file", path, FIELD_BYTES_MAX as u64)?)
-                .map_err(|_| Error::file("--password-file", path, "it is not UTF-8"))?,
+            Some(path) => read_password(path)?,
             None => variable("TIDEMILL_MQTT_PASSWORD").unwrap_or_default(),
         };
         if user.len().max(password.len()) > FIELD_BYTES_MAX {
             return Err(Error::new(Exit::Usage, "the user name or the password exceeds 65535 bytes"));
         }
-        Ok(Some((
-            user.clone(),
-            password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned(),
-        )))
+        Ok(Some((user.clone(), password.trim_end_matches(['\r', '\n']).to_owned())))
     }
+}
+
+/// The first line that is not blank. Its spaces are part of the password.
+fn read_password(path: &Path) -> Result<String> {
+    let failed = |cause| Error::file("--password-file", path, cause);
+    let content = read_file("--password-file", path, FIELD_BYTES_MAX as u64)?;
+    let text = String::from_utf8(content).map_err(|_| failed("it is not UTF-8"))?;
+    let line = text.trim_start_matches('\u{feff}').lines().find(|line| !line.trim().is_empty());
+    line.map(str::to_owned).ok_or_else(|| failed("it is empty"))
 }
 
 /// Forwards the first plain MQTT listener of each pod. The result is empty without such a listener.

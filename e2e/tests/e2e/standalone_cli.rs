@@ -2,6 +2,7 @@
 
 mod commands;
 mod connection;
+mod failures;
 mod plugin;
 mod terminal;
 
