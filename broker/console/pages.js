@@ -1,20 +1,19 @@
 // The pages in the order of the navigation. A page function starts its requests and returns its view function.
 
-import { bansPage } from './pages/bans.js'
-import { bridgesPage } from './pages/bridges.js'
-import { brokersPage } from './pages/brokers.js'
-import { clientPage } from './pages/client.js'
-import { clientsPage } from './pages/clients.js'
-import { groupPage, groupsPage } from './pages/groups.js'
-import { overviewPage } from './pages/overview.js'
-import { sessionsPage } from './pages/sessions.js'
-import { streamPage, streamsPage } from './pages/streams.js'
-import { topicsPage } from './pages/topics.js'
-import { tracePage, tracesPage } from './pages/traces.js'
-import { whyPage } from './pages/why.js'
 /** @import { Cluster } from './api/cluster.js' */
 /** @import { View } from './ui/dom.js' */
 /** @import { IconName } from './ui/icons.js' */
+
+// The admin port limits the connections from one address. With static imports, an HTTP/2 proxy would exceed that limit.
+const [{ bansPage }, { bridgesPage }, { brokersPage }, { clientPage }] = await Promise.all([
+  import('./pages/bans.js'), import('./pages/bridges.js'), import('./pages/brokers.js'), import('./pages/client.js')
+])
+const [{ clientsPage }, { groupPage, groupsPage }, { overviewPage }, { sessionsPage }] = await Promise.all([
+  import('./pages/clients.js'), import('./pages/groups.js'), import('./pages/overview.js'), import('./pages/sessions.js')
+])
+const [{ streamPage, streamsPage }, { topicsPage }, { tracePage, tracesPage }, { whyPage }] = await Promise.all([
+  import('./pages/streams.js'), import('./pages/topics.js'), import('./pages/traces.js'), import('./pages/why.js')
+])
 
 /**
  * @typedef {object} Page

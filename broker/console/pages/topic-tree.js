@@ -16,7 +16,7 @@ import { ago, empty, loaded, missingBrokers } from '../ui/widgets.js'
 /** @typedef {{poll: Poll<TopicPage>, collapsed: AbortController, cursors: string[]}} Level */
 
 /** Each expanded level is polled. Above this number, the oldest other branch is collapsed. */
-const MAX_LEVELS = 16
+const MAX_LEVELS = 12
 
 export class TopicTree {
   /** The expanded levels by prefix. @type {Map<string, Level>} */
