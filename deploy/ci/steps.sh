@@ -326,7 +326,7 @@ ON_EVERY_STORE=(
 WAITING=(
   api_server_rules processes_admin processes_bans processes_clock processes_drain processes_handover released_kafka
   processes_explain processes_tracing
-  kafka_appends kafka_outages kafka_reads kafka_retained kafka_state rumqttd_router
+  kafka_appends kafka_reads kafka_retained kafka_state rumqttd_router
   kafka_losses log_kafka operator_kafka standalone_full_disk
 )
 # The test files that keep every core busy or have the shortest leases. No other file runs beside them.
