@@ -226,7 +226,11 @@ async fn the_session_was_lost() {
     let mut stage = Stage::start("").await;
     let mut first = stage.subscribe(persistent("twin"), "+").await;
     advance_clock().await;
-    let second = stage.connect(clean("twin")).await;
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+    let mut second = Client::over(socket.connect(stage.world.address()).await.unwrap(), Version::V5);
+    second.send(Packet::Connect(Box::new(clean("twin")))).await;
+    second.receive().await;
     assert_eq!(first.farewell().await, 0x8E);
     stage.subscribe_and_leave(persistent("replaced"), "+").await;
     stage.subscribe_and_leave(Connect { session_expiry_secs: Some(1), ..persistent("expired") }, "+").await;
@@ -236,7 +240,7 @@ async fn the_session_was_lost() {
     stage.expect("expired", "before", "sessionExpired", "").await;
     stage.publish("after").await;
 
-    stage.expect("twin", "after", "takenOver", "from 127.0.0.1").await;
+    stage.expect("twin", "after", "takenOver", "127.0.0.2 took over the client ID from 127.0.0.1").await;
     stage.expect("expired", "after", "sessionExpired", "").await;
     stage.expect("replaced", "before", "sessionReplaced", "Clean Start").await;
     stage.expect("replaced", "after", "sessionReplaced", "no matching subscription").await;
