@@ -398,12 +398,11 @@ pub async fn request_json(
     path: &str,
     body: &str,
 ) -> Result<(u16, String)> {
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        endpoint.host,
-        body.len()
-    );
+    let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", endpoint.host);
+    if !body.is_empty() {
+        request += &format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+    }
+    request.extend(["\r\n", body]);
     let exchange = async {
         let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.write_all(request.as_bytes()).await?;
