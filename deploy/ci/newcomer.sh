@@ -120,6 +120,11 @@ prints() {
 fetch() { curl --silent --show-error --fail --noproxy '*' --max-time 10 "$1"; }
 has_exited() { ! ps -o stat= -p "$1" | grep -qv Z; }
 
+write_report() {
+  rm -f "$work/report.tar.gz"
+  kubectl tidemill report --file "$work/report.tar.gz" > "$work/report.log" 2>&1
+}
+
 # Expects the queued message of the client keeper.
 check_plugin() {
   prints '<html' fetch "$(printed 'http://')" || die "the console URL of the demo does not work"
@@ -127,7 +132,8 @@ check_plugin() {
   until_ok 30 prints '^Brokers: +3 of 3 ready' kubectl exec demo-0 -- tidemill status
   until_ok 30 prints '^backend +demo-2 ' kubectl tidemill bridges
   until_ok 30 prints '"verdict": "queued"' kubectl tidemill why keeper keep/this -o json
-  kubectl tidemill report --file "$work/report.tar.gz" > "$work/report.log" 2>&1 || die "the report is incomplete"
+  # The report is incomplete while the new cluster balances its partition groups.
+  until_ok 90 write_report
   prints '/logs/demo-2.log$' tar -tzf "$work/report.tar.gz" || die "the report has no broker log"
   timeout 120 kubectl tidemill bench --pairs 3 --rate 100 --duration 2s --persistent > "$work/bench.log" 2>&1 < /dev/null ||
     die "the benchmark failed"
