@@ -2,6 +2,7 @@
 //! syncs. The retained messages beside it share its commits. Owners are fenced by a generation number of this process;
 //! other processes by the lock of the data directory.
 
+mod memtable;
 mod queue;
 mod queue_index;
 
@@ -261,7 +262,8 @@ impl Committer {
     /// Commits and answers.
     fn commit(&mut self, gathered: Gathered) {
         let Gathered { writes, index, replies, retained } = gathered;
-        let stored = if writes.is_empty() && index.is_empty() && retained.is_empty() {
+        let has_writes = !writes.is_empty();
+        let stored = if !has_writes && index.is_empty() && retained.is_empty() {
             Some(0)
         } else if self.wait_for_space() {
             self.store(writes, index, &retained)
@@ -274,6 +276,12 @@ impl Committer {
             let _ = reply.send(outcome);
         }
         retained::answer(&self.queue.congestion, retained, stored.ok_or(AppendError::Closed));
+        if has_writes
+            && stored.is_some()
+            && let Err(error) = memtable::flush_if_due(&self.keyspace)
+        {
+            self.fail("flush", &error);
+        }
     }
 
     /// Answers the version of the first retained message once all is stored; `None` if it cannot be.
