@@ -172,7 +172,7 @@ impl Streams {
         name: &str,
         messages: Vec<Outgoing>,
     ) -> Result<Option<Vec<Timestamp>>, StreamError> {
-        send::send(&self.asking_for_client(name)?, &messages).await
+        send::send(&self.asking_for_client(name)?, messages).await
     }
 
     /// Dropped while it waits, it has taken nothing; dropped while it takes, that counts as offered.

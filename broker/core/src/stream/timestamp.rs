@@ -8,6 +8,8 @@ const OFFSET_MASK: u64 = (1 << 40) - 1;
 const MS_MASK: u64 = (1 << 48) - 1;
 const RANDOM_MASK: u64 = (1 << 26) - 1;
 const HYPHENS: [usize; 4] = [8, 13, 18, 23];
+/// The position of each byte's first digit in the text form.
+const BYTE_POSITIONS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
 
 /// A UUIDv7: 48 bits of milliseconds, the lower 40 of the offset, 8 of the partition, and 26 that follow from who appended it.
 /// It sorts alike as a number and as text.
@@ -85,9 +87,9 @@ impl Timestamp {
 impl fmt::Display for Timestamp {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [b'-'; 36];
-        let digits = self.0.to_be_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-        for (index, digit) in (0..36).filter(|index| !HYPHENS.contains(index)).zip(digits) {
-            text[index] = b"0123456789abcdef"[usize::from(digit)];
+        let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+        for (&index, &byte) in BYTE_POSITIONS.iter().zip(&self.0.to_be_bytes()) {
+            (text[index], text[index + 1]) = (digit(byte >> 4), digit(byte & 0xf));
         }
         formatter.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }

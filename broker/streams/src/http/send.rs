@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use ring::digest;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::admin::UserProperty;
@@ -21,6 +21,7 @@ use tidemill_contract::streams::Deliveries;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PublishProperties, QoS};
 use tidemill_core::stream::entry::{DELIVERIES_PROPERTY, Guarantee};
+use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::connection::Services;
@@ -81,12 +82,21 @@ struct Draft {
 pub struct SendResponse {
     /// The timestamp of the message, if the request contained a single message.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "uuid"))]
-    timestamp: Option<String>,
+    #[schemars(with = "Option<String>", extend("format" = "uuid"))]
+    timestamp: Option<TimestampText>,
     /// The timestamps in the order of the messages, if the request contained a batch.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("items" = {"type": "string", "format": "uuid"}))]
-    timestamps: Option<Vec<String>>,
+    #[schemars(with = "Option<Vec<String>>", extend("items" = {"type": "string", "format": "uuid"}))]
+    timestamps: Option<Vec<TimestampText>>,
+}
+
+/// Serializes a timestamp without allocating a string.
+struct TimestampText(Timestamp);
+
+impl Serialize for TimestampText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
 }
 
 /// What the messages of one request have in common.
@@ -130,11 +140,11 @@ pub(super) async fn answer(
     let Some(timestamps) = api.streams.send(stream, messages).await? else {
         return Ok((StatusCode::ACCEPTED, Json(SendResponse::default())).into_response());
     };
-    let texts = timestamps.iter().map(ToString::to_string);
+    let mut texts = timestamps.into_iter().map(TimestampText);
     let response = if is_batch {
         SendResponse { timestamp: None, timestamps: Some(texts.collect()) }
     } else {
-        SendResponse { timestamp: Some(texts.collect()), timestamps: None }
+        SendResponse { timestamp: texts.next(), timestamps: None }
     };
     Ok(Json(response).into_response())
 }

@@ -7,6 +7,7 @@ use super::monitor::Count;
 use super::served::Served;
 use bytestring::ByteString;
 use futures::future::join_all;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::DeadLetterError;
@@ -245,8 +246,16 @@ impl Served {
         self.folded_to(records.iter().map(|record| record.offset.saturating_add(1)).max().unwrap_or(0)).await;
         let mut fetched = Fetched::default();
         while fetched.fetches < FETCHES_MAX {
-            let runs = |place| fetched.get(self, place);
             match self.with(|partition| {
+// Consecutive records are usually in the same run, and each lookup locks the shared cache.
+let last = RefCell::new(None::<Arc<Run>>);
+let runs = |place: Place| {
+let mut last = last.borrow_mut();
+if !matches!((&*last, place), (Some(run), Place::At(offset)) if run.offsets.contains(&offset)) {
+*last = fetched.get(self, place);
+}
+last.clone()
+};
                 records.iter().map(|record| partition.timestamp_of(record, &runs)).collect()
             }) {
                 Ok(timestamps) => return Ok(timestamps),

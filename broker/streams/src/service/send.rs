@@ -52,17 +52,19 @@ impl PublishEnd for Batch {
 
 pub(super) async fn send(
     asking: &Asking<'_>,
-    messages: &[Outgoing],
+    messages: Vec<Outgoing>,
 ) -> Result<Option<Vec<Timestamp>>, StreamError> {
     let unavailable = |reason: &str| asking.error(Refusal::Unavailable(reason.into()));
     let (mut cache, deadline) = (RouteCache::new(Publisher::Sender), Instant::now() + ROOM_WAIT);
-    while let Some(relief) = relief(asking, messages, &mut cache)? {
+    while let Some(relief) = relief(asking, &messages, &mut cache)? {
         timeout_at(deadline, relief)
             .await
             .map_err(|_| unavailable("the message log or a bridge is congested; nothing was stored"))?;
     }
     let batch = Arc::new(Batch::default());
-    let places = publish(asking, messages, &mut cache, &batch);
+    let places = publish(asking, &messages, &mut cache, &batch);
+    // The next request reuses this memory while it is still in the CPU cache.
+    drop(messages);
     let is_done = timeout(COMMIT_WAIT, batch.done.notified()).await.is_ok();
     let State { offsets, failure, .. } = std::mem::take(&mut *batch.state.lock());
     let unknown = |cause: &str| {
@@ -143,17 +145,18 @@ fn publish(
         places.push((partition, Appended { offset: 0, random, unique_id }));
     }
     let (end, mut writes) = (Arc::clone(batch) as Arc<dyn PublishEnd>, WriteBatch::begin(router.metrics()));
+    let (mut topic, mut streams, mut buffers) = (None, Vec::new(), Vec::new());
     for Outgoing { message, unique_id } in messages {
-        for other in router
-            .sinks_of::<Capture>(&message.topic, cache)
-            .iter()
-            .filter(|stream| !Arc::ptr_eq(stream, own))
-        {
+        if topic.replace(&message.topic) != Some(&message.topic) {
+            streams = router.sinks_of::<Capture>(&message.topic, cache);
+            buffers = router.sinks_of::<BufferSink>(&message.topic, cache);
+        }
+        for other in streams.iter().filter(|stream| !Arc::ptr_eq(stream, own)) {
             batch.state.lock().remaining += 1;
             let end = Arc::clone(&end);
             other.append(message, id_of(*unique_id), move |outcome| end.ended(outcome.map(drop)));
         }
-        for buffer in router.sinks_of::<BufferSink>(&message.topic, cache) {
+        for buffer in &buffers {
             batch.state.lock().remaining += 1;
             let end = Arc::clone(&end);
             buffer.append(message, None, id_of(*unique_id), move |outcome| end.ended(outcome));
