@@ -329,7 +329,7 @@ impl Config {
         if let (Some(renew), Some(stop), Some(duration)) =
             (membership.renew_interval_secs, membership.stop_after_secs, membership.lease_duration_secs)
         {
-            if renew == 0 || stop <= 2 * renew || duration < stop + 3 {
+            if renew == 0 || stop <= renew.saturating_mul(2) || duration.saturating_sub(3) < stop {
                 return Err(conflict(
                     "membership",
                     "membership.stopAfterSecs must exceed twice membership.renewIntervalSecs, and \

@@ -228,10 +228,14 @@ fn leases_need_a_shared_store_and_peers() {
 
 #[test]
 fn lease_timings_that_could_overlap_are_refused() {
-    let config =
-        parse("membership: {renewIntervalSecs: 2, stopAfterSecs: 4, leaseDurationSecs: 9}\n").unwrap();
+    for (renew, stop) in [(2, 4), (2, 7), (2, 65_535), (32_770, 6)] {
+        let yaml = format!(
+            "membership: {{renewIntervalSecs: {renew}, stopAfterSecs: {stop}, leaseDurationSecs: 9}}"
+        );
+        let error = parse(&yaml).unwrap().check().unwrap_err();
 
-    assert!(config.check().unwrap_err().to_string().starts_with("membership: membership.stopAfterSecs "));
+        assert!(error.to_string().starts_with("membership: membership.stopAfterSecs "));
+    }
 }
 
 #[test]
