@@ -19,8 +19,7 @@
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
 #
-# Debian and its relatives only; elsewhere it checks for a compiler and prints what to install. `make run` calls this on
-# every system, so it keeps to what bash 3.2 of macOS understands.
+# Debian and its relatives only; elsewhere it checks for a compiler and prints what to install.
 set -euo pipefail
 
 say() { echo "packages.sh: $*" >&2; }
@@ -61,7 +60,6 @@ elsewhere() {
   [ -n "$missing" ] || return 0
   say "missing:$missing. The broker is compiled with Rust, a C and C++ compiler, cmake, pkg-config, and the headers of OpenSSL, zlib and libcurl:"
   cat >&2 <<'TEXT'
-  macOS           xcode-select --install; brew install cmake pkg-config openssl@3
   Fedora          dnf install gcc-c++ make cmake pkgconf-pkg-config openssl-devel zlib-devel libcurl-devel
   Arch            pacman -S base-devel cmake openssl zlib curl
   openSUSE        zypper install gcc-c++ make cmake pkg-config libopenssl-devel zlib-devel libcurl-devel
