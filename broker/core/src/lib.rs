@@ -10,6 +10,7 @@ pub mod drain;
 pub mod fence;
 pub mod filter;
 pub mod format;
+pub mod lazy;
 pub mod member;
 pub mod membership;
 pub mod message;

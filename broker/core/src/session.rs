@@ -9,7 +9,7 @@ pub mod ack_window;
 pub mod aliases;
 pub mod delivery;
 pub mod exactly_once;
-
+mod id_map;
 pub mod in_flight;
 pub mod inbound;
 pub mod offsets;

@@ -2,6 +2,7 @@
 //! QoS 2 until PUBREL, and enforces the receive maximum.
 
 use super::in_flight::IncomingPublish;
+use crate::lazy::Lazy;
 use crate::packet::{AckKind, PacketId, QoS, ReasonCode, Version};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -49,9 +50,9 @@ pub struct AckWindow {
     maximum: u16,
     /// Number of the first slot's ticket.
     first: u64,
-    slots: VecDeque<Slot>,
+    slots: Lazy<VecDeque<Slot>>,
     /// Packet ids received at QoS 2 and not released. Allocates nothing before the first one.
-    received: BTreeMap<PacketId, Receipt>,
+    received: Lazy<BTreeMap<PacketId, Receipt>>,
 }
 
 #[derive(Debug)]
@@ -75,7 +76,7 @@ impl AckWindow {
     /// never depends on later packets of the client. The connection can therefore stop reading without a deadlock.
     #[must_use]
     pub fn new(version: Version, maximum: u16) -> Self {
-        Self { is_v5: version.is_v5(), maximum, first: 0, slots: VecDeque::new(), received: BTreeMap::new() }
+        Self { is_v5: version.is_v5(), maximum, first: 0, slots: Lazy::default(), received: Lazy::default() }
     }
 
     /// A window for a resumed session: `received` are packet ids at QoS 2 that were not released on a former connection, and
@@ -90,13 +91,19 @@ impl AckWindow {
         let receipt = |uncertain| Receipt { has_slot: false, uncertain };
         let uncertain = incoming.iter().map(|(id, publish)| (*id, receipt(Some(*publish))));
         let settled = received.iter().map(|id| (*id, receipt(None)));
+        let mut window = Self::new(version, maximum);
         // If a packet id is in both lists, its outcome is known.
-        Self { received: uncertain.chain(settled).collect(), ..Self::new(version, maximum) }
+        for (packet_id, receipt) in uncertain.chain(settled) {
+            window.received.to_mut().insert(packet_id, receipt);
+        }
+        window
     }
 
     /// Handles a PUBLISH with a `qos` above 0.
     pub fn open(&mut self, packet_id: PacketId, qos: QoS, now: u64) -> Opened {
-        if let (QoS::ExactlyOnce, Some(receipt)) = (qos, self.received.get_mut(&packet_id)) {
+        if qos == QoS::ExactlyOnce
+            && let Some(receipt) = self.received.to_mut().get_mut(&packet_id)
+        {
             if let Some(publish) = receipt.uncertain.take() {
                 receipt.has_slot = true;
                 return Opened::Again(self.push_slot(packet_id, qos, now), publish);
@@ -104,7 +111,7 @@ impl AckWindow {
             if !receipt.has_slot {
                 receipt.has_slot = true;
                 let outcome = Some(ReasonCode::SUCCESS);
-                self.slots.push_back(Slot { packet_id, qos, outcome, opened_at: now });
+                self.slots.to_mut().push_back(Slot { packet_id, qos, outcome, opened_at: now });
             }
             return Opened::Repeated;
         }
@@ -115,7 +122,7 @@ impl AckWindow {
         let is_in_use = self.is_v5 && self.received.contains_key(&packet_id);
         if qos == QoS::ExactlyOnce {
             let receipt = Receipt { has_slot: true, uncertain: None };
-            self.received.insert(packet_id, receipt);
+            self.received.to_mut().insert(packet_id, receipt);
         }
         let ticket = self.push_slot(packet_id, qos, now);
         if is_in_use { Opened::InUse(ticket) } else { Opened::New(ticket) }
@@ -123,7 +130,7 @@ impl AckWindow {
 
     fn push_slot(&mut self, packet_id: PacketId, qos: QoS, now: u64) -> Ticket {
         let ticket = Ticket(self.first + u64::try_from(self.slots.len()).unwrap_or(u64::MAX));
-        self.slots.push_back(Slot { packet_id, qos, outcome: None, opened_at: now });
+        self.slots.to_mut().push_back(Slot { packet_id, qos, outcome: None, opened_at: now });
         ticket
     }
 
@@ -131,7 +138,7 @@ impl AckWindow {
     pub fn complete(&mut self, ticket: Ticket, reason: ReasonCode) {
         let Some(index) = ticket.0.checked_sub(self.first) else { return };
         let Ok(index) = usize::try_from(index) else { return };
-        if let Some(slot) = self.slots.get_mut(index)
+        if let Some(slot) = self.slots.to_mut().get_mut(index)
             && slot.outcome.is_none()
         {
             slot.outcome = Some(reason);
@@ -141,17 +148,17 @@ impl AckWindow {
     /// The next acknowledgement in order, if its outcome is known. A PUBREC that refuses the publish frees the packet id.
     pub fn poll_ack(&mut self) -> Option<ReadyAck> {
         let reason = self.slots.front()?.outcome?;
-        let Slot { packet_id, qos, opened_at, .. } = self.slots.pop_front()?;
+        let Slot { packet_id, qos, opened_at, .. } = self.slots.to_mut().pop_front()?;
         self.first += 1;
         if self.slots.is_empty() && self.slots.capacity() > 64 {
-            self.slots = VecDeque::new();
+            self.slots = Lazy::default();
         }
         if qos != QoS::ExactlyOnce {
             return Some(ReadyAck { kind: AckKind::PubAck, packet_id, reason, opened_at });
         }
         if reason.is_failure() {
-            self.received.remove(&packet_id);
-        } else if let Some(receipt) = self.received.get_mut(&packet_id) {
+            self.received.to_mut().remove(&packet_id);
+        } else if let Some(receipt) = self.received.to_mut().get_mut(&packet_id) {
             receipt.has_slot = false;
         }
         Some(ReadyAck { kind: AckKind::PubRec, packet_id, reason, opened_at })
@@ -169,7 +176,7 @@ impl AckWindow {
         if !self.is_releasable(packet_id) {
             return false;
         }
-        self.received.remove(&packet_id);
+        self.received.to_mut().remove(&packet_id);
         true
     }
 
@@ -191,6 +198,12 @@ impl AckWindow {
         self.slots.is_empty()
     }
 
+    /// Whether every publish is complete. A new QoS 1 publish whose outcome is known then needs no ticket.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.slots.is_empty() && self.received.is_empty()
+    }
+
     /// Whether the outcome of a QoS 2 publish is not known yet.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
@@ -200,7 +213,7 @@ impl AckWindow {
     /// At the end of the connection: takes the packet ids that were received at QoS 2 and not released. Those whose publish
     /// failed or has no outcome are left out, so that the message is published again when the client repeats it.
     pub fn take_received(&mut self) -> Vec<PacketId> {
-        let mut received = std::mem::take(&mut self.received);
+        let mut received = self.received.take();
         received.retain(|_, receipt| receipt.uncertain.is_none());
         for slot in self.slots.iter().filter(|slot| slot.qos == QoS::ExactlyOnce) {
             if slot.outcome.is_none_or(ReasonCode::is_failure) {

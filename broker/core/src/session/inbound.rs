@@ -1,5 +1,6 @@
 //! Checks the PUBLISH packets of a client and resolves their topic aliases.
 
+use crate::lazy::Lazy;
 use crate::message::Message;
 use crate::packet::{PublishPacket, PublishProperties, QoS, ReasonCode, Version};
 use crate::topic::TopicName;
@@ -13,7 +14,7 @@ pub struct Inbound {
     payload_format: PayloadFormat,
     topic_alias_maximum: u16,
     /// The topic of alias `n + 1` is at index `n`. Grows with the highest alias used, up to `topic_alias_maximum`.
-    aliases: Vec<Option<TopicName>>,
+    aliases: Lazy<Vec<Option<TopicName>>>,
 }
 
 /// Why a PUBLISH is refused.
@@ -35,7 +36,7 @@ impl Inbound {
     #[must_use]
     pub fn new(version: Version, topic_alias_maximum: u16) -> Self {
         let payload_format = PayloadFormat::Trusted;
-        Self { version, payload_format, topic_alias_maximum, aliases: Vec::new() }
+        Self { version, payload_format, topic_alias_maximum, aliases: Lazy::default() }
     }
 
     /// Sets whether payloads are checked.
@@ -67,7 +68,11 @@ impl Inbound {
         publisher: &ByteString,
         now_ms: u64,
     ) -> Result<Message, PublishRefusal> {
-        let topic = self.resolve_topic(&publish)?;
+        // The first clone of a text allocates its reference count, so the topic is moved.
+        let topic = match publish.topic_alias {
+            None => self.parse_topic(publish.topic, publish.qos)?,
+            Some(_) => self.resolve_topic(&publish)?,
+        };
         if topic.is_of_broker() {
             return Err(PublishRefusal::SysTopic(topic));
         }
@@ -92,7 +97,9 @@ impl Inbound {
     ///
     /// As [`Self::handle_publish`], which calls this first.
     pub fn resolve_topic(&mut self, publish: &PublishPacket) -> Result<TopicName, PublishRefusal> {
-        let Some(alias) = publish.topic_alias else { return self.parse_topic(publish) };
+        let Some(alias) = publish.topic_alias else {
+            return self.parse_topic(publish.topic.clone(), publish.qos);
+        };
         let invalid = PublishRefusal::Close(ReasonCode::TOPIC_ALIAS_INVALID);
         if alias.get() > self.topic_alias_maximum {
             return Err(invalid);
@@ -103,19 +110,18 @@ impl Inbound {
             let known = self.aliases.get(index).cloned().flatten();
             return known.ok_or(PublishRefusal::Close(ReasonCode::PROTOCOL_ERROR));
         }
-        let topic = self.parse_topic(publish)?;
+        let topic = self.parse_topic(publish.topic.clone(), publish.qos)?;
         if self.aliases.len() <= index {
-            self.aliases.resize(index + 1, None);
+            self.aliases.to_mut().resize(index + 1, None);
         }
-        if let Some(slot) = self.aliases.get_mut(index) {
+        if let Some(slot) = self.aliases.to_mut().get_mut(index) {
             *slot = Some(topic.clone());
         }
         Ok(topic)
     }
 
-    fn parse_topic(&self, publish: &PublishPacket) -> Result<TopicName, PublishRefusal> {
-        TopicName::parse(publish.topic.clone())
-            .map_err(|_| self.refuse(publish.qos, ReasonCode::TOPIC_NAME_INVALID))
+    fn parse_topic(&self, topic: ByteString, qos: QoS) -> Result<TopicName, PublishRefusal> {
+        TopicName::parse(topic).map_err(|_| self.refuse(qos, ReasonCode::TOPIC_NAME_INVALID))
     }
 
     /// Only a 5.0 PUBACK or PUBREC can carry a refusal. Anywhere else the connection is closed, because the client would

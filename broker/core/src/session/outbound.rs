@@ -10,12 +10,14 @@ pub use lost::Lost;
 
 use super::delivery::{AckError, Admission, OutgoingDelivery, Received, Sending, Source};
 use super::exactly_once::OWNER_IDS_FROM;
+use super::id_map::IdMap;
 use super::offsets::Offsets;
+use crate::lazy::Lazy;
 use crate::message::Message;
 use crate::packet::{PacketId, QoS};
 use crate::partition::Offset;
 use crate::shared::ShareId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
@@ -34,12 +36,12 @@ pub struct Outbound {
     next_id: PacketId,
     /// A persistent session keeps its live deliveries, and hands them over when the connection ends.
     is_persistent: bool,
-    in_use: BTreeMap<PacketId, Exchange>,
+    in_use: Lazy<IdMap<Exchange>>,
     /// How many of `in_use` are [`Exchange::Reserved`].
     reserved: u16,
     /// Numbers kept deliveries and PUBRELs, to hand them over in order.
     order: u64,
-    pending: VecDeque<OutgoingDelivery>,
+    pending: Lazy<VecDeque<OutgoingDelivery>>,
     pending_bytes: usize,
     /// Present once the session got something from its queue.
     offsets: Option<Box<Offsets>>,
@@ -84,17 +86,17 @@ impl Outbound {
             window,
             next_id: PacketId::MIN,
             is_persistent: false,
-            in_use: BTreeMap::new(),
+            in_use: Lazy::default(),
             reserved: 0,
             order: 0,
-            pending: VecDeque::new(),
+            pending: Lazy::default(),
             pending_bytes: 0,
             offsets: None,
         }
     }
 
     fn reserve(&mut self, packet_id: PacketId) {
-        if self.in_use.insert(packet_id, Exchange::Reserved).is_none() {
+        if self.in_use.to_mut().insert(packet_id, Exchange::Reserved).is_none() {
             self.reserved += 1;
         }
     }
@@ -135,7 +137,7 @@ impl Outbound {
 
     fn push_pending(&mut self, delivery: OutgoingDelivery) {
         self.pending_bytes += delivery.message.held_bytes();
-        self.pending.push_back(delivery);
+        self.pending.to_mut().push_back(delivery);
     }
 
     /// The next pending delivery, if the client's receive maximum allows it, and how to send it.
@@ -144,9 +146,9 @@ impl Outbound {
         if !self.has_room(next.sent_as) {
             return None;
         }
-        let delivery = self.pending.pop_front()?;
+        let delivery = self.pending.to_mut().pop_front()?;
         if self.pending.is_empty() && self.pending.capacity() > 64 {
-            self.pending = VecDeque::new();
+            self.pending = Lazy::default();
         }
         self.pending_bytes -= delivery.message.held_bytes();
         let OutgoingDelivery { qos, sent_as, source, is_repeated, .. } = delivery;
@@ -188,7 +190,7 @@ impl Outbound {
         let exchange =
             if qos == QoS::ExactlyOnce { Exchange::ExactlyOnce(held) } else { Exchange::AtLeastOnce(held) };
         let packet_id = sent_as.unwrap_or_else(|| self.free_id(is_unstored));
-        if let Some(Exchange::Reserved) = self.in_use.insert(packet_id, exchange) {
+        if let Some(Exchange::Reserved) = self.in_use.to_mut().insert(packet_id, exchange) {
             self.reserved -= 1;
         }
         packet_id
@@ -234,7 +236,7 @@ impl Outbound {
     pub fn handle_pubcomp(&mut self, packet_id: PacketId) -> Result<(), AckError> {
         match self.in_use.get(&packet_id) {
             Some(Exchange::Released(_)) => {
-                self.in_use.remove(&packet_id);
+                self.in_use.to_mut().remove(&packet_id);
                 Ok(())
             }
             Some(Exchange::Reserved) | None => Err(AckError::Unknown(packet_id)),
@@ -263,17 +265,17 @@ impl Outbound {
     }
 
     fn end(&mut self, packet_id: PacketId) -> Option<Offset> {
-        let exchange = self.in_use.remove(&packet_id)?;
+        let exchange = self.in_use.to_mut().remove(&packet_id)?;
         self.finish(&exchange)
     }
 
     fn receive(&mut self, packet_id: PacketId) -> Received {
         let order = self.next_order();
-        let exchange = self.in_use.insert(packet_id, Exchange::Released(order));
+        let exchange = self.in_use.to_mut().insert(packet_id, Exchange::Released(order));
         let Some(offset) = exchange.and_then(|exchange| self.finish(&exchange)) else {
             return Received::Release;
         };
-        self.in_use.insert(packet_id, Exchange::Received(offset));
+        self.in_use.to_mut().insert(packet_id, Exchange::Received(offset));
         self.offsets.get_or_insert_default().unreleased.push_back((packet_id, false));
         Received::Store(offset)
     }
@@ -353,6 +355,11 @@ impl Outbound {
 
     fn free_id(&mut self, is_unstored: bool) -> PacketId {
         let usual_max = if self.is_persistent { UNSTORED_IDS_FROM - 1 } else { u16::MAX };
+        let next = self.next_id;
+        if !is_unstored && next.get() < usual_max && !self.in_use.contains_key(&next) {
+            self.next_id = PacketId(next.0.saturating_add(1));
+            return next;
+        }
         let (first, last) = if is_unstored { (UNSTORED_IDS_FROM, self.ids_max()) } else { (1, usual_max) };
         let start = first + (self.next_id.get() - 1) % (last - first + 1);
         let mut ids = (start..=last).chain(first..start).chain(1..=self.ids_max()).filter_map(PacketId::new);

@@ -1,6 +1,7 @@
 //! The subscriptions of a session.
 
 use crate::attach::StoredSubscription;
+use crate::lazy::Lazy;
 use crate::packet::SubscriptionOptions;
 use crate::topic::{SharedFilter, SubscriptionTarget, TopicFilter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +16,9 @@ pub const FILTER_BYTES_MAX: usize = 4 << 20;
 /// Invariant: no subscription is added beyond `maximum`, and all have at most [`FILTER_BYTES_MAX`] bytes of text.
 #[derive(Debug, Clone)]
 pub struct Subscriptions {
-    filters: BTreeMap<TopicFilter, Kept>,
+    filters: Lazy<BTreeMap<TopicFilter, Kept>>,
     /// Their options are kept by the group.
-    shared: BTreeSet<SharedFilter>,
+    shared: Lazy<BTreeSet<SharedFilter>>,
     bytes: usize,
     maximum: usize,
 }
@@ -45,7 +46,7 @@ impl Subscriptions {
     #[must_use]
     pub fn new(maximum: u32) -> Self {
         let maximum = usize::try_from(maximum).unwrap_or(usize::MAX);
-        Self { filters: BTreeMap::new(), shared: BTreeSet::new(), bytes: 0, maximum }
+        Self { filters: Lazy::default(), shared: Lazy::default(), bytes: 0, maximum }
     }
 
     /// Changes the limit for new subscriptions. Existing subscriptions stay.
@@ -61,7 +62,7 @@ impl Subscriptions {
         identifier: Option<u32>,
     ) -> Subscribed {
         let new = Kept { options, identifier: identifier.and_then(NonZeroU32::new) };
-        if let Some(kept) = self.filters.get_mut(&filter) {
+        if let Some(kept) = self.filters.to_mut().get_mut(&filter) {
             let former = std::mem::replace(kept, new);
             return Subscribed::Replaced(former.options);
         }
@@ -69,7 +70,7 @@ impl Subscriptions {
             return Subscribed::QuotaExceeded;
         }
         self.bytes += filter.as_str().len();
-        self.filters.insert(filter, new);
+        self.filters.to_mut().insert(filter, new);
         Subscribed::New
     }
 
@@ -81,21 +82,21 @@ impl Subscriptions {
         let is_added = self.has_room(shared.filter(), 0, 0);
         if is_added {
             self.bytes += shared.filter().as_str().len();
-            self.shared.insert(shared);
+            self.shared.to_mut().insert(shared);
         }
         is_added
     }
 
     /// Removes a plain subscription; returns its options if it existed.
     pub fn remove(&mut self, filter: &TopicFilter) -> Option<SubscriptionOptions> {
-        let kept = self.filters.remove(filter)?;
+        let kept = self.filters.to_mut().remove(filter)?;
         self.bytes -= filter.as_str().len();
         Some(kept.options)
     }
 
     /// Removes a shared subscription; false if it did not exist.
     pub fn remove_shared(&mut self, shared: &SharedFilter) -> bool {
-        let was_there = self.shared.remove(shared);
+        let was_there = self.shared.to_mut().remove(shared);
         self.bytes -= if was_there { shared.filter().as_str().len() } else { 0 };
         was_there
     }

@@ -15,7 +15,7 @@ impl Outbound {
         let mut outbound = Self { next_id, is_persistent: true, ..Self::new(window) };
         for packet_id in released {
             let order = outbound.next_order();
-            outbound.in_use.insert(packet_id, Exchange::Released(order));
+            outbound.in_use.to_mut().insert(packet_id, Exchange::Released(order));
         }
         for sent in queue {
             outbound.reserve(sent.packet_id);
@@ -41,7 +41,7 @@ impl Outbound {
     pub fn take_in_flight(&mut self) -> OutgoingInFlight {
         let released = self.released();
         let (mut queue, mut kept) = (Vec::new(), Vec::new());
-        for (packet_id, exchange) in std::mem::take(&mut self.in_use) {
+        for (packet_id, exchange) in self.in_use.take().into_entries() {
             let (qos, held) = match exchange {
                 Exchange::AtLeastOnce(held) => (QoS::AtLeastOnce, held),
                 Exchange::ExactlyOnce(held) => (QoS::ExactlyOnce, held),
@@ -63,7 +63,7 @@ impl Outbound {
         }
         kept.sort_unstable_by_key(|(order, _)| *order);
         let mut live: Vec<_> = kept.into_iter().map(|(_, delivery)| delivery).collect();
-        for delivery in std::mem::take(&mut self.pending) {
+        for delivery in self.pending.take() {
             match (delivery.source, delivery.sent_as) {
                 // The owner delivers again what was never sent.
                 (Source::Queue(offset), Some(packet_id)) if delivery.is_repeated => {

@@ -18,7 +18,7 @@ impl Outbound {
     /// At the end of the connection: takes the deliveries that do not stay with the session.
     pub fn take_lost(&mut self) -> Lost {
         let (mut sent, mut dropped) = (Vec::new(), 0);
-        self.in_use.retain(|_, exchange| match exchange {
+        self.in_use.to_mut().retain(|_, exchange| match exchange {
             Exchange::AtLeastOnce(Held::Shared { order, share, message }) => {
                 sent.push((*order, LostDelivery { share: *share, message: message.clone() }));
                 false
@@ -36,7 +36,7 @@ impl Outbound {
         sent.sort_unstable_by_key(|(order, _)| *order);
         let mut deliveries: Vec<_> = sent.into_iter().map(|(_, delivery)| delivery).collect();
         let pending_bytes = &mut self.pending_bytes;
-        self.pending.retain(|delivery| match delivery.source {
+        self.pending.to_mut().retain(|delivery| match delivery.source {
             Source::Shared(share) => {
                 *pending_bytes -= delivery.message.held_bytes();
                 deliveries.push(LostDelivery { share, message: delivery.message.clone() });

@@ -5,7 +5,7 @@ use super::*;
 use crate::session::exactly_once::ExactlyOnce;
 use crate::session::in_flight::{InFlight, OutgoingInFlight};
 use proptest::prelude::*;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
 enum Step {

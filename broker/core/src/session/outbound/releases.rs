@@ -23,7 +23,7 @@ impl Outbound {
         }
         for packet_id in &due {
             let order = self.next_order();
-            self.in_use.insert(*packet_id, Exchange::Released(order));
+            self.in_use.to_mut().insert(*packet_id, Exchange::Released(order));
         }
         due
     }
