@@ -23,7 +23,7 @@ pub struct DecodeLimits {
 /// Decodes the packets of one client and knows its protocol version.
 #[derive(Debug, Clone)]
 pub struct Codec {
-    packet_bytes_max: u32,
+    pub(crate) packet_bytes_max: u32,
     phase: Phase,
     /// The client is a bridge of 3.x, which has no other way to ask for the options that a bridge needs.
     is_bridge: bool,

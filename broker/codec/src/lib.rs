@@ -4,6 +4,7 @@
 //! has a copy of its [`Encoder`]. This crate encodes and decodes PUBLISH and short acknowledgements itself. All other
 //! packets go through `rmqtt-codec`, after checks that it does not make.
 
+mod burst;
 mod client;
 mod codec;
 mod decode;
@@ -12,6 +13,7 @@ mod error;
 mod will_expiry;
 mod wire;
 
+pub use burst::{PLAIN_ACK_BYTES, PlainPublish};
 pub use client::{ClientCodec, ServerPacket};
 pub use codec::{Codec, DecodeLimits, SHARED_PAYLOAD_BYTES_MIN};
 pub use encode::{Encoder, PublishParts};

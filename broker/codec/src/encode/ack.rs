@@ -13,9 +13,8 @@ pub(super) fn encode(encoder: Encoder, ack: &Ack, out: &mut BytesMut) -> Result<
     let is_plain = !encoder.version().is_v5() || (ack.reason == ReasonCode::SUCCESS && text.is_none());
     if is_plain {
         encoder.check_len(4)?;
-        out.reserve(4);
-        out.put_slice(&[first_byte(ack.kind), 2]);
-        out.put_u16(ack.packet_id.get());
+        let [high, low] = ack.packet_id.get().to_be_bytes();
+        out.extend_from_slice(&[first_byte(ack.kind), 2, high, low]);
         return Ok(());
     }
     let Some(text) = text else {

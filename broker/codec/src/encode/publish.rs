@@ -142,11 +142,18 @@ fn field_len(bytes: impl AsRef<[u8]>) -> Result<usize, EncodeError> {
 
 fn put_head(encoder: Encoder, parts: &PublishParts<'_>, lengths: &Lengths, out: &mut BytesMut) {
     let flags = u8::from(parts.dup) << 3 | (parts.qos as u8) << 1 | u8::from(parts.retain);
-    out.put_u8(0x30 | flags);
-    put_varint(lengths.remaining, out);
-    put_field(parts.topic.as_bytes(), out);
+    if let (Ok(remaining @ ..0x80), Ok(topic_len)) =
+        (u8::try_from(lengths.remaining), u8::try_from(parts.topic.len()))
+    {
+        out.extend_from_slice(&[0x30 | flags, remaining, 0, topic_len]);
+        out.extend_from_slice(parts.topic.as_bytes());
+    } else {
+        out.put_u8(0x30 | flags);
+        put_varint(lengths.remaining, out);
+        put_field(parts.topic.as_bytes(), out);
+    }
     if let Some(packet_id) = parts.packet_id {
-        out.put_u16(packet_id.get());
+        out.extend_from_slice(&packet_id.get().to_be_bytes());
     }
     if encoder.version().is_v5() {
         put_varint(lengths.properties, out);

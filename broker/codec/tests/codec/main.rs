@@ -4,6 +4,7 @@
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test looks for one variant")]
 
 mod broker_packets;
+mod burst;
 mod client;
 mod generate;
 mod hostile;
