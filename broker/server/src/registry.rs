@@ -17,7 +17,7 @@ use bytestring::ByteString;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use slot::{Slot, Slots};
+use slot::Slots;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
@@ -99,7 +99,7 @@ impl Registry {
     /// not lost.
     #[must_use]
     pub fn begin(self: &Arc<Self>, client_id: &ByteString) -> Attaching {
-        self.shard(client_id).lock().entry(client_id.clone()).or_default().attaching += 1;
+        self.shard(client_id).lock().attaching.entry(client_id.clone()).or_default().count += 1;
         let partition = self.partitioning.partition_of(QueueKind::Session, client_id);
         Attaching {
             registry: Arc::clone(self),
@@ -113,7 +113,7 @@ impl Registry {
     /// The connection of `client_id`, if it is here.
     #[must_use]
     pub fn find(&self, client_id: &str) -> Option<Arc<Registered>> {
-        self.shard(client_id).lock().get(client_id).and_then(|slot| slot.current.clone())
+        self.shard(client_id).lock().current(client_id)
     }
 
     /// Every connection, in no particular order.
@@ -124,15 +124,7 @@ impl Registry {
 
     /// Removes a connection that has ended, unless a newer one has taken its place.
     pub fn end(&self, registered: &Arc<Registered>) {
-        let client_id = &registered.request.client_id;
-        let mut slots = self.shard(client_id).lock();
-        if let Some(slot) = slots.get_mut(client_id)
-            && slot.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, registered))
-        {
-            slot.current = None;
-        }
-        Slot::remove_if_idle(&mut slots, client_id);
-        drop(slots);
+        self.shard(&registered.request.client_id).lock().remove(registered);
         // Only the first call sets it.
         let _ = registered.closed.set(());
     }
@@ -147,11 +139,8 @@ impl Registry {
     /// The client ids in `group` whose attach is under way.
     #[must_use]
     pub fn attaching(&self, group: PartitionGroup) -> Vec<ByteString> {
-        let of_shard = |shard: &Mutex<Slots>| -> Vec<ByteString> {
-            let slots = shard.lock();
-            let attaching = slots.iter().filter(|(_, slot)| slot.attaching > 0);
-            attaching.map(|(client_id, _)| client_id.clone()).collect()
-        };
+        let of_shard =
+            |shard: &Mutex<Slots>| -> Vec<ByteString> { shard.lock().attaching.keys().cloned().collect() };
         self.shards_of(group).iter().flat_map(of_shard).collect()
     }
 
@@ -207,19 +196,17 @@ impl Registry {
         }
         let client_id = &deliver.receiver.client_id;
         let mut slots = self.shard(client_id).lock();
-        let Some(slot) = slots.get_mut(client_id) else {
-            return self.metrics.count_drop(DropReason::NoConnection);
-        };
-        let current = slot.current.clone();
-        match current {
-            Some(registered) if registered.is_meant_by(&deliver, slot.attaching) => {
+        match (slots.current(client_id), slots.attaching.get_mut(client_id)) {
+            (Some(registered), attaches)
+                if registered.is_meant_by(&deliver, attaches.as_ref().map_or(0, |all| all.count)) =>
+            {
                 drop(slots);
                 self.report(registered.group, self.hand_over(&registered, &deliver));
                 // Its groups may go by its load.
                 self.serve_member(&registered);
             }
-            Some(_) | None if slot.attaching > 0 => slot.push_early(deliver),
-            Some(_) | None => self.metrics.count_drop(DropReason::NoConnection),
+            (_, Some(attaches)) => attaches.push_early(deliver),
+            (_, None) => self.metrics.count_drop(DropReason::NoConnection),
         }
     }
 
@@ -243,9 +230,10 @@ impl Registry {
     /// Closes the connection that a newer one replaced (0x8E). Completes when it is closed, or after 6 s.
     pub fn take_over(&self, client_id: &str, connection: ConnectionEpoch) -> BoxFuture<'static, ()> {
         let mut slots = self.shard(client_id).lock();
-        let Some(slot) = slots.get_mut(client_id) else { return futures::future::ready(()).boxed() };
-        slot.revoke(connection);
-        let current = slot.current.clone().filter(|current| current.first <= connection);
+        if let Some(attaches) = slots.attaching.get_mut(client_id) {
+            attaches.revoke(connection);
+        }
+        let current = slots.current(client_id).filter(|current| current.first <= connection);
         drop(slots);
         let Some(registered) = current else { return futures::future::ready(()).boxed() };
         registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
@@ -291,7 +279,7 @@ impl Registry {
 }
 
 fn connections_in(shards: &[Mutex<Slots>]) -> Vec<Arc<Registered>> {
-    let current = |slots: &Slots| slots.values().filter_map(|slot| slot.current.clone()).collect();
+    let current = |slots: &Slots| slots.connections().cloned().collect();
     shards.iter().flat_map(|shard| -> Vec<_> { current(&shard.lock()) }).collect()
 }
 
@@ -331,10 +319,9 @@ impl Attaching {
         self.is_completed = true;
         let registry = Arc::clone(&self.registry);
         let mut slots = registry.shard(&self.client_id).lock();
-        let slot = slots.entry(self.client_id.clone()).or_default();
-        if slot.is_revoked(grant.connection) {
-            slot.end_attach();
-            Slot::remove_if_idle(&mut slots, &self.client_id);
+        let attaches = slots.attaching.get_mut(&self.client_id).expect("`begin` has counted this attach");
+        if attaches.is_revoked(grant.connection) {
+            slots.end_attach(&self.client_id);
             return Err(TakenOver);
         }
         registry.metrics.diagnostics().record_event(
@@ -342,9 +329,9 @@ impl Attaching {
             accepted.time_ms,
             registered.connected_event(),
         );
-        let early = slot.take_early(grant.connection);
-        slot.end_attach();
-        let former = slot.current.replace(Arc::clone(&registered));
+        let early = attaches.take_early(grant.connection);
+        slots.end_attach(&self.client_id);
+        let former = slots.replace(Arc::clone(&registered));
         // Under the lock, so that no later delivery overtakes an early one.
         let acked: Vec<_> =
             early.iter().filter_map(|deliver| registry.hand_over(&registered, deliver)).collect();
@@ -362,11 +349,7 @@ impl Drop for Attaching {
         if self.is_completed {
             return;
         }
-        let mut slots = self.registry.shard(&self.client_id).lock();
-        if let Some(slot) = slots.get_mut(&self.client_id) {
-            slot.end_attach();
-        }
-        Slot::remove_if_idle(&mut slots, &self.client_id);
+        self.registry.shard(&self.client_id).lock().end_attach(&self.client_id);
     }
 }
 

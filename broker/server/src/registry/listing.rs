@@ -43,10 +43,9 @@ impl Registry {
         let mut candidates = Vec::new();
         for shard in &self.shards {
             let last = clients.last().filter(|_| clients.len() == limit).map(|last| &*last.request.client_id);
-            for (client_id, slot) in shard.lock().iter() {
-                let Some(client) = &slot.current else { continue };
+            for client in shard.lock().connections() {
                 total += 1;
-                let client_id: &str = client_id;
+                let client_id: &str = &client.request.client_id;
                 if limit > 0
                     && last.is_none_or(|last| client_id < last)
                     && client_id > after
