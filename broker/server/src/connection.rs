@@ -3,6 +3,7 @@
 
 mod arrival;
 mod authorization;
+mod burst;
 mod closing;
 mod drain;
 mod events;
@@ -48,12 +49,14 @@ use input::Input;
 use retained::RetainedFeed;
 use std::future::poll_fn;
 use std::ops::ControlFlow;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use subscriptions::SubscriptionWork;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
+use tidemill_core::lazy::{Empty, Lazy};
 use tidemill_core::packet::{Answer, PublishPacket, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
@@ -70,11 +73,62 @@ const TURNS_PER_POLL: usize = 8;
 /// Serves one client from its first byte to its last. Runs on a connection thread. Once its mailbox is asked to close
 /// it ends by itself, whatever the client does.
 ///
-/// Handshake and shutdown are boxed, so that their memory is freed and the task of an idle client holds one pointer.
-pub async fn serve(services: Arc<Services>, arrival: Box<Arrival>) {
-    let Some(mut connection) = Box::pin(arrival::begin(services, arrival)).await else { return };
-    let reason = connection.run().await;
-    Box::pin(connection.finish(reason)).await;
+/// Tokio allocates a task in steps of 128 bytes. This future has two words, so its task needs only one step.
+pub fn serve(services: Arc<Services>, arrival: Box<Arrival>) -> impl Future<Output = ()> + Send {
+    let mut phase = Some(Phase::Handshake(Box::pin(arrival::begin(services, arrival))));
+    poll_fn(move |context| {
+        if let Some(Phase::Handshake(handshake)) = &mut phase {
+            phase = ready!(handshake.as_mut().poll(context)).map(Phase::Connected);
+        }
+        if let Some(Phase::Connected(connection)) = &mut phase {
+            let reason = match connection.poll(context) {
+                Poll::Pending => ready!(connection.poll_drain(context)),
+                Poll::Ready(reason) => reason,
+            };
+            if let Some(Phase::Connected(connection)) = phase.take() {
+                phase = Some(Phase::Closing(Box::pin(connection.finish(reason))));
+            }
+        }
+        let Some(Phase::Closing(closing)) = &mut phase else { return Poll::Ready(()) };
+        closing.as_mut().poll(context)
+    })
+}
+
+enum Phase<H, C> {
+    Handshake(Pin<Box<H>>),
+    Connected(Box<Connection>),
+    Closing(Pin<Box<C>>),
+}
+
+/// The state that most connections never need.
+#[derive(Default)]
+struct Rare {
+    /// A PUBLISH that must wait: for an acknowledgement, the log, its rate or its right. Nothing is read meanwhile.
+    held: Option<Box<PublishPacket>>,
+    /// Completes when it can be tried again.
+    relief: Option<BoxFuture<'static, ()>>,
+    /// The request to the authorization service about a dead letter.
+    origin_answer: Option<authorization::OriginAnswer>,
+    /// Present while a large packet is incomplete.
+    unfinished: Option<Box<unfinished::Entry>>,
+    /// Present during a graceful close.
+    draining: Option<Box<drain::Draining>>,
+    /// Why it ends, for the log and the reason string of DISCONNECT.
+    words: Option<Box<ByteString>>,
+    /// As requested by CONNECT; DISCONNECT may change it.
+    session_expiry_secs: Option<u32>,
+}
+
+impl Empty for Rare {
+    const EMPTY: &'static Self = &Self {
+        held: None,
+        relief: None,
+        origin_answer: None,
+        unfinished: None,
+        draining: None,
+        words: None,
+        session_expiry_secs: None,
+    };
 }
 
 /// A client after its CONNACK.
@@ -88,16 +142,7 @@ struct Connection {
     registered: Arc<Registered>,
     inbound: Inbound,
     cache: RouteCache,
-    /// A PUBLISH that must wait: for an acknowledgement, the log, its rate or its right. Nothing is read meanwhile.
-    held: Option<Box<PublishPacket>>,
-    /// Completes when it can be tried again.
-    relief: Option<BoxFuture<'static, ()>>,
-    /// The request to the authorization service about a dead letter.
-    origin_answer: Option<Box<authorization::OriginAnswer>>,
-    /// Present while a large packet is incomplete.
-    unfinished: Option<Box<unfinished::Entry>>,
-    /// Present during a graceful close.
-    draining: Option<Box<drain::Draining>>,
+    rare: Lazy<Rare>,
     /// Buffered bytes may hold a whole packet.
     has_more: bool,
     /// SUBSCRIBE and UNSUBSCRIBE under way.
@@ -109,13 +154,9 @@ struct Connection {
     /// QoS 2 publishes that wait for the owner.
     exactly_once: ExactlyOnceWork,
     /// Finished deliveries, reported to the owner of the session's queue at the end of the turn.
-    done: DeliveriesDone,
+    done: Lazy<DeliveriesDone>,
     /// It may be in shared subscriptions.
     is_member: bool,
-    /// Why it ends, for the log and the reason string of DISCONNECT. Boxed to keep idle connections small.
-    words: Option<Box<ByteString>>,
-    /// As requested by CONNECT; DISCONNECT may change it.
-    session_expiry_secs: Option<u32>,
     place: ConnectionPermit,
     /// Its mailbox has a guard.
     is_guarded: bool,
@@ -149,20 +190,14 @@ impl Connection {
             input,
             codec,
             registered,
-            held: None,
-            relief: None,
-            origin_answer: None,
-            unfinished: None,
-            draining: None,
             work: SubscriptionWork::default(),
             retained: RetainedFeed::default(),
             feeds: Feeds::default(),
             has_more,
             exactly_once: ExactlyOnceWork::resume(&resumed.incoming),
-            done: DeliveriesDone::default(),
+            done: Lazy::default(),
+            rare: Lazy::default(),
             is_member: false,
-            words: None,
-            session_expiry_secs: None,
             place,
             pace: Pace::default(),
             heard_us: began_us,
@@ -174,21 +209,10 @@ impl Connection {
         connection.registered.subscriptions().set_maximum(connection.settings.limits.subscriptions);
         connection.restore_retained(resumed.retained, gate);
         connection.begin_shared();
+        sweep::watch(&connection.mailbox);
+        connection.services.metrics.connection_opened();
+        tracing::debug!(client_id = %connection.registered.request.client_id, "client connected");
         connection
-    }
-
-    /// Serves the client until the connection is to end.
-    async fn run(&mut self) -> CloseReason {
-        self.services.metrics.connection_opened();
-        let swept = sweep::watch(&self.mailbox);
-        tracing::debug!(client_id = %self.registered.request.client_id, "client connected");
-        let reason = poll_fn(|context| match self.poll(context) {
-            Poll::Pending => self.poll_drain(context),
-            ended @ Poll::Ready(_) => ended,
-        })
-        .await;
-        drop(swept);
-        reason
     }
 
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
@@ -221,7 +245,7 @@ impl Connection {
 
     /// The reason string of DISCONNECT, if it is more specific than that of the reason code.
     fn close_words(&self, reason: CloseReason) -> Option<ByteString> {
-        let words = self.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
+        let words = self.rare.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
         words.cloned().or_else(|| Some(self.login_end()?.to_string().into()))
     }
 
@@ -264,7 +288,7 @@ impl Connection {
         // Only a takeover continues a session whose expiry is 0.
         let is_taken_over = reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
         let has_ended = self.expiry_secs() == 0 && !is_taken_over;
-        let session_expiry_secs = self.session_expiry_secs.or(has_ended.then_some(0));
+        let session_expiry_secs = self.rare.session_expiry_secs.or(has_ended.then_some(0));
         let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
         self.services.registry.end(&self.registered);
@@ -288,7 +312,7 @@ impl Connection {
 
     /// Seconds that the session outlives this connection, as CONNECT and DISCONNECT asked for.
     fn expiry_secs(&self) -> u32 {
-        self.session_expiry_secs.unwrap_or(self.registered.request.lifetime.expiry_secs())
+        self.rare.session_expiry_secs.unwrap_or(self.registered.request.lifetime.expiry_secs())
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
@@ -298,7 +322,7 @@ impl Connection {
                 return Poll::Ready(reason);
             }
             if let Some(reason) = state.draining {
-                self.draining.get_or_insert_with(|| drain::Draining::begin(reason));
+                self.rare.to_mut().draining.get_or_insert_with(|| drain::Draining::begin(reason));
             }
             if state.must_flush {
                 self.mailbox.flush();
@@ -337,19 +361,19 @@ impl Connection {
         if self.work.is_full() {
             return true;
         }
-        if self.held.is_none() {
+        if self.rare.held.is_none() {
             return false;
         }
-        if let Some(relief) = &mut self.relief {
+        if let Some(relief) = &mut self.rare.to_mut().relief {
             if relief.as_mut().poll(context).is_pending() {
                 return true;
             }
-            self.relief = None;
+            self.rare.to_mut().relief = None;
             if self.mailbox.closing().is_some() {
                 return true;
             }
         }
-        self.held.as_ref().is_some_and(|held| held.packet_id.is_some()) && self.mailbox.is_window_full()
+        self.rare.held.as_ref().is_some_and(|held| held.packet_id.is_some()) && self.mailbox.is_window_full()
     }
 
     /// One turn: handles buffered packets, or reads once if there are none, then writes to every mailbox that got
@@ -363,7 +387,8 @@ impl Connection {
             match self.input.poll_read(context) {
                 Poll::Ready(Ok(read)) => read,
                 Poll::Ready(Err(error)) => {
-                    self.words = error.get_ref().map(|cause| Box::new(cause.to_string().into()));
+                    self.rare.to_mut().words =
+                        error.get_ref().map(|cause| Box::new(cause.to_string().into()));
                     return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));
                 }
                 Poll::Pending => return Poll::Pending,
@@ -396,26 +421,49 @@ impl Connection {
     }
 
     fn handle_input(&mut self, buffer: &mut BytesMut, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
-        if let Some(held) = self.held.take() {
-            self.handle_publish(*held, batch)?;
+        if let Some(held) = self.rare.get_mut().and_then(|rare| rare.held.take()) {
+            self.handle_publish(*held, buffer, batch)?;
         }
         self.has_more = true;
-        while self.held.is_none() && !self.work.is_full() {
+        while self.rare.held.is_none() && !self.work.is_full() {
             match self.codec.decode(buffer) {
                 Ok(Some(packet)) => {
-                    batch.count_packet();
-                    self.handle_packet(packet, batch)?;
+                    batch.count_packets(1);
+                    self.handle_packet(packet, buffer, batch)?;
                 }
                 Ok(None) => {
                     self.has_more = false;
                     break;
                 }
                 Err(error) => {
-                    self.words = Some(Box::new(error.to_string().into()));
+                    self.rare.to_mut().words = Some(Box::new(error.to_string().into()));
                     return ControlFlow::Break(CloseReason::Broker(error.reason()));
                 }
             }
         }
         ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each limit is a size class of the allocator. One more byte costs 64 or 128 bytes for each connection.
+    /// A class that is not a power of two reserves 8 bytes for alignment.
+    #[test]
+    fn the_state_of_an_idle_connection_fits_its_size_classes() {
+        fn future_bytes<F>(_: fn(Arc<Services>, Box<Arrival>) -> F) -> usize {
+            size_of::<F>()
+        }
+        let counts = 2 * size_of::<usize>();
+        for (name, bytes, limit) in [
+            ("future", future_bytes(serve), 16),
+            ("Connection", size_of::<Connection>(), 256),
+            ("Mailbox", counts + size_of::<Mailbox>(), 312),
+            ("Registered", counts + size_of::<Registered>(), 312),
+        ] {
+            assert!(bytes <= limit, "{name} has {bytes} bytes");
+        }
     }
 }

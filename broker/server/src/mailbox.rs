@@ -290,20 +290,23 @@ impl Mailbox {
     }
 
     /// Closes the connection if its keep alive has expired or its login has ended.
-    pub fn sweep(&self, monotonic_ms: u64, unix_ms: u64) {
+    /// Returns whether the connection is still open.
+    pub fn sweep(&self, monotonic_ms: u64, unix_ms: u64) -> bool {
         let mut inner = self.inner.lock();
         let has_news = inner.guard.as_ref().is_some_and(|guard| guard.has_news_for_streams());
-        let reason = if inner.keep_alive.is_expired(monotonic_ms) {
-            ReasonCode::KEEP_ALIVE_TIMEOUT
-        } else if let Some(end) = inner.guard.as_mut().and_then(|guard| guard.check_end(unix_ms)) {
-            end.reason()
-        } else if has_news {
-            return wake(inner);
-        } else {
-            return;
-        };
-        inner.closing.get_or_insert(CloseReason::Broker(reason));
-        wake(inner);
+        if inner.closing.is_none() {
+            let reason = if inner.keep_alive.is_expired(monotonic_ms) {
+                Some(ReasonCode::KEEP_ALIVE_TIMEOUT)
+            } else {
+                inner.guard.as_mut().and_then(|guard| guard.check_end(unix_ms)).map(|end| end.reason())
+            };
+            inner.closing = reason.map(CloseReason::Broker);
+        }
+        let is_open = inner.closing.is_none();
+        if has_news || !is_open {
+            wake(inner);
+        }
+        is_open
     }
 
     /// Has the connection's task polled.

@@ -241,8 +241,8 @@ impl Metrics {
         self.count_drops(reason, 1);
     }
 
-    pub fn observe_publish(&self, micros: u64) {
-        self.0.publish_seconds.observe(micros, 1);
+    pub fn observe_publishes(&self, micros: u64, count: u64) {
+        self.0.publish_seconds.observe(micros, count);
     }
 
     pub(crate) fn observe_deliveries(&self, micros: u64, count: u64) {

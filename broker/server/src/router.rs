@@ -5,6 +5,7 @@ mod countdown;
 mod delivered;
 mod internal;
 mod live;
+mod local;
 mod matches;
 mod probe;
 mod publish;

@@ -26,6 +26,7 @@ mod admin_retained;
 mod admin_tls;
 mod admin_traces;
 mod cluster_mqtt;
+mod spec_bursts;
 mod spec_connect;
 mod spec_malformed;
 mod spec_properties;

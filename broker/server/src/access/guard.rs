@@ -322,7 +322,7 @@ impl Guard {
         self.end
     }
 
-    fn is_known(&mut self, request: Request<'_>) -> bool {
+    pub(crate) fn is_known(&mut self, request: Request<'_>) -> bool {
         self.follow_rules();
         self.known.allows(request)
     }

@@ -23,19 +23,20 @@ impl Connection {
     /// Asks the service about the original topic of the first undecided dead letter. If the service is unavailable, the
     /// connection is closed, so that a persistent session keeps the message.
     pub(super) fn poll_origin(&mut self, context: &mut Context<'_>, has_undecided: bool) {
-        if has_undecided && self.origin_answer.is_none() {
-            self.origin_answer = self.ask_about_origin().map(Box::new);
+        if has_undecided && self.rare.origin_answer.is_none() {
+            self.rare.to_mut().origin_answer = self.ask_about_origin();
         }
-        let Some(Poll::Ready(answer)) = self.origin_answer.as_mut().map(|answer| answer.poll_unpin(context))
+        let Some(rare) = self.rare.get_mut() else { return };
+        let Some(Poll::Ready(answer)) = rare.origin_answer.as_mut().map(|answer| answer.poll_unpin(context))
         else {
             return;
         };
-        self.origin_answer = None;
+        rare.origin_answer = None;
         let Ok(is_allowed) = answer else {
             return self.mailbox.close(CloseReason::Broker(ReasonCode::SERVER_BUSY));
         };
         let mut batch = WriteBatch::begin(&self.services.metrics);
-        self.mailbox.handle_origin_answer(is_allowed, &mut batch, &mut self.done);
+        self.mailbox.handle_origin_answer(is_allowed, &mut batch, self.done.to_mut());
         batch.finish();
         self.report_acked();
         // Another dead letter may be undecided.
@@ -65,13 +66,14 @@ impl Connection {
     }
 
     pub(super) fn may_publish(&self, message: &Message) -> bool {
-        let request = Request {
-            act: Act::Publish,
-            topic: message.topic.as_str(),
-            qos: message.qos,
-            retain: message.retain,
-        };
-        !self.is_guarded || self.mailbox.with_guard(|guard| guard.may_publish(request)) == Some(true)
+        !self.is_guarded
+            || self.mailbox.with_guard(|guard| guard.may_publish(publish_request(message))) == Some(true)
+    }
+
+    /// Whether [`Self::may_publish`] would allow `message` without a new decision.
+    pub(super) fn is_publish_cached(&self, message: &Message) -> bool {
+        !self.is_guarded
+            || self.mailbox.with_guard(|guard| guard.is_known(publish_request(message))) == Some(true)
     }
 
     /// The answer of the service, if a PUBLISH has to wait for one. Without it the connection is closed: a denial would
@@ -148,4 +150,8 @@ async fn refusals(
         }
     }
     Ok(refusals)
+}
+
+fn publish_request(message: &Message) -> Request<'_> {
+    Request { act: Act::Publish, topic: message.topic.as_str(), qos: message.qos, retain: message.retain }
 }

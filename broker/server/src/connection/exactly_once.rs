@@ -247,7 +247,7 @@ impl Connection {
                 work.unsettled.remove(&packet_id);
             }
             let release = Ack::new(AckKind::PubRel, packet_id, ReasonCode::SUCCESS);
-            let known = self.mailbox.handle_ack(&release, &mut batch, &mut self.done);
+            let known = self.mailbox.handle_ack(&release, &mut batch, self.done.to_mut());
             debug_assert!(known.is_ok(), "the packet id was looked at before");
         }
         batch.finish();

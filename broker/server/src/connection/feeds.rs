@@ -259,7 +259,7 @@ impl Connection {
                 ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
                 format!("{target} now refers to a stream; reconnect"),
             );
-            self.words = Some(Box::new(words));
+            self.rare.to_mut().words = Some(Box::new(words));
             self.mailbox.close(CloseReason::Broker(reason));
         }
         let (mut batch, mut first_served) = (WriteBatch::begin(&self.services.metrics), None);
@@ -268,7 +268,7 @@ impl Connection {
                 Ok(has_sent) => first_served = first_served.or(has_sent.then_some(index)),
                 Err(Refusal { reason, words }) => {
                     if self.mailbox.closing().is_none() {
-                        self.words = Some(Box::new(words));
+                        self.rare.to_mut().words = Some(Box::new(words));
                     }
                     self.mailbox.close(CloseReason::Broker(reason));
                 }

@@ -34,8 +34,8 @@ thread_local! {
 pub(super) struct Input {
     socket: OwnedReadHalf,
     layered: Option<Arc<Layered>>,
-    /// The beginning of an incomplete packet.
-    rest: BytesMut,
+    /// The beginning of an incomplete packet. Never empty.
+    rest: Option<Box<BytesMut>>,
     /// Whether the buffer that was handed out was `rest` itself.
     is_rest: bool,
     /// The last read emptied the socket.
@@ -49,6 +49,7 @@ impl Input {
         if let Some(layered) = &layered {
             layered.unwrap_into(&[], &mut rest);
         }
+        let rest = (!rest.is_empty()).then(|| Box::new(rest));
         Self { socket, layered, rest, is_rest: false, is_drained: false }
     }
 
@@ -75,17 +76,17 @@ impl Input {
 
     /// Whether there are bytes that were not decoded.
     pub(super) fn has_rest(&self) -> bool {
-        !self.rest.is_empty()
+        self.rest.is_some()
     }
 
     pub(super) fn rest_bytes(&self) -> usize {
-        self.rest.len()
+        self.rest.as_ref().map_or(0, |rest| rest.len())
     }
 
     /// Takes what was put back, without reading.
     pub(super) fn take_rest(&mut self) -> BytesMut {
         self.is_rest = true;
-        std::mem::take(&mut self.rest)
+        self.rest.take().map(|rest| *rest).unwrap_or_default()
     }
 
     /// Reads once; the new bytes follow what was put back. Give the buffer to [`Input::put_back`] after use. Also
@@ -139,11 +140,11 @@ impl Input {
     /// Keeps what was not decoded and gives the thread its buffer back.
     pub(super) fn put_back(&mut self, mut buffer: BytesMut) {
         if self.is_rest && !buffer.is_empty() {
-            self.rest = buffer;
+            self.rest = Some(Box::new(buffer));
             return;
         }
         if !buffer.is_empty() {
-            self.rest = BytesMut::from(&buffer[..]);
+            self.rest = Some(Box::new(BytesMut::from(&buffer[..])));
             buffer.clear();
         }
         if !self.is_rest {
@@ -153,10 +154,10 @@ impl Input {
     }
 
     fn take_buffer(&mut self) -> BytesMut {
-        let expected = Codec::packet_bytes(&self.rest).unwrap_or(0);
+        let expected = self.rest.as_ref().and_then(|rest| Codec::packet_bytes(rest)).unwrap_or(0);
         self.is_rest = expected > OWN_BUFFER_BYTES_MIN;
         if self.is_rest {
-            let mut buffer = std::mem::take(&mut self.rest);
+            let mut buffer = self.take_rest();
             // At most one read more than what has arrived, so that the length in a header alone costs no memory.
             buffer.reserve(expected.saturating_sub(buffer.len()).clamp(1, READ_BYTES_MAX));
             return buffer;
@@ -164,8 +165,9 @@ impl Input {
         let mut buffer = READ_BUFFER.take();
         buffer.clear();
         buffer.reserve(READ_BYTES_MAX);
-        buffer.extend_from_slice(&self.rest);
-        self.rest = BytesMut::new();
+        if let Some(rest) = self.rest.take() {
+            buffer.extend_from_slice(&rest);
+        }
         buffer
     }
 

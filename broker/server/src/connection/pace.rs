@@ -12,12 +12,22 @@ const SCARCE_MESSAGES: u32 = 100;
 const SCARCE_BYTES: u32 = 128 * 1024;
 
 impl Connection {
+    /// Whether any rate limit applies.
+    pub(super) fn is_paced(&self) -> bool {
+        let limits = &self.settings.limits;
+        limits.publishes_per_second.or(limits.publish_bytes_per_second).is_some()
+            || self.services.is_short_of_memory()
+    }
+
     /// Counts a PUBLISH as read, or returns what it has to wait for.
     pub(super) fn pace_relief(
         &mut self,
         publish: &PublishPacket,
         now_us: u64,
     ) -> Option<BoxFuture<'static, ()>> {
+        if !self.is_paced() {
+            return None;
+        }
         let limits = &self.settings.limits;
         let (mut messages, mut bytes, mut limit) =
             (limits.publishes_per_second, limits.publish_bytes_per_second, "rate");
@@ -26,7 +36,6 @@ impl Connection {
             (messages, bytes, limit) =
                 (lower(messages, SCARCE_MESSAGES), lower(bytes, SCARCE_BYTES), "memory");
         }
-        messages.or(bytes)?;
         let properties = publish.properties.as_ref().map_or(0, |properties| properties.text_bytes());
         let size = publish.topic.len() + publish.payload.len() + properties;
         let wait_us = self.pace.pass(Pace::cost_ns(1, messages).max(Pace::cost_ns(size, bytes)), now_us)?;

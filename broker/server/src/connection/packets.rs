@@ -4,6 +4,7 @@ use super::{Connection, stall};
 use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
 use crate::metrics::{DropReason, shortened};
 use crate::router::PublishDone;
+use bytes::BytesMut;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tidemill_contract::topics::RECORD_OVERHEAD_BYTES;
@@ -20,14 +21,16 @@ use tidemill_core::session::inbound::PublishRefusal;
 const RECORD_FIELDS_BYTES: usize = 1_024;
 
 impl Connection {
+    /// Can also take the following packets of a burst from `input`.
     pub(super) fn handle_packet(
         &mut self,
         packet: Packet,
+        input: &mut BytesMut,
         batch: &mut WriteBatch,
     ) -> ControlFlow<CloseReason> {
         match packet {
-            Packet::Publish(publish) => self.handle_publish(publish, batch),
-            Packet::Ack(ack) => self.handle_ack(&ack, batch),
+            Packet::Publish(publish) => self.handle_publish(publish, input, batch),
+            Packet::Ack(ack) => self.handle_ack(&ack, input, batch),
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
                 self.begin_work(packet, batch);
                 ControlFlow::Continue(())
@@ -52,13 +55,14 @@ impl Connection {
     pub(super) fn handle_publish(
         &mut self,
         publish: PublishPacket,
+        input: &mut BytesMut,
         batch: &mut WriteBatch,
     ) -> ControlFlow<CloseReason> {
         if self.skips_while_draining(&publish) {
             return ControlFlow::Continue(());
         }
         if self.must_wait(&publish) || self.must_hold_back(&publish, batch.now_us()) {
-            self.held = Some(Box::new(publish));
+            self.rare.to_mut().held = Some(Box::new(publish));
             return ControlFlow::Continue(());
         }
         batch.count_received(publish.qos, publish.payload.len());
@@ -88,6 +92,7 @@ impl Connection {
         match (message, opened) {
             (Ok(message), None) => {
                 self.services.router.publish(&message, &mut self.cache, PublishDone::Nobody, batch);
+                self.handle_publish_burst(message, input, batch);
             }
             (Ok(message), Some(Opened::New(ticket))) if self.is_stored_first(&message) => {
                 // A packet that has a ticket has a packet id.
@@ -96,6 +101,7 @@ impl Connection {
             (Ok(message), Some(Opened::New(ticket))) => {
                 let done = PublishDone::Ticket(&self.mailbox, ticket);
                 self.services.router.publish(&message, &mut self.cache, done, batch);
+                self.handle_publish_burst(message, input, batch);
             }
             (Ok(message), Some(Opened::Again(ticket, stored))) => {
                 self.publish_again(packet_id.unwrap_or(PacketId::MIN), &stored, ticket, message, batch);
@@ -162,7 +168,7 @@ impl Connection {
 
     /// Whether the record of a message is larger than a log takes: with a topic by alias and a long client id it can be
     /// much larger than its packet.
-    fn is_too_large(&self, message: &Message) -> bool {
+    pub(super) fn is_too_large(&self, message: &Message) -> bool {
         let record_bytes = message.bytes() + message.publisher.len() + RECORD_FIELDS_BYTES;
         record_bytes as u64 > u64::from(self.services.packet_bytes_max) + u64::from(RECORD_OVERHEAD_BYTES)
     }
@@ -173,7 +179,7 @@ impl Connection {
         let topic = || self.inbound.resolve_topic(publish).ok();
         if let Some(relief) = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache)
         {
-            self.relief = Some(relief);
+            self.rare.to_mut().relief = Some(relief);
             return true;
         }
         publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full()
@@ -181,17 +187,26 @@ impl Connection {
 
     /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.
     fn must_hold_back(&mut self, publish: &PublishPacket, now_us: u64) -> bool {
-        self.relief = self.rights_relief(publish).or_else(|| self.pace_relief(publish, now_us));
-        self.relief.is_some()
+        let Some(relief) = self.rights_relief(publish).or_else(|| self.pace_relief(publish, now_us)) else {
+            return false;
+        };
+        self.rare.to_mut().relief = Some(relief);
+        true
     }
 
-    fn handle_ack(&mut self, ack: &Ack, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
+    fn handle_ack(
+        &mut self,
+        ack: &Ack,
+        input: &mut BytesMut,
+        batch: &mut WriteBatch,
+    ) -> ControlFlow<CloseReason> {
         if ack.kind == AckKind::PubRel && self.release_stored(ack.packet_id) {
             return ControlFlow::Continue(());
         }
-        let Err(error) = self.mailbox.handle_ack(ack, batch, &mut self.done) else {
+        let Err(error) = self.mailbox.handle_ack(ack, batch, self.done.to_mut()) else {
             if ack.kind == AckKind::PubAck {
                 self.feeds.handle_puback(ack.packet_id);
+                self.handle_puback_burst(input, batch);
             }
             return ControlFlow::Continue(());
         };
@@ -209,7 +224,7 @@ impl Connection {
             }
             // What the CONNACK granted stays valid if the maximum was lowered since.
             let maximum = self.settings.max_expiry_secs.max(self.registered.request.lifetime.expiry_secs());
-            self.session_expiry_secs = Some(expiry_secs.min(maximum));
+            self.rare.to_mut().session_expiry_secs = Some(expiry_secs.min(maximum));
         }
         // Any other reason than a normal end asks for the will (MQTT 5.0 section 3.14.4).
         CloseReason::ClientDisconnect(disconnect.reason)
@@ -217,8 +232,8 @@ impl Connection {
 
     /// Reports to the owner what the client has acknowledged, once per turn.
     pub(super) fn report_acked(&mut self) {
-        if !self.done.is_empty()
-            && let Some(acked) = self.registered.acked(std::mem::take(&mut self.done))
+        if let Some(done) = self.done.get_mut().filter(|done| !done.is_empty())
+            && let Some(acked) = self.registered.acked(std::mem::take(done))
         {
             self.services.owner.tell(self.registered.group, OwnerNotice::Acked(acked));
         }

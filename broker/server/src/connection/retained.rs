@@ -190,7 +190,7 @@ impl Connection {
         if !self.registered.is_persistent() {
             requests.sent.clear();
         } else if !requests.sent.is_empty() && is_over() {
-            self.done.retained.append(&mut requests.sent);
+            self.done.to_mut().retained.append(&mut requests.sent);
         }
         if requests.is_empty() {
             self.retained.0 = None;

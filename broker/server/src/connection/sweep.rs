@@ -3,7 +3,6 @@
 use super::{Services, stall};
 use crate::mailbox::{CloseReason, Mailbox, monotonic_us};
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::Validity;
@@ -22,30 +21,12 @@ const SWEEP_TICKS: u64 = 4;
 const LARGE_BLOCK_BYTES: usize = 4 << 20;
 
 thread_local! {
-    static WATCHED: RefCell<HashMap<u64, Arc<Mailbox>>> = RefCell::new(HashMap::new());
+    static WATCHED: RefCell<Vec<Arc<Mailbox>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Keeps a mailbox in the sweep of this thread until it is dropped, on this thread.
-#[derive(Debug)]
-pub(super) struct Watched(u64);
-
-pub(super) fn watch(mailbox: &Arc<Mailbox>) -> Watched {
-    WATCHED.with_borrow_mut(|watched| watched.insert(mailbox.id(), Arc::clone(mailbox)));
-    Watched(mailbox.id())
-}
-
-impl Drop for Watched {
-    fn drop(&mut self) {
-        // When the thread ends, the map may be dropped first.
-        let _ = WATCHED.try_with(|watched| {
-            if let Ok(mut watched) = watched.try_borrow_mut() {
-                watched.remove(&self.0);
-                if watched.len() * 4 < watched.capacity() {
-                    watched.shrink_to_fit();
-                }
-            }
-        });
-    }
+/// Adds a mailbox to the sweep of this thread. The first sweep after it is closed removes it.
+pub(super) fn watch(mailbox: &Arc<Mailbox>) {
+    WATCHED.with_borrow_mut(|watched| watched.push(Arc::clone(mailbox)));
 }
 
 /// The allocator returns memory to the system only when a large block is freed. Without this, the memory of a burst or
@@ -82,13 +63,15 @@ pub(super) async fn sweep_thread(services: Arc<Services>, mut rounds: watch::Rec
         let is_valid = services.validity.is_valid();
         let (now_us, unix_ms) = (monotonic_us(), calendar_ms());
         stall::note_running(now_us);
-        WATCHED.with_borrow(|watched| {
-            for mailbox in watched.values() {
-                if is_valid {
-                    mailbox.sweep(now_us / 1_000, unix_ms);
-                } else {
+        WATCHED.with_borrow_mut(|watched| {
+            watched.retain(|mailbox| {
+                if !is_valid {
                     mailbox.close(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
                 }
+                mailbox.sweep(now_us / 1_000, unix_ms)
+            });
+            if watched.len() * 4 < watched.capacity() {
+                watched.shrink_to_fit();
             }
         });
     }

@@ -110,9 +110,12 @@ impl Connection {
     pub(super) fn count_unfinished(&mut self) {
         let bytes = self.input.rest_bytes();
         // Fewer bytes than before belong to the next packet.
-        self.unfinished.take_if(|entry| bytes < entry.bytes);
+        if let Some(rare) = self.rare.get_mut() {
+            rare.unfinished.take_if(|entry| bytes < entry.bytes);
+        }
         if bytes > FREE_BYTES {
-            let entry = self.unfinished.get_or_insert_with(|| self.services.unfinished.begin(&self.mailbox));
+            let unfinished = &mut self.rare.to_mut().unfinished;
+            let entry = unfinished.get_or_insert_with(|| self.services.unfinished.begin(&self.mailbox));
             for mailbox in entry.grow(bytes) {
                 mailbox.close(CloseReason::Broker(ReasonCode::SERVER_BUSY));
             }
@@ -121,10 +124,10 @@ impl Connection {
 
     /// Frees the memory at once, because closing a connection can take seconds.
     pub(super) fn drop_unfinished(&mut self) {
-        let Some(entry) = self.unfinished.take() else { return };
+        let Some(entry) = self.rare.get_mut().and_then(|rare| rare.unfinished.take()) else { return };
         drop(self.input.take_rest());
         if !entry.all.table.lock().packets.contains_key(&entry.number) {
-            self.words.get_or_insert_with(|| Box::new(CLOSED.into()));
+            self.rare.to_mut().words.get_or_insert_with(|| Box::new(CLOSED.into()));
         }
     }
 }

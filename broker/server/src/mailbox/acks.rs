@@ -51,6 +51,57 @@ impl Mailbox {
         true
     }
 
+    /// Whether [`Self::acknowledge`] may be used. Only [`Self::open_ticket`] ends this state.
+    pub(crate) fn is_window_idle(&self) -> bool {
+        self.inner.lock().window.is_idle()
+    }
+
+    /// As [`Self::complete`], for QoS 1 publishes without tickets that succeeded within `batch`.
+    pub(crate) fn acknowledge(self: &Arc<Self>, packet_ids: &[PacketId], batch: &mut WriteBatch) {
+        let mut inner = self.inner.lock();
+        debug_assert!(inner.window.is_idle(), "earlier publishes are acknowledged first");
+        if !inner.takes_messages() {
+            return;
+        }
+        if (self.context.may_acknowledge)() {
+            for packet_id in packet_ids {
+                encode_ack(&mut inner, &Ack::new(AckKind::PubAck, *packet_id, ReasonCode::SUCCESS));
+            }
+            self.context.metrics.observe_publishes(0, packet_ids.len() as u64);
+        } else {
+            inner.closing = Some(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
+        }
+        self.mark_dirty(&mut inner, batch);
+    }
+
+    /// As [`Self::handle_ack`], for many PUBACKs under one lock. Stops before the first one that is an error. Returns
+    /// the number of handled packets.
+    pub(crate) fn handle_pubacks(
+        self: &Arc<Self>,
+        packet_ids: impl Iterator<Item = PacketId>,
+        batch: &mut WriteBatch,
+        done: &mut DeliveriesDone,
+    ) -> usize {
+        let (metrics, mut count) = (&self.context.metrics, 0);
+        if metrics.diagnostics().traces.is_active() {
+            return 0;
+        }
+        let mut inner = self.inner.lock();
+        for packet_id in packet_ids {
+            let Ok(offset) = inner.outbound.handle_puback(packet_id) else { break };
+            if let Some(offset) = offset {
+                done.finished.push(offset);
+            }
+            inner.record_ack(metrics, &Ack::new(AckKind::PubAck, packet_id, ReasonCode::SUCCESS));
+            count += 1;
+        }
+        if deliver::encode_pending(&mut inner, &self.context, batch, done) {
+            self.mark_dirty(&mut inner, batch);
+        }
+        self.note_load(&inner);
+        count
+    }
+
     /// Ready when the outcome of each QoS 2 publish is known. For the task of a connection that is closing.
     pub fn poll_settled(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut inner = self.inner.lock();
@@ -195,7 +246,7 @@ impl Mailbox {
                 ..Ack::new(ready.kind, ready.packet_id, ready.reason)
             };
             encode_ack(inner, &ack);
-            self.context.metrics.observe_publish(now_us.saturating_sub(ready.opened_at));
+            self.context.metrics.observe_publishes(now_us.saturating_sub(ready.opened_at), 1);
         }
         is_any
     }

@@ -21,7 +21,8 @@ const CROWDED_BYTES: usize = 1 << 20;
 const FRESH_BUFFER_BYTES: usize = 2 * 1024;
 
 thread_local! {
-    static SPARE: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
+    #[allow(clippy::vec_box, reason = "the boxes are reused")]
+    static SPARE: RefCell<Vec<Box<Chunk>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Whole packets in order, of which the first bytes may be written already.
@@ -61,9 +62,6 @@ impl Chunk {
 
     /// Returns the buffer to encode one packet into. `messages` is 1 for PUBLISH, else 0.
     pub(super) fn encode_into(&mut self, messages: u32) -> &mut BytesMut {
-        if self.bytes.capacity() == 0 {
-            self.bytes = take_spare();
-        }
         self.messages += messages;
         self.packets += 1;
         &mut self.bytes
@@ -134,26 +132,26 @@ impl Chunk {
     }
 
     /// Returns the buffer to the pool of the thread.
-    pub(super) fn recycle(self) {
-        give_spare(self.bytes);
-    }
-}
-
-fn take_spare() -> BytesMut {
-    let spare = SPARE.with_borrow_mut(Vec::pop);
-    spare.unwrap_or_else(|| BytesMut::with_capacity(FRESH_BUFFER_BYTES))
-}
-
-fn give_spare(mut bytes: BytesMut) {
-    if bytes.capacity() == 0 || bytes.capacity() > SPARE_BUFFER_BYTES_MAX {
-        return;
-    }
-    bytes.clear();
-    SPARE.with_borrow_mut(|spare| {
-        if spare.len() < SPARE_BUFFERS_MAX {
-            spare.push(bytes);
+    fn recycle(mut self: Box<Self>) {
+        if self.bytes.capacity() > SPARE_BUFFER_BYTES_MAX {
+            return;
         }
-    });
+        self.bytes.clear();
+        *self = Self { bytes: self.bytes, ..Self::default() };
+        SPARE.with_borrow_mut(|spare| {
+            if spare.len() < SPARE_BUFFERS_MAX {
+                spare.push(self);
+            }
+        });
+    }
+}
+
+#[inline(never)]
+fn take_spare() -> Box<Chunk> {
+    let spare = SPARE.with_borrow_mut(Vec::pop);
+    spare.unwrap_or_else(|| {
+        Box::new(Chunk { bytes: BytesMut::with_capacity(FRESH_BUFFER_BYTES), ..Chunk::default() })
+    })
 }
 
 /// Everything that waits for one socket: a chunk that was partly written, and a newer one to which packets are added.
@@ -161,7 +159,7 @@ fn give_spare(mut bytes: BytesMut) {
 pub(super) struct OutBuffer {
     /// The rest of a chunk that the socket did not take completely. Never empty.
     front: Option<Box<Chunk>>,
-    back: Chunk,
+    back: Option<Box<Chunk>>,
     /// Size of the chunk that a writer has taken.
     taken_bytes: usize,
     taken_messages: usize,
@@ -170,34 +168,34 @@ pub(super) struct OutBuffer {
 impl OutBuffer {
     /// The chunk to which new packets are added.
     pub(super) fn back(&mut self) -> &mut Chunk {
-        &mut self.back
+        self.back.get_or_insert_with(take_spare)
+    }
+
+    fn sum(&self, of: impl Fn(&Chunk) -> usize) -> usize {
+        self.front.as_deref().map_or(0, &of) + self.back.as_deref().map_or(0, &of)
     }
 
     /// Number of bytes that are not written, including those that a writer has taken.
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.front.as_ref().map_or(0, |front| front.len()) + self.back.len() + self.taken_bytes
+        self.sum(Chunk::len) + self.taken_bytes
     }
 
     /// Whether the client must read before the broker answers more of its packets. Shared payloads only count against
     /// `bytes_max`, so that the PINGREQ of a client that is downloading a large message is read.
     pub(super) fn is_crowded(&self, bytes_max: usize) -> bool {
-        let shared_bytes = self.front.as_ref().map_or(0, |front| front.shared_bytes) + self.back.shared_bytes;
+        let shared_bytes = self.sum(|chunk| chunk.shared_bytes);
         self.unsent_bytes() >= bytes_max
             || self.unsent_bytes() - shared_bytes - self.taken_bytes >= CROWDED_BYTES
     }
 
     /// Number of messages that are not written, including those that a writer has taken.
     pub(super) fn unsent_messages(&self) -> usize {
-        let front = self.front.as_ref().map_or(0, |front| front.messages());
-        front + self.back.messages() + self.taken_messages
+        self.sum(Chunk::messages) + self.taken_messages
     }
 
     /// Takes the next chunk to write. There must be only one writer at a time, and it must call [`Self::give_back`].
-    pub(super) fn take(&mut self) -> Option<Chunk> {
-        let chunk = match self.front.take() {
-            Some(front) => *front,
-            None => std::mem::take(&mut self.back),
-        };
+    pub(super) fn take(&mut self) -> Option<Box<Chunk>> {
+        let chunk = self.front.take().or_else(|| self.back.take())?;
         if chunk.is_empty() {
             chunk.recycle();
             return None;
@@ -207,13 +205,13 @@ impl OutBuffer {
     }
 
     /// Returns the chunk of [`Self::take`] with whatever is not written.
-    pub(super) fn give_back(&mut self, chunk: Chunk) {
+    pub(super) fn give_back(&mut self, chunk: Box<Chunk>) {
         (self.taken_bytes, self.taken_messages) = (0, 0);
         if chunk.is_empty() {
             chunk.recycle();
         } else {
             debug_assert!(self.front.is_none(), "one writer at a time");
-            self.front = Some(Box::new(chunk));
+            self.front = Some(chunk);
         }
     }
 }

@@ -151,8 +151,8 @@ impl WriteBatch {
         self.read_bytes += bytes;
     }
 
-    pub fn count_packet(&mut self) {
-        self.packets += 1;
+    pub fn count_packets(&mut self, count: usize) {
+        self.packets += count as u64;
     }
 
     pub(super) fn count_sent(&mut self, qos: QoS, bytes: usize) {

@@ -39,7 +39,8 @@ pub(super) struct PeerTarget {
 /// All receivers of one topic.
 #[derive(Debug)]
 pub(super) struct Matches {
-    version: MatchVersion,
+    pub(super) topic: TopicName,
+    pub(super) version: MatchVersion,
     pub(super) targets: Vec<Target>,
     /// Shared subscriptions: one member of each gets the message, in addition to its own subscriptions.
     pub(super) groups: Vec<Arc<ShareGroup>>,
@@ -97,7 +98,7 @@ impl Matches {
         });
         let targets = local.into_values().map(Gathered::into_target).collect();
         let peers = peers.into_iter().map(|(member, class)| PeerTarget { member, class }).collect();
-        Self { version, targets, groups, peers, durable, sinks: sinks.into() }
+        Self { topic: topic.clone(), version, targets, groups, peers, durable, sinks: sinks.into() }
     }
 }
 
@@ -152,7 +153,7 @@ pub struct RouteCache {
     pub(super) username: Option<Arc<ByteString>>,
     /// The place of its last message in the line of those that wait for the retained log; 0 once that is known to be routed.
     pub(super) place_in_line: u64,
-    last: Option<(TopicName, Arc<Matches>)>,
+    pub(super) last: Option<Arc<Matches>>,
     /// Allocated once a publisher uses a second topic.
     #[expect(clippy::box_collection, reason = "keeps idle connections small")]
     topics: Option<Box<HashMap<TopicName, Arc<Matches>>>>,
@@ -172,8 +173,8 @@ impl RouteCache {
     }
 
     pub(super) fn look_up(&mut self, tables: &Tables, topic: &TopicName) -> Arc<Matches> {
-        if let Some((last, matches)) = &self.last
-            && last == topic
+        if let Some(matches) = &self.last
+            && matches.topic == *topic
             && tables.is_current(matches.version)
         {
             return Arc::clone(matches);
@@ -184,7 +185,7 @@ impl RouteCache {
             Some(matches) => Arc::clone(matches),
             None => {
                 let matches = Arc::new(Matches::compute(tables, topic, self.publisher));
-                if self.last.as_ref().is_some_and(|(last, _)| last != topic) {
+                if self.last.as_ref().is_some_and(|last| last.topic != *topic) {
                     let topics = self.topics.get_or_insert_default();
                     if topics.len() >= CACHED_TOPICS_MAX {
                         topics.clear();
@@ -194,7 +195,7 @@ impl RouteCache {
                 matches
             }
         };
-        self.last = Some((topic.clone(), Arc::clone(&matches)));
+        self.last = Some(Arc::clone(&matches));
         matches
     }
 }

@@ -1,0 +1,48 @@
+//! Routes messages whose only receivers are local mailboxes. Such a publish is complete when it is routed.
+
+use super::Router;
+use super::matches::{Matches, RouteCache};
+use crate::mailbox::WriteBatch;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tidemill_core::message::Message;
+use tidemill_core::packet::QoS;
+
+/// The receivers of one topic at one QoS.
+pub(crate) struct LocalRoute<'a> {
+    router: &'a Router,
+    matches: &'a Matches,
+}
+
+impl Router {
+    /// The route of the message that `cache` has just published, if it has local receivers and no other destination.
+    #[inline]
+    pub(crate) fn local_route<'a>(
+        &'a self,
+        message: &Message,
+        cache: &'a RouteCache,
+    ) -> Option<LocalRoute<'a>> {
+        let matches = cache.last.as_deref().filter(|_| !message.retain && cache.place_in_line == 0)?;
+        let Matches { topic, targets, groups, peers, durable, sinks, version: _ } = matches;
+        let is_durable = message.qos != QoS::AtMostOnce && *durable != 0;
+        let is_local = !is_durable && groups.is_empty() && peers.is_empty() && sinks.is_empty();
+        debug_assert_eq!(*topic, message.topic);
+        (is_local && !targets.is_empty()).then_some(LocalRoute { router: self, matches })
+    }
+}
+
+impl LocalRoute<'_> {
+    /// Publishes another message with the same topic and QoS. Does nothing and returns false if the routes have changed.
+    #[inline]
+    pub(crate) fn publish(&self, message: &Arc<Message>, batch: &mut WriteBatch) -> bool {
+        let Self { router, matches } = *self;
+        // The order of these reads is that of `Router::route`.
+        let needs_log =
+            message.qos != QoS::AtMostOnce && router.unknown_partitions.load(Ordering::Acquire) != 0;
+        if needs_log || !router.tables.is_current(matches.version) {
+            return false;
+        }
+        router.deliver_local(message, &router.record_publish(message, matches, 0), matches, batch);
+        true
+    }
+}
