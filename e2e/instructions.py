@@ -34,6 +34,7 @@ CASES = [
     Case("QoS 0, single messages", batch=1, batches=2000),
     Case("QoS 1, single messages", qos=1, batch=1, batches=2000),
     Case("QoS 0, 100 topics in turn", topics=100),
+    Case("QoS 1, 100 topics in turn", qos=1, batch=20, topics=100),
     Case("QoS 0, 5,000 topics in turn", topics=5000),
     Case("QoS 0, 20 subscribers", subscribers=20, batches=50),
     Case("QoS 0, 20 subscribers, 100 topics in turn", topics=100, subscribers=20, batches=50),
