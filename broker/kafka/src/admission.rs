@@ -74,6 +74,13 @@ impl ClientSettings {
         self
     }
 
+    /// The same settings with another default for `batch.size`.
+    #[must_use]
+    pub fn with_batch_bytes(mut self, bytes: usize) -> Self {
+        self.further.entry("batch.size".to_owned()).or_insert(bytes.to_string());
+        self
+    }
+
     /// The same settings with other credentials.
     #[must_use]
     pub fn with_credentials(&self, credentials: Credentials) -> Self {

@@ -6,6 +6,8 @@ use crate::settings::{ClientSettings, RoleConfig};
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::{Offset, TopicPartitionList};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,8 @@ const ASK_MAX: Duration = Duration::from_secs(5);
 /// Pause before a query is repeated that failed because the leader was changing.
 const ASK_PAUSE: Duration = Duration::from_millis(50);
 
+/// Time limit of [`end_offsets`].
+const END_OFFSETS_MAX: Duration = Duration::from_secs(2);
 /// Time limit of [`meet_leader`]: about what it can save.
 const MEET_MAX: Duration = Duration::from_secs(1);
 
@@ -180,6 +184,27 @@ pub fn watermarks<C: ConsumerContext>(
             answer => return answer,
         }
     }
+}
+
+/// The end offsets of `partitions`, with one request to each leader. Omits partitions with an error. Blocks for up to 2 s.
+///
+/// # Errors
+///
+/// If a leader is unknown or does not respond.
+pub fn end_offsets(
+    consumer: &Consumer,
+    topic: &str,
+    partitions: &BTreeSet<u16>,
+) -> KafkaResult<BTreeMap<u16, u64>> {
+    let mut wanted = TopicPartitionList::with_capacity(partitions.len());
+    for &partition in partitions {
+        wanted.add_partition_offset(topic, partition.into(), Offset::End)?;
+    }
+    let response = consumer.offsets_for_times(wanted, END_OFFSETS_MAX)?;
+    let valid = response.elements().into_iter().filter(|one| one.error().is_ok());
+    Ok(valid
+        .filter_map(|one| Some((one.partition().try_into().ok()?, one.offset().to_raw()?.try_into().ok()?)))
+        .collect())
 }
 
 /// The topics were checked when the program started, so an unknown one is unknown only temporarily.

@@ -9,7 +9,7 @@ use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::Message;
-use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::message::{Header, OwnedHeaders, Timestamp};
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
@@ -41,8 +41,8 @@ const POLL_SLACK_NANOS: Option<NonZeroU64> = NonZeroU64::new(10_000_000);
 /// [`GaplessProducer::send`] got.
 pub trait RecordReports: Send + Sync + 'static {
     /// All in-sync replicas have the record. `offset` is negative if Kafka does not tell it: it had the record already when
-    /// a request was repeated.
-    fn stored(&self, partition: i32, id: usize, offset: i64);
+    /// a request was repeated. `append_time_ms` is the `LogAppendTime`, if Kafka reports one.
+    fn stored(&self, partition: i32, id: usize, offset: i64, append_time_ms: Option<u64>);
 
     /// The producer gave the record up. It may be stored all the same.
     fn given_up(&self, partition: i32, id: usize, error: &KafkaError);
@@ -113,6 +113,11 @@ impl<R: RecordReports> GaplessProducer<R> {
                 KafkaError::ClientCreation(format!("cannot start the delivery report thread: {error}"))
             })?;
         Ok((Self { client, _ending: Ending(ending) }, ProducerEnd(ended)))
+    }
+
+    /// As [`crate::meet_leader`].
+    pub fn meet_leader(&self, topic: &str, partition: i32) {
+        crate::meet_leader(self.client.client(), topic, partition);
     }
 
     /// Takes a copy of `record`. Never waits.
@@ -228,7 +233,13 @@ impl<R: RecordReports> ProducerContext for Reporting<R> {
 
     fn delivery(&self, result: &DeliveryResult<'_>, id: usize) {
         match result {
-            Ok(message) => self.reports.stored(message.partition(), id, message.offset()),
+            Ok(message) => {
+                let append_time_ms = match message.timestamp() {
+                    Timestamp::LogAppendTime(time) => time.try_into().ok(),
+                    Timestamp::CreateTime(_) | Timestamp::NotAvailable => None,
+                };
+                self.reports.stored(message.partition(), id, message.offset(), append_time_ms);
+            }
             Err((error, message)) => self.reports.given_up(message.partition(), id, error),
         }
     }

@@ -26,8 +26,8 @@ pub use admission::NotAdmitted;
 pub use bridge_consumer::{ExternalConsumer, GroupOffset, OffsetClient, OffsetError, Offsets};
 pub use check::{Outcome, StoreCheck};
 pub use consumer::{
-    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, meet_leader, restore_sight, serve,
-    watermark_probe, watermarks,
+    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, end_offsets, meet_leader, restore_sight,
+    serve, watermark_probe, watermarks,
 };
 pub use context::Context;
 pub use external::{ExternalRecord, INVALID_BATCH, Timestamps};

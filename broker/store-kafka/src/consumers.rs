@@ -65,6 +65,8 @@ struct Pool {
     consumers: Vec<Arc<Pooled>>,
     /// How many there may be. `None` if Kafka must be asked before there is another one.
     most: Option<usize>,
+    /// See [`Consumers::keep_one`].
+    keeps_one: bool,
 }
 
 /// All consumers have a reader of this partition already, or Kafka's client refuses.
@@ -96,6 +98,11 @@ impl Consumers {
 
     pub(super) fn topic(&self) -> &str {
         &self.reading.topic
+    }
+
+    /// Keeps one consumer connected while there is no reader, so that a fetch starts quickly.
+    pub(super) fn keep_one(&self) {
+        self.pool.lock().keeps_one = true;
     }
 
     /// Starts to fetch `partition` from `position`. Blocks shortly.
@@ -294,7 +301,8 @@ impl Pooled {
 
     /// Leaves the pool, unless a reader has taken a place.
     fn leave(&self, pool: &mut Pool) -> bool {
-        let is_unused = self.used.lock().is_empty();
+        let is_kept = pool.keeps_one && !self.is_retired() && pool.serving().count() == 1;
+        let is_unused = !is_kept && self.used.lock().is_empty();
         if is_unused {
             pool.consumers.retain(|pooled| !std::ptr::eq(&**pooled, self));
             pool.most = None;

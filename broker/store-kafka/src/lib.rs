@@ -3,6 +3,7 @@
 
 mod clients;
 mod consumers;
+mod direct;
 mod index;
 mod log;
 mod metrics;
@@ -21,6 +22,7 @@ mod topic_ids;
 mod topic_watch;
 
 use clients::SharedClients;
+pub use direct::{DirectPath, Offer};
 use futures::future::BoxFuture;
 use index::KafkaIndex;
 use log::KafkaLog;
@@ -32,6 +34,7 @@ use reach::Reach;
 use renewal::Renewal;
 use state::StateTopic;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use streams::StreamTopics;
 use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
@@ -140,6 +143,7 @@ pub struct KafkaStorage {
     streams: StreamTopics,
     clients: Arc<SharedClients>,
     index: Arc<KafkaIndex>,
+    direct: Arc<DirectPath>,
     logs: OpenLogs<KafkaLog>,
     retained: Arc<KafkaLog>,
     state: Arc<StateTopic>,
@@ -182,7 +186,8 @@ impl KafkaStorage {
         let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).map_err(unavailable)?);
         let cluster =
             KafkaLog::start(&settings, settings.topics.log(), Arc::clone(&clients), Arc::clone(&check));
-        let cluster = cluster.map_err(unavailable)?;
+        let direct = DirectPath::new(settings.partitioning.partition_count(), Arc::default());
+        let cluster = cluster.map_err(unavailable)?.with_direct_path(Arc::clone(&direct));
         let index = Arc::new(KafkaIndex::new(&settings, Arc::clone(&clients), cluster.closings()));
         let logs = OpenLogs::new(cluster.with_index(Arc::clone(&index)));
         let retained =
@@ -205,6 +210,7 @@ impl KafkaStorage {
                 streams,
                 clients,
                 index,
+                direct,
                 logs,
                 retained,
                 state,
@@ -220,6 +226,18 @@ impl KafkaStorage {
     #[must_use]
     pub fn retained(&self) -> Arc<dyn CompactedLog> {
         Arc::clone(&self.retained) as _
+    }
+
+    /// The direct path of the message log.
+    #[must_use]
+    pub fn direct_path(&self) -> Arc<DirectPath> {
+        Arc::clone(&self.direct)
+    }
+
+    /// Declares that no other broker appends to the logs, so their followers need no permanent fetch.
+    pub fn set_only_writer(&self) {
+        self.direct.set_complete(true);
+        self.streams.is_only_writer.store(true, Ordering::SeqCst);
     }
 
     fn all_logs(&self) -> Vec<Arc<KafkaLog>> {

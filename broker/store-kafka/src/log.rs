@@ -3,13 +3,14 @@
 use super::KafkaSettings;
 use super::clients::SharedClients;
 use super::consumers::{Consumers, Reading};
+use super::direct::{DirectPath, Followers};
 use super::index::KafkaIndex;
 use super::producer::Appender;
 use super::source::Source;
 use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
 use rdkafka::error::KafkaResult;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::Isolation;
@@ -30,6 +31,8 @@ const RETAINED_FETCH_WAIT: Duration = Duration::from_millis(500);
 pub(super) struct KafkaLog {
     appender: Appender,
     source: Arc<Source>,
+    direct: Option<Arc<DirectPath>>,
+    followers: OnceLock<Arc<Followers>>,
     /// What is trimmed with the log.
     index: Option<Arc<KafkaIndex>>,
     topics: Arc<TopicCheck>,
@@ -48,7 +51,7 @@ impl KafkaLog {
         // It is written without transactions.
         let reading = Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait };
         let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
-        Ok(Self { appender, source, index: None, topics })
+        Ok(Self::new(appender, source, topics))
     }
 
     /// Serves the topic of `consumers` from [`Self::release`] on. Until then appends wait and reads fail.
@@ -60,7 +63,16 @@ impl KafkaLog {
         let appender =
             Appender::dormant(Arc::clone(settings), consumers.topic().to_owned(), clients.metrics().clone())?;
         let source = Arc::new(Source::unchecked(settings, clients, consumers, appender.closings()));
-        Ok(Self { appender, source, index: None, topics: Arc::new(TopicCheck::passed()) })
+        Ok(Self::new(appender, source, Arc::new(TopicCheck::passed())))
+    }
+
+    fn new(appender: Appender, source: Arc<Source>, topics: Arc<TopicCheck>) -> Self {
+        Self { appender, source, direct: None, followers: OnceLock::new(), index: None, topics }
+    }
+
+    pub(super) fn with_direct_path(self, path: Arc<DirectPath>) -> Self {
+        self.appender.offer_to(&path);
+        Self { direct: Some(path), ..self }
     }
 
     /// The topic is as it must be.
@@ -130,6 +142,15 @@ impl Log for KafkaLog {
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
         Box::new(self.source.reader(partition, from))
+    }
+
+    fn follower(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
+        match &self.direct {
+            Some(path) => {
+                self.followers.get_or_init(|| Followers::start(path, &self.source)).add(partition, from)
+            }
+            None => self.reader(partition, from),
+        }
     }
 
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>> {

@@ -8,6 +8,7 @@ use tidemill_kafka::Requests;
 pub struct KafkaMetrics {
     pub(super) producers_replaced: IntCounter,
     pub(super) consumers_replaced: IntCounter,
+    pub(super) direct_records: IntCounter,
     requests: IntCounter,
     request_seconds: Counter,
     throttled_seconds: Counter,
@@ -46,6 +47,10 @@ impl KafkaMetrics {
                 "log_consumers_replaced",
                 "Kafka consumers recreated because they stalled while Kafka had records to fetch",
             ),
+            direct_records: counter(
+                "log_direct_records",
+                "Records that owners received without a fetch from Kafka",
+            ),
             state_records: counter(
                 "state_loaded_records",
                 "State records read while loading partition groups",
@@ -75,6 +80,7 @@ impl KafkaMetrics {
     pub fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         registry.register(Box::new(self.producers_replaced.clone()))?;
         registry.register(Box::new(self.consumers_replaced.clone()))?;
+        registry.register(Box::new(self.direct_records.clone()))?;
         registry.register(Box::new(self.requests.clone()))?;
         registry.register(Box::new(self.request_seconds.clone()))?;
         registry.register(Box::new(self.throttled_seconds.clone()))?;

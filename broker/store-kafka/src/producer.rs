@@ -20,6 +20,7 @@ mod watch;
 pub use topic_writer::TopicWriter;
 
 use super::KafkaSettings;
+use super::direct::DirectPath;
 use super::metrics::KafkaMetrics;
 use findings::Findings;
 use parking_lot::Mutex;
@@ -29,8 +30,8 @@ use queue::{Append, Content, Queue};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use settings::ProducerSettings;
 use signals::{Cause, Phase, Signals};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
@@ -41,12 +42,15 @@ use tidemill_kafka::{
 use tidemill_runtime::health::Trouble;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
-use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
+use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence, StoredRecord};
 use watch::Patience;
 
 /// The default timeout would repeat a large request indefinitely on a slow link. The pump still replaces a stalled
 /// producer, at growing intervals.
 const SLOW_LINK_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The `batch.size` for streams. librdkafka has one batch of a partition in flight, and spins while it holds another.
+const LARGE_BATCH_BYTES: usize = 1_000_000;
 
 /// Appends to one topic.
 pub(super) struct Appender {
@@ -67,12 +71,15 @@ struct Shared {
     pipeline: Pipeline,
     findings: Mutex<Findings>,
     metrics: KafkaMetrics,
+    direct: OnceLock<Arc<DirectPath>>,
     /// Larger records are refused.
     record_bytes_max: AtomicUsize,
     /// A dormant appender may start its producer.
     is_released: AtomicBool,
     /// A producer has made no progress while Kafka was responding.
     has_stalled: AtomicBool,
+    /// The next producer may use [`LARGE_BATCH_BYTES`]. Cleared when Kafka rejects a batch as too large.
+    allows_large_batches: AtomicBool,
 }
 
 struct Lane {
@@ -98,6 +105,7 @@ struct Client {
 
 struct Reports {
     number: u32,
+    batch_bytes: usize,
     shared: Arc<Shared>,
 }
 
@@ -128,7 +136,9 @@ impl Appender {
         topic: String,
         metrics: KafkaMetrics,
     ) -> KafkaResult<Self> {
-        Self::pump(Self::share(ProducerSettings::of_log(&settings), topic, metrics), None, Patience::USUAL)
+        let shared = Self::share(ProducerSettings::of_log(&settings), topic, metrics);
+        shared.allows_large_batches.store(true, Ordering::Relaxed);
+        Self::pump(shared, None, Patience::USUAL)
     }
 
     fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
@@ -152,8 +162,10 @@ impl Appender {
             pipeline: Pipeline::default(),
             findings: Mutex::default(),
             metrics,
+            direct: OnceLock::new(),
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max),
             has_stalled: AtomicBool::new(false),
+            allows_large_batches: AtomicBool::new(false),
             is_released: AtomicBool::new(false),
             settings,
         })
@@ -182,6 +194,11 @@ impl Appender {
         done: AppendDone,
     ) {
         self.shared.append(partition, |sequence| Content::Log { key, record: build(sequence) }, done);
+    }
+
+    /// Passes each committed record to `path`.
+    pub(super) fn offer_to(&self, path: &Arc<DirectPath>) {
+        self.shared.direct.get_or_init(|| Arc::clone(path));
     }
 
     /// Lets a dormant appender append: its topic is as it must be.
@@ -239,9 +256,12 @@ impl Drop for Appender {
 
 impl Client {
     fn start(shared: &Arc<Shared>, number: u32) -> KafkaResult<Arc<Self>> {
-        let reports = Reports { number, shared: Arc::clone(shared) };
+        let is_large = shared.allows_large_batches.load(Ordering::Relaxed)
+            && !shared.has_stalled.load(Ordering::Relaxed);
+        let batch_bytes = if is_large { LARGE_BATCH_BYTES } else { SHARED_REQUEST_BYTES_MAX };
+        let reports = Reports { number, batch_bytes, shared: Arc::clone(shared) };
         let settings = &shared.settings;
-        let mut client = settings.client.clone();
+        let mut client = settings.client.clone().with_batch_bytes(batch_bytes);
         if settings.is_external && shared.has_stalled.load(Ordering::Relaxed) {
             client = client.with_socket_timeout(SLOW_LINK_TIMEOUT);
         }
@@ -351,9 +371,10 @@ impl Reports {
 }
 
 impl RecordReports for Reports {
-    fn stored(&self, partition: i32, id: usize, offset: i64) {
+    fn stored(&self, partition: i32, id: usize, offset: i64, append_time_ms: Option<u64>) {
         let Some((partition, lane)) = self.lane(partition) else { return };
         let mut lane = lane.lock();
+        let append_time_ms = append_time_ms.filter(|_| offset >= 0);
         let offset = lane.queue.locate(offset);
         if lane.client_number == self.number {
             lane.queue.end_probe();
@@ -361,6 +382,12 @@ impl RecordReports for Reports {
         if let Some(append) = lane.queue.take(id as u64) {
             self.shared.hand_over(partition, &mut lane);
             drop(lane);
+            if let (Some(direct), Content::Log { key: None, record }) =
+                (self.shared.direct.get(), &append.content)
+            {
+                let stored = |append_time_ms| StoredRecord { offset, bytes: record.clone(), append_time_ms };
+                direct.committed(partition, append_time_ms.map(stored));
+            }
             self.shared.answer(append, Ok(offset));
         }
     }
@@ -378,9 +405,11 @@ impl RecordReports for Reports {
         }
         let mut lane = lane.lock();
         let is_too_large = code == Some(RDKafkaErrorCode::MessageSizeTooLarge);
+        if is_too_large {
+            self.shared.allows_large_batches.store(false, Ordering::Relaxed);
+        }
         // A smaller record may only have shared a request that was too large.
-        let refused =
-            lane.queue.bytes(id as u64).filter(|bytes| is_too_large && *bytes > SHARED_REQUEST_BYTES_MAX);
+        let refused = lane.queue.bytes(id as u64).filter(|bytes| is_too_large && *bytes > self.batch_bytes);
         if let Some(bytes) = refused
             && let Some(append) = lane.queue.take(id as u64)
         {

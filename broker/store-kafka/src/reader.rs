@@ -45,6 +45,8 @@ pub(super) struct KafkaReader {
     damaged: u32,
     /// The status says that the partition cannot be read.
     is_troubled: bool,
+    /// See [`Self::at_end`].
+    skips_bounds: bool,
 }
 
 /// What the queue had.
@@ -92,7 +94,15 @@ impl KafkaReader {
             patience: 1,
             damaged: 0,
             is_troubled: false,
+            skips_bounds: false,
         }
+    }
+
+    /// For a position that was the end of the partition. The reader starts without requesting the bounds, so it waits
+    /// while Kafka is unavailable.
+    pub(super) fn at_end(mut self) -> Self {
+        (self.skips_bounds, self.end_yielded) = (true, true);
+        self
     }
 
     async fn read(&mut self, wanted: &[Offset]) -> Result<ReadEvent, ReadError> {
@@ -187,7 +197,10 @@ impl KafkaReader {
         ReadEvent::End(end)
     }
 
-    async fn acquire(&self, from: Offset) -> Result<(), ReadError> {
+    async fn acquire(&mut self, from: Offset) -> Result<(), ReadError> {
+        if std::mem::take(&mut self.skips_bounds) {
+            return self.source.slots.acquire(&self.slot, self.partition, from, from).await;
+        }
         let Bounds { start, end } = self.source.bounds(self.partition).await?;
         // What is wanted beyond the end does not exist; then the end is reached from the position.
         let from = if from > end { self.position } else { from };

@@ -53,6 +53,11 @@ impl ReaderSlots {
         Self { consumers: Arc::new(consumers), of_partition: Mutex::default(), clock: AtomicU64::new(1) }
     }
 
+    /// As [`Consumers::keep_one`].
+    pub(super) fn keep_one_consumer(&self) {
+        self.consumers.keep_one();
+    }
+
     /// A place for one more reader of `partition`, not seated yet.
     pub(super) fn add(&self, partition: Partition) -> Arc<ReaderSlot> {
         let slot = Arc::new(ReaderSlot::default());

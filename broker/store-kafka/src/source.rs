@@ -8,10 +8,11 @@ use super::reader::KafkaReader;
 use super::reader_slots::ReaderSlots;
 use super::shared_query::SharedQuery;
 use rdkafka::error::KafkaResult;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_kafka::{missing_right, watermarks};
+use tidemill_kafka::{end_offsets, missing_right, watermarks};
 use tidemill_runtime::health::Troubles;
 use tidemill_store::{Bounds, ReadError};
 use tokio::sync::{Semaphore, watch};
@@ -131,6 +132,13 @@ impl Source {
             (Ok(start), Ok(end)) => Ok(Bounds { start, end }),
             _ => Err(unavailable("Kafka did not return valid start and end offsets".to_owned())),
         }
+    }
+
+    /// The high watermarks that Kafka reports in time.
+    pub(super) async fn ends(&self, partitions: BTreeSet<u16>) -> BTreeMap<u16, Offset> {
+        let (clients, topic) = (Arc::clone(&self.clients), self.topic.clone());
+        let query = move || end_offsets(&clients.probe(), &topic, &partitions).unwrap_or_default();
+        tokio::task::spawn_blocking(query).await.unwrap_or_default()
     }
 
     /// Deletes the records below `floor`, which must not be beyond the end.

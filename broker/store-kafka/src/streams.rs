@@ -4,11 +4,13 @@
 use super::KafkaSettings;
 use super::clients::SharedClients;
 use super::consumers::{Consumers, Reading};
+use super::direct::DirectPath;
 use super::log::KafkaLog;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tidemill_contract::topics::{Topic, TopicId, compare_topics, stream_topic};
 use tidemill_kafka::{Isolation, TopicCreation, TopicsError, ensure_topics};
@@ -32,6 +34,8 @@ const LOOKS_MAX: usize = 4;
 pub(super) struct StreamTopics {
     kafka: Arc<Access>,
     consumers: Consumers,
+    /// Whether no other broker appends. Brokers do not offer the records of streams to each other.
+    pub(super) is_only_writer: Arc<AtomicBool>,
     watches: Mutex<BTreeMap<StreamName, Watch>>,
 }
 
@@ -71,7 +75,7 @@ impl StreamTopics {
         };
         let consumers = Consumers::new(Arc::clone(&settings), reading);
         let kafka = Arc::new(Access { settings, clients, creation, looks: Semaphore::new(LOOKS_MAX) });
-        Self { kafka, consumers, watches: Mutex::default() }
+        Self { kafka, consumers, is_only_writer: Arc::default(), watches: Mutex::default() }
     }
 
     /// Starts the log, which is served as soon as its topic is found to be right.
@@ -81,7 +85,8 @@ impl StreamTopics {
         let topic = stream_topic(&settings.topics, name.as_str(), settings.topic_numbers());
         let consumers = self.consumers.of_topic(topic.name.clone());
         let log = KafkaLog::unchecked(&settings, consumers, Arc::clone(&self.kafka.clients));
-        let log = Arc::new(log.map_err(|error| unavailable(name, error))?);
+        let direct = DirectPath::new(partitions, Arc::clone(&self.is_only_writer));
+        let log = Arc::new(log.map_err(|error| unavailable(name, error))?.with_direct_path(direct));
         let mut watch = Watch { troubles: Arc::default(), task: JoinSet::new() };
         watch.task.spawn(Arc::clone(&self.kafka).watch(topic, Arc::clone(&log), Arc::clone(&watch.troubles)));
         self.watches.lock().insert(name.clone(), watch);

@@ -166,6 +166,12 @@ pub trait Log: Send + Sync + 'static {
     /// A reader of `partition` that starts at the first record at or after `from`.
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader>;
 
+    /// A reader for the owner of `partition`, which stays at its end. The log may pass committed records to it from
+    /// memory. No [`ReadEvent::End`] follows such records.
+    fn follower(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
+        self.reader(partition, from)
+    }
+
     /// Start and end of `partition`, asked from the log, not from a cache: the end is at or beyond every append that
     /// was done before the call, by any broker.
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>>;

@@ -167,7 +167,7 @@ async fn appends_go_on_without_a_machine_that_vanished() {
 struct LastStored(tokio::sync::watch::Sender<usize>);
 
 impl RecordReports for LastStored {
-    fn stored(&self, _: i32, id: usize, _: i64) {
+    fn stored(&self, _: i32, id: usize, _: i64, _: Option<u64>) {
         self.0.send_replace(id);
     }
 

@@ -324,3 +324,17 @@ fn begin_transaction(prefix: &str, group: PartitionGroup, value: &[u8]) -> BaseP
     producer.flush(Duration::from_secs(30)).expect("kafka takes it");
     producer
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_gets_a_committed_record_at_once_with_the_offset_and_time_that_kafka_stored() {
+    let (kafka, partition) = (Kafka::new(), Partition(1));
+    let log = kafka.open().await.log;
+    let mut follower = log.follower(partition, 0);
+    let (done, committed) = tokio::sync::oneshot::channel();
+    log.append(partition, &mut |_| "direct".into(), Box::new(move |outcome| drop(done.send(outcome))));
+    committed.await.unwrap().unwrap();
+
+    let direct = futures::FutureExt::now_or_never(follower.next()).expect("the record needs no fetch");
+
+    assert_eq!(direct.unwrap(), log.reader(partition, 0).next().await.unwrap());
+}

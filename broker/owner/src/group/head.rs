@@ -40,7 +40,7 @@ impl Group {
         let back = if self.parts.log.capabilities().multi_writer { LOOK_BACK } else { 0 };
         let from = head.saturating_sub(back).max(start).min(head);
         run.looked_back = 0;
-        self.jobs.read(partition, self.parts.log.reader(partition, from), Duration::ZERO);
+        self.jobs.read(partition, self.parts.log.follower(partition, from), Duration::ZERO);
     }
 
     /// The armed read at the head of a partition ended.
@@ -81,7 +81,7 @@ impl Group {
                 ReadFault::Corrupt { offset } | ReadFault::Skippable { offset } => {
                     served.run.name_unreadable(offset, &error, None, &self.parts);
                     served.owned.queues.handle_end(offset + 1);
-                    let reader = self.parts.log.reader(partition, offset + 1);
+                    let reader = self.parts.log.follower(partition, offset + 1);
                     return self.jobs.read(partition, reader, Duration::ZERO);
                 }
                 ReadFault::Unavailable => {
@@ -125,7 +125,7 @@ impl Group {
             if served.run.looked_back > LOOK_BACK_BYTES {
                 served.run.looked_back = 0;
                 records.clear();
-                reader = self.parts.log.reader(served.run.partition, served.owned.queues.head());
+                reader = self.parts.log.follower(served.run.partition, served.owned.queues.head());
             }
             if records.is_empty() {
                 self.jobs.read(served.run.partition, reader, Duration::ZERO);

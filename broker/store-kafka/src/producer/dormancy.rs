@@ -28,7 +28,10 @@ pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Opti
             && !shared.congestion.is_empty()
         {
             match Client::start(shared, 1) {
-                Ok(client) => return Some(client),
+                Ok(client) => {
+                    client.producer.meet_leader(&shared.topic, 0);
+                    return Some(client);
+                }
                 Err(error) => shared.findings.lock().failure = Some((Instant::now(), error.to_string())),
             }
         }

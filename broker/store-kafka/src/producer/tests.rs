@@ -148,6 +148,22 @@ fn a_record_that_kafka_refuses_is_refused_alone() {
 }
 
 #[test]
+fn a_stream_retries_with_small_batches_before_it_rejects_a_record() {
+    for (rejections, is_stored) in [(1, true), (2, false)] {
+        let mut scene = Scene::new();
+        let settings = Arc::new(KafkaSettings::of_mock(&scene.cluster.bootstrap_servers()));
+        scene.appender = Appender::dormant(settings, "t.log".to_owned(), scene.metrics.clone()).unwrap();
+        scene.appender.release();
+        let too_large = RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;
+        scene.cluster.request_errors(RDKafkaApiKey::Produce, &vec![too_large; rejections]);
+
+        let answer = scene.append(&vec![0; SHARED_REQUEST_BYTES_MAX + 1]).1.recv().unwrap();
+
+        assert_eq!(answer.is_ok(), is_stored, "{answer:?}");
+    }
+}
+
+#[test]
 fn a_failed_producer_is_replaced_although_no_append_waits() {
     let scene = Scene::new();
     let too_large = RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;

@@ -90,8 +90,9 @@ async fn follow(served: &Served) -> bool {
                 continue;
             }
         }
-        let mut reader =
-            served.log.reader(served.address.partition, served.with(|partition| partition.folded()) - shift);
+        let mut reader = served
+            .log
+            .follower(served.address.partition, served.with(|partition| partition.folded()) - shift);
         // The log was checked just before the first event.
         let mut is_fresh = true;
         loop {

@@ -146,7 +146,7 @@ impl ExternalRecord for Record {
 struct Reports(SyncSender<Report>);
 
 impl RecordReports for Reports {
-    fn stored(&self, _: i32, id: usize, _: i64) {
+    fn stored(&self, _: i32, id: usize, _: i64, _: Option<u64>) {
         let _ = self.0.send(Ok((id, Instant::now())));
     }
 
