@@ -8,6 +8,7 @@ mod counts;
 mod data_path;
 mod database;
 mod descriptors;
+mod direct_path;
 mod drain;
 mod gap_closer;
 mod health;
@@ -269,7 +270,7 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format, topic_prefix, database } = storage;
+    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, direct } = storage;
     let registry = data_path.metrics.registry();
     logs.register_metrics(registry)?;
 
@@ -279,7 +280,7 @@ fn wire(
     match &database {
         _ if !has_peers => node.exchange().set_standalone(),
         Some(database) => database.exchange_hints(&node, &mut tasks),
-        None => {}
+        None => tasks.extend(direct.map(|path| direct_path::run(path, node.clone(), data_path.partitioning))),
     }
     let view = coordination.view();
     let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));

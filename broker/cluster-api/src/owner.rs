@@ -27,6 +27,12 @@ pub trait OwnerSide: Send + Sync + 'static {
     /// Reports to the owner of `group`. Never waits; reports and requests of one client arrive in the order in which
     /// they were made. The next re-attach makes up for what is lost with a link or an owner.
     fn tell(&self, group: PartitionGroup, notice: OwnerNotice);
+
+    /// As [`Self::tell`], for a report that only the stored state depends on. It keeps its place in the order, but may wait
+    /// for the next report, request or commit.
+    fn tell_later(&self, group: PartitionGroup, notice: OwnerNotice) {
+        self.tell(group, notice);
+    }
 }
 
 /// [`OwnerSide::ask`] with the reply that belongs to the request.

@@ -149,6 +149,16 @@ impl OwnerSide for Directory {
         }
         self.inner.tell(group, notice);
     }
+
+    fn tell_later(&self, group: PartitionGroup, notice: OwnerNotice) {
+        match self.inner.target(group) {
+            None => {}
+            Some(Target::Local(owner)) => owner.tell_later(group, notice),
+            Some(Target::Remote(link)) => {
+                let _ = link.queue(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
+            }
+        }
+    }
 }
 
 impl HostSide for Directory {

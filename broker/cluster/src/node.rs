@@ -1,5 +1,6 @@
 //! One broker among its peers: puts links, routes, forwards and the directory together.
 
+use super::appends::Appends;
 use super::clocks::Clocks;
 use super::directory::Directory;
 use super::exchange::Exchange;
@@ -35,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the digest of this broker's routes is passed on for its lease; the lease is renewed less often.
 const DIGEST: Duration = Duration::from_secs(1);
 
-/// How often the reachable peers are determined.
+/// How often the reachable peers are determined, and delayed reports are sent.
 const REACHABILITY: Duration = Duration::from_millis(50);
 
 /// The links to the peers, for a broker that has any.
@@ -55,6 +56,7 @@ pub struct ClusterNode {
     directory: Directory,
     forwards: Arc<Forwards>,
     requests: Arc<Requests>,
+    appends: Appends,
     clocks: Clocks,
     reaches_log: AtomicBool,
     client_load: Mutex<ClientLoad>,
@@ -73,6 +75,7 @@ impl ClusterNode {
         let links = Arc::new(LinkTable::default());
         let view = coordination.view();
         let exchange = Exchange::new(terms.partitioning, view.clone(), Arc::clone(&durable_gate));
+        let appends = Appends::new(view.clone(), Arc::clone(&links));
         let directory = Directory::new(terms.partitioning, view, Arc::clone(&links), durable_gate);
         let requests = Arc::new(Requests::new(Arc::clone(&links), directory.clone()));
         Arc::new(Self {
@@ -84,6 +87,7 @@ impl ClusterNode {
             directory,
             forwards: Arc::new(Forwards::default()),
             requests,
+            appends,
             clocks: Clocks::default(),
             reaches_log: AtomicBool::new(false),
             client_load: Mutex::default(),
@@ -114,6 +118,12 @@ impl ClusterNode {
     #[must_use]
     pub fn requests(&self) -> &Arc<Requests> {
         &self.requests
+    }
+
+    /// Committed records for their owners.
+    #[must_use]
+    pub fn appends(&self) -> &Appends {
+        &self.appends
     }
 
     /// The clocks of the peers.
@@ -219,6 +229,7 @@ impl ClusterNode {
         loop {
             every.tick().await;
             let (links, now) = (self.links.all(), Instant::now());
+            links.iter().for_each(|link| link.flush_control());
             let working = links
                 .iter()
                 .filter(|link| link.is_confirmed() && self.exchange.has_exchanged_with(link.peer()));
@@ -293,7 +304,7 @@ impl LinkHandler for ClusterNode {
             // The link itself handles these and never passes them on.
             Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
             // They belong to the data lane, which the link has checked.
-            Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) => {}
+            Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) | Body::Appended(_) => {}
             // A protocol 3 link has translated these frames, and other links do not allow them.
             Body::Ask(_)
             | Body::Answer(_)
@@ -319,6 +330,8 @@ impl LinkHandler for ClusterNode {
         let Some(local) = self.local.get() else { return Ok(()) };
         if let Body::Deliver(deliver) = body {
             self.directory.handle_deliver(deliver)?;
+        } else if let Body::Appended(appended) = body {
+            self.appends.handle(appended);
         } else if let Body::Release(release) = body {
             self.directory.handle_release(release)?;
         } else if let Body::Response(response) = body {

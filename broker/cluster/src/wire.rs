@@ -89,7 +89,7 @@ pub struct Frame {
     pub data_sequence: u64,
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 61, 64, 65, 66, 67, 68, 69"
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 61, 62, 64, 65, 66, 67, 68, 69"
     )]
     pub body: Option<Body>,
 }
@@ -148,6 +148,9 @@ pub enum Body {
     /// Needs the capability `append-hints`.
     #[prost(message, tag = "61")]
     AppendHint(link::AppendHint),
+    /// Data lane. Needs the capability `direct-path`.
+    #[prost(message, tag = "62")]
+    Appended(link::Appended),
     #[prost(message, tag = "68")]
     Request(request::Request),
     /// On the lane that it names.
@@ -183,6 +186,7 @@ impl Body {
             | Self::Forward(_)
             | Self::Release(_)
             | Self::Resume(_)
+            | Self::Appended(_)
             | Self::StreamAnswer(_) => Lane::Data,
             Self::Hello(_)
             | Self::Ping(_)

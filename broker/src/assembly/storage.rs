@@ -16,7 +16,7 @@ use tidemill_store::logs::{LogId, Logs, OpenLogError};
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::State;
 use tidemill_store_embedded::{Durability, EmbeddedStorage, OpenStorageError};
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_store_kafka::{DirectPath, KafkaSettings, KafkaStorage};
 
 const _: () = assert!(
     matches!(StorageFormat::LATEST, StorageFormat::V2),
@@ -53,6 +53,7 @@ pub struct Storage {
     /// The prefix of the cluster's names in Kafka: topics, and the consumer groups and transactional IDs of bridges.
     pub(super) topic_prefix: Option<String>,
     pub(super) database: Option<Database>,
+    pub(super) direct: Option<Arc<DirectPath>>,
 }
 
 /// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
@@ -81,7 +82,16 @@ pub(super) async fn open(
         let storage = connect(config, kafka, environment, format.clone()).await?;
         let retained = RetainedStorage::Shared(storage.retained());
         let topic_prefix = Some(topic_prefix(config, kafka, environment));
-        return Ok(Storage { format, topic_prefix, ..Storage::new(storage, retained, directory).await? });
+        if config.coordination == Coordination::Local {
+            storage.set_only_writer();
+        }
+        let direct = Some(storage.direct_path());
+        return Ok(Storage {
+            format,
+            topic_prefix,
+            direct,
+            ..Storage::new(storage, retained, directory).await?
+        });
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
@@ -114,6 +124,7 @@ impl Storage {
             format,
             topic_prefix: None,
             database: None,
+            direct: None,
         })
     }
 }

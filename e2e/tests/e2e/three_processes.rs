@@ -8,6 +8,7 @@ use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::{Subscriber, publish};
 use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::stores::Store;
 
 const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
 
@@ -85,6 +86,10 @@ async fn no_acknowledged_message_is_lost_when_brokers_are_killed_under_load() {
     let load = Load { name: "processes".into(), publishers: 6, pause: Duration::from_millis(5) };
     let audit = Audit::start(cluster.endpoints(), load).await.unwrap();
 
+    if matches!(Store::selected().await.unwrap(), Store::Kafka(_)) {
+        wait_for_direct_path(&cluster, &audit).await;
+    }
+
     let rounds = if is_soak() { 20 } else { 2 };
     for round in 0..rounds {
         audit.wait_for_progress(100, Duration::from_secs(90)).await.unwrap();
@@ -98,4 +103,21 @@ async fn no_acknowledged_message_is_lost_when_brokers_are_killed_under_load() {
     println!("audit: {verdict:?}");
     assert_eq!(verdict.lost, []);
     assert_eq!(verdict.reordered, []);
+}
+
+/// Waits until the owners get nearly all records without a fetch. Two thirds of them come from other brokers.
+async fn wait_for_direct_path(cluster: &Processes, audit: &Audit) {
+    let counts = || async {
+        let direct = cluster.metric("tidemill_log_direct_records_total");
+        tokio::try_join!(direct, cluster.metric("tidemill_owner_records_read_total"))
+    };
+    let is_direct = || async {
+        let before = counts().await?;
+        audit.wait_for_progress(100, Duration::from_secs(90)).await?;
+        let after = counts().await?;
+        Ok((after.0 - before.0 > 0.95 * (after.1 - before.1)).then_some(()))
+    };
+    tidemill_e2e::wait::until("records on the direct path", Duration::from_secs(90), is_direct)
+        .await
+        .unwrap();
 }

@@ -138,6 +138,21 @@ impl Link {
     /// [`PushError::Shed`] only for [`Crowding::Shed`]; [`PushError::Full`] after breaking the link;
     /// [`PushError::TooLarge`] on the data lane before anything was sent: only this body fails.
     pub fn send(&self, body: Body, crowding: Crowding) -> Result<(), PushError> {
+        let lane = self.lane(body.lane());
+        let queued = self.queue(body, crowding);
+        lane.task.wake();
+        queued
+    }
+
+    /// Sends what [`Self::queue`] has left on the control lane.
+    pub(crate) fn flush_control(&self) {
+        if self.control.waiting_bytes() > 0 {
+            self.control.task.wake();
+        }
+    }
+
+    /// As [`Self::send`], but the frame waits for the next write of its lane.
+    pub(crate) fn queue(&self, body: Body, crowding: Crowding) -> Result<(), PushError> {
         let lane = body.lane();
         let mut frame = Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(body) };
         let bytes = frame.encoded_len();
@@ -152,7 +167,6 @@ impl Link {
                 })
             }
         };
-        self.lane(lane).task.wake();
         self.break_if_full(pushed)
     }
 

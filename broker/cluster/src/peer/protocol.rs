@@ -5,7 +5,8 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] = &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE, DIAGNOSTICS];
+const CAPABILITIES: &[&str] =
+    &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE, DIAGNOSTICS, DIRECT_PATH];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
@@ -24,6 +25,9 @@ pub const STREAM_WAKE: &str = "stream-wake";
 
 /// The broker answers the named queries of the admin API, and enforces bans.
 pub const DIAGNOSTICS: &str = "diagnostics";
+
+/// The broker sends and accepts [`Appended`](crate::wire::link::Appended) frames.
+pub const DIRECT_PATH: &str = "direct-path";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

@@ -146,3 +146,17 @@ pub struct AppendHint {
     #[prost(uint64, tag = "2")]
     pub partitions: u64,
 }
+
+/// Records that the sender has committed to the message log in Kafka. The owner fetches them if the frame is lost.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Appended {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub first_offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub append_time_ms: u64,
+    /// Their offsets are consecutive. Without records, the frame asks the owner to fetch.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub records: Vec<bytes::Bytes>,
+}

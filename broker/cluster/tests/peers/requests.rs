@@ -11,7 +11,7 @@ use tidemill_cluster::peer::lane::Crowding;
 use tidemill_cluster::peer::link::Link;
 use tidemill_cluster::peer::protocol::{LinkProtocol, ProtocolSupport};
 use tidemill_cluster::requests::call::Call;
-use tidemill_cluster::wire::link::AppendHint;
+use tidemill_cluster::wire::link::{AppendHint, Appended};
 use tidemill_cluster::wire::method::{Method, Service};
 use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
 use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
@@ -235,5 +235,33 @@ async fn an_append_hint_is_sent_only_to_a_peer_with_the_capability() {
         // The request follows the hint on the control lane.
         Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap();
         assert_eq!(received.try_recv().ok(), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_records_are_exchanged_only_with_a_linked_peer_that_has_the_capability() {
+    let appended = Appended { partition: 0, first_offset: 7, append_time_ms: 9, records: vec!["x".into()] };
+    let without = ProtocolSupport { capabilities: &["hold"], ..CURRENT };
+    for (accepting, is_supported) in [(CURRENT, true), (without, false), (ONLY_3, false)] {
+        let [a, b] = pair(CURRENT, accepting).await;
+        give_group(&[&a, &b], &b.member, 1);
+        let (frames, mut received) = tokio::sync::mpsc::channel(1);
+        b.node.appends().set_handler(move |frame| frames.try_send(frame).unwrap());
+        let (report, mut reported) = tokio::sync::watch::channel(None);
+        let mut watching = Box::pin(a.node.appends().watch_senders(|all| report.send(Some(all)).unwrap()));
+        assert_eq!(watching.as_mut().now_or_never(), None);
+        assert_eq!(*reported.borrow(), Some(is_supported));
+
+        a.node.appends().send(GROUP, appended.clone());
+
+        // The response follows the records on the data lane.
+        let _serving = serve_streams(&a, Box::new(|_, _| ready(Ok(Reply::Done)).boxed()));
+        assert!(b.node.requests().request(&a.member, &stream_call()).await.is_ok());
+        assert_eq!(received.try_recv().ok(), is_supported.then(|| appended.clone()));
+        b.stop().await;
+        tokio::select! {
+            () = watching => panic!("the watch ended"),
+            lost = timeout(LONG, reported.wait_for(|all| *all == Some(false))) => assert!(lost.is_ok()),
+        }
     }
 }

@@ -3,7 +3,7 @@
 use super::values::{CONNECTION, filter, record};
 use super::{GROUP, answers, bytes_of, hello, requests};
 use crate::wire::attach::TakeOverRequest;
-use crate::wire::link::{AppendHint, Hello};
+use crate::wire::link::{self, AppendHint, Hello};
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
 use crate::wire::stream::convert as stream;
@@ -161,6 +161,8 @@ fn the_frames_of_protocol_4_match_their_recording() {
     frames.push(Body::Response(Response { more: true, data_lane: true, ..Response::new(1, Ok("x".into())) }));
     frames.push(Body::Request(prepare_request()));
     frames.push(Body::AppendHint(AppendHint { log: 7, partitions: (1 << 63) | 5 }));
+    let records = vec!["a".into(), "b".into()];
+    frames.push(Body::Appended(link::Appended { partition: 3, first_offset: 7, append_time_ms: 9, records }));
 
     assert_recorded(frames, include_str!("protocol_4.txt"));
 }
