@@ -99,7 +99,7 @@ pub(super) fn prepare(
         is_damaged: false,
         answers: HashMap::new(),
         counted: OwnerCounts::default(),
-        commits: CommitQueue::default(),
+        commits: CommitQueue::new(group),
         stream_writes: mpsc::channel(1).1,
         routes: RouteChanges::default(),
         jobs: Jobs::default(),
@@ -190,6 +190,8 @@ impl Group {
             return;
         }
         self.follow_rules();
+        self.inbox.notices.set_commit_scheduled(false);
+        self.take_notices();
         self.end_reattachment();
         self.process_heads();
         self.catch_up();
@@ -197,13 +199,13 @@ impl Group {
         self.owner.hand_over();
         self.carry_out();
         self.start_commit();
+        self.inbox.notices.set_commit_scheduled(self.commits.due_at().is_some());
     }
 
     fn handle_request(&mut self, request: Request) {
         self.follow_rules();
         // What a host reported before its request applies first.
-        let notices = self.inbox.notices.take_now();
-        self.handle_notices(notices);
+        self.take_notices();
         let now = self.now();
         match request {
             // A connection that is gone must not take over the one that its client may have now.
@@ -246,6 +248,10 @@ impl Group {
         }
     }
 
+    fn take_notices(&mut self) {
+        self.handle_notices(self.inbox.notices.take_now());
+    }
+
     fn handle_notices(&mut self, notices: Vec<OwnerNotice>) {
         if notices.is_empty() {
             return;
@@ -262,8 +268,7 @@ impl Group {
             Job::Loaded(loaded) => self.handle_loaded(loaded),
             Job::TakenOver { client_id, ticket, host, is_closed } => {
                 // The old connection's host reported its end, and what it had in flight, before it answered.
-                let notices = self.inbox.notices.take_now();
-                self.handle_notices(notices);
+                self.take_notices();
                 let is_lost = !is_closed || self.parts.surroundings.is_dead(host.incarnation);
                 let old = if is_lost { OldConnection::Lost } else { OldConnection::Closed };
                 let now = self.now();
@@ -299,6 +304,7 @@ impl Group {
 
     fn handle_tick(&mut self) {
         self.follow_rules();
+        self.take_notices();
         let now = self.now();
         let is_dead = |host: &&Member| self.parts.surroundings.is_dead(host.incarnation);
         let dead: BTreeSet<Member> = self.owner.hosts().into_iter().filter(is_dead).cloned().collect();
@@ -353,8 +359,7 @@ impl Group {
         self.commits.drop_waiters();
         if matches!(end, Some(End::Stopped(_))) {
             let started = Instant::now();
-            let notices = self.inbox.notices.take_now();
-            self.handle_notices(notices);
+            self.take_notices();
             // With stored cursors, less is delivered again. The next owner fences this one in any case.
             let last = tokio::time::timeout(LAST_COMMIT_WAIT, self.commit_last());
             if last.await.is_err() {

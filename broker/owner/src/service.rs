@@ -364,4 +364,10 @@ impl OwnerSide for OwnerService {
             handle.tell(notice);
         }
     }
+
+    fn tell_later(&self, group: PartitionGroup, notice: OwnerNotice) {
+        if let Some(handle) = self.handle(group) {
+            handle.tell_later(notice);
+        }
+    }
 }

@@ -20,6 +20,7 @@ mod records;
 mod shared;
 mod streams;
 mod undecided;
+mod unreported;
 mod write_batch;
 
 pub use close::CloseReason;
@@ -125,6 +126,7 @@ struct Inner {
     is_handed_over: bool,
     /// The client may have missed a message and waits to be closed.
     has_gap: bool,
+    unreported: unreported::Unreported,
 }
 
 /// What the connection's task has to react to.
@@ -170,6 +172,7 @@ impl Mailbox {
             is_room_awaited: false,
             is_handed_over: false,
             has_gap: false,
+            unreported: unreported::Unreported::default(),
             overtaken: None,
             guard: None,
             undecided: None,

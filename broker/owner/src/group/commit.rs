@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_core::owner::effect::AfterCommit;
 use tidemill_core::owner::partition::store::Counts;
-use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_runtime::health::Affected;
 use tidemill_store::queue_index::IndexWrite;
@@ -18,8 +18,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// How long a change that nobody waits for may stay unstored. Together with the tick at most 1 s.
-const LAZY: Duration = Duration::from_millis(700);
+/// How long a change that nobody waits for may stay unstored. With the spread, the tick and the delay of a peer's report,
+/// it is at most 1 s.
+const LAZY: Duration = Duration::from_millis(600);
+/// Each group adds another part of this time. Simultaneous commits of all groups would delay appends.
+const LAZY_SPREAD_MS: u64 = 100;
 /// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
 /// is not compacted, so absent sessions may add no more than 5,000 records a second to it. What is not stored it counts again.
 const CURSOR_PAUSE: Duration = Duration::from_micros(200);
@@ -53,9 +56,17 @@ pub(super) struct CommitQueue {
     is_in_flight: bool,
     changed_at: Option<Instant>,
     repeats: usize,
+    /// [`LAZY`] with the spread of this group.
+    lazy: Duration,
 }
 
 impl CommitQueue {
+    pub(super) fn new(group: PartitionGroup) -> Self {
+        // The factor gives distant values to groups with close numbers.
+        let spread = Duration::from_millis(u64::from(group.0) * 61 % LAZY_SPREAD_MS);
+        Self { lazy: LAZY + spread, ..Self::default() }
+    }
+
     /// Sets the writer of a group that is open.
     pub(super) fn set_writer(&mut self, writer: Box<dyn StateWriter>) {
         self.writer = Some(writer);
@@ -84,7 +95,7 @@ impl CommitQueue {
 
     /// When the next commit begins although nobody waits for it; `None` if nothing has changed, or one is under way.
     pub(super) fn due_at(&self) -> Option<Instant> {
-        self.changed_at.filter(|_| !self.is_in_flight).map(|since| since + LAZY)
+        self.changed_at.filter(|_| !self.is_in_flight).map(|since| since + self.lazy)
     }
 
     /// Drops all waiters without calling them.
@@ -105,7 +116,7 @@ impl Group {
         if is_changed && self.commits.changed_at.is_none() {
             self.commits.changed_at = Some(Instant::now());
         }
-        let is_due = self.commits.changed_at.is_some_and(|since| since.elapsed() >= LAZY);
+        let is_due = self.commits.changed_at.is_some_and(|since| since.elapsed() >= self.commits.lazy);
         if self.commits.is_in_flight || (self.commits.waiters.is_empty() && !is_due) {
             return;
         }

@@ -42,6 +42,8 @@ pub(crate) enum Request {
 pub(super) struct Notices {
     waiting: Mutex<Vec<OwnerNotice>>,
     arrived: Notify,
+    /// The task will take the reports before a commit that it has scheduled. Cleared before it takes them.
+    is_commit_scheduled: AtomicBool,
 }
 
 impl Notices {
@@ -52,8 +54,11 @@ impl Notices {
             return;
         }
         waiting.push(notice);
-        drop(waiting);
-        self.arrived.notify_one();
+    }
+
+    /// While this is set, [`GroupHandle::tell_later`] does not wake the task.
+    pub(super) fn set_commit_scheduled(&self, is_scheduled: bool) {
+        self.is_commit_scheduled.store(is_scheduled, Ordering::SeqCst);
     }
 
     /// All reports that wait.
@@ -124,6 +129,15 @@ impl GroupHandle {
     /// Reports to the task, in order with everything that was reported here.
     pub(crate) fn tell(&self, notice: OwnerNotice) {
         self.notices.push(notice);
+        self.notices.arrived.notify_one();
+    }
+
+    /// As [`Self::tell`], but the report may wait until the task has other work.
+    pub(crate) fn tell_later(&self, notice: OwnerNotice) {
+        self.notices.push(notice);
+        if !self.notices.is_commit_scheduled.load(Ordering::SeqCst) {
+            self.notices.arrived.notify_one();
+        }
     }
 
     /// Stops the task. It answers when it has stopped, or at once if it had ended before.

@@ -235,7 +235,12 @@ impl Connection {
         if let Some(done) = self.done.get_mut().filter(|done| !done.is_empty())
             && let Some(acked) = self.registered.acked(std::mem::take(done))
         {
-            self.services.owner.tell(self.registered.group, OwnerNotice::Acked(acked));
+            let (owner, group) = (&self.services.owner, self.registered.group);
+            if self.mailbox.may_delay_report(&acked.done) {
+                owner.tell_later(group, OwnerNotice::Acked(acked));
+            } else {
+                owner.tell(group, OwnerNotice::Acked(acked));
+            }
         }
     }
 }

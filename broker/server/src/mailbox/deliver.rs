@@ -186,6 +186,7 @@ impl Mailbox {
             return done;
         }
         for delivery in deliveries {
+            inner.unreported.add(delivery.message.queue_bytes());
             if let Some(overtaken) = inner.overtaken.as_mut().filter(|_| delivery.message.retain) {
                 overtaken.note(&delivery.message);
             }
