@@ -19,6 +19,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Server {
     pub host: String,
     pub port: u16,
+    /// Must be 0 or longer than the run, because a QoS 0 subscriber that receives messages sends no packets.
+    pub keep_alive_secs: u16,
     pub tls: Option<Arc<ClientConfig>>,
     /// The user name and the password.
     pub login: Option<(String, String)>,
@@ -88,7 +90,7 @@ impl Client {
     }
 
     async fn log_in(&self) -> Result<Connection> {
-        let Server { host, port, tls, login } = &self.server;
+        let Server { host, port, tls, login, keep_alive_secs } = &self.server;
         let tcp = TcpStream::connect((host.as_str(), *port)).await?;
         tcp.set_nodelay(true)?;
         let socket: Box<dyn Socket> = match tls {
@@ -100,7 +102,7 @@ impl Client {
         let mut connection =
             Connection { socket, input: Input::default(), output: BytesMut::new(), session_present: false };
         let login = login.as_ref().map(|(user, password)| Login { user, password });
-        put_session_login(&mut connection.output, 4, &self.id, !self.persistent, login);
+        put_session_login(&mut connection.output, 4, &self.id, !self.persistent, *keep_alive_secs, login);
         match connection.exchange(kind::CONNACK).await?.body[..] {
             [flags, 0] => Ok(Connection { session_present: flags == 1, ..connection }),
             [_, 2] => bail!("the client ID {:?} was rejected", self.id),

@@ -192,20 +192,22 @@ pub struct Login<'a> {
 
 /// Writes a clean CONNECT of MQTT 3.1.1 or 5.0 without keep alive.
 pub fn put_login(output: &mut BytesMut, level: u8, client_id: &str, login: Option<Login<'_>>) {
-    put_session_login(output, level, client_id, true, login);
+    put_session_login(output, level, client_id, true, 0, login);
 }
 
-/// As [`put_login`], for a clean or a persistent session.
+/// As [`put_login`], for a clean or a persistent session, and with a keep alive.
 pub fn put_session_login(
     output: &mut BytesMut,
     level: u8,
     client_id: &str,
     clean: bool,
+    keep_alive_secs: u16,
     login: Option<Login<'_>>,
 ) {
     let mut body = BytesMut::new();
     put_text(&mut body, "MQTT");
-    body.put_slice(&[level, u8::from(clean) << 1 | if login.is_some() { 0xC0 } else { 0 }, 0, 0]);
+    body.put_slice(&[level, u8::from(clean) << 1 | if login.is_some() { 0xC0 } else { 0 }]);
+    body.put_u16(keep_alive_secs);
     if level == 5 {
         body.put_u8(0);
     }

@@ -105,7 +105,7 @@ fn parse(address: &str, context: &Context) -> Result<Server> {
     };
     let host =
         url.host_str().ok_or_else(|| invalid("the address has no host"))?.trim_matches(['[', ']']).to_owned();
-    Ok(Server { host, port: url.port().unwrap_or(port), tls, login: None })
+    Ok(Server { host, port: url.port().unwrap_or(port), tls, ..Server::default() })
 }
 
 fn invalid(message: &str) -> Error {
