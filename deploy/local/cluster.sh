@@ -158,6 +158,9 @@ cmd_env() {
   [ ! -f "$crds" ] || echo "export TIDEMILL_E2E_PROMETHEUS_CRDS='$crds'"
   local mosquitto=$TOOLS/mosquitto-$MOSQUITTO_VERSION/bin/mosquitto
   [ ! -x "$mosquitto" ] || echo "export TIDEMILL_E2E_BRIDGE_MOSQUITTO='$mosquitto'"
+  local rmqtt=$TOOLS/rmqtt-$RMQTT_VERSION/bin/rmqttd rumqttd=$TOOLS/rumqttd-$RUMQTTD_VERSION/bin/rumqttd
+  [ ! -x "$rmqtt" ] || echo "export TIDEMILL_E2E_RMQTT='$rmqtt'"
+  [ ! -x "$rumqttd" ] || echo "export TIDEMILL_E2E_RUMQTTD='$rumqttd'"
   [ ! -d "$RUN" ] || echo "export TIDEMILL_E2E_RUN='$RUN'"
   if [ "$ROOTED" = yes ] && [ -e "/run/netns/$NETNS" ]; then echo "export TIDEMILL_E2E_NETNS='$NETNS'"; fi
   echo "export PATH='$RUN/bin:$TOOLS/kubernetes-$KUBERNETES_VERSION/bin:$TOOLS/helm-$HELM_VERSION/bin:'\"\$PATH\""

@@ -2,9 +2,9 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds
+#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds rmqtt rumqttd
 #   tools.sh cluster     what the local cluster needs: the first six
-#   tools.sh all         all of them
+#   tools.sh all         all except rmqtt and rumqttd, which only `make bench` uses
 #
 # Results: $TIDEMILL_CACHE/tools/<name>-<version>/ (default ${XDG_CACHE_HOME:-~/.cache}/tidemill), programs in its bin/. A
 # tool is made in a sibling folder and renamed when it is whole, so an interruption leaves nothing that looks finished.
@@ -62,7 +62,9 @@ version() {
     cnpg) echo "$CNPG_VERSION" ;;
     prometheus-crds) echo "$PROMETHEUS_OPERATOR_VERSION" ;;
     mosquitto) echo "$MOSQUITTO_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto, prometheus-crds; cluster, all)" >&2; return 2 ;;
+    rmqtt) echo "$RMQTT_VERSION" ;;
+    rumqttd) echo "$RUMQTTD_VERSION" ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto, prometheus-crds, rmqtt, rumqttd; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -209,6 +211,36 @@ XML
 # Its build folder is thrown away: only the program is kept.
 build_cargo-deny() {
   cargo install cargo-deny --locked --quiet --version "$CARGO_DENY_VERSION" --root "$1" --target-dir "$1/src"
+}
+
+# install_broker DIRECTORY ARGUMENTS...: uses the same optimizations as the release profile of Tidemill.
+install_broker() {
+  CARGO_PROFILE_RELEASE_LTO=fat CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 \
+    cargo install --locked --quiet --root "$1" --target-dir "$1/src/target" "${@:2}"
+}
+
+# The default features are TLS and WebSocket.
+build_rumqttd() { install_broker "$1" rumqttd --version "$RUMQTTD_VERSION" --no-default-features; }
+
+# Omits the large plugins that the benchmarks do not start. The crate has no features for that, so this edits its manifest.
+build_rmqtt() {
+  if ! command -v protoc >/dev/null; then
+    conda_forge "$1" libprotobuf || { echo "tools.sh: RMQTT needs protoc; install protobuf-compiler" >&2; return 1; }
+    export PROTOC=$1/src/env/bin/protoc
+  fi
+  local source=$1/src/rmqttd archives
+  # Selects the toolchain of this repository. `cargo info` downloads the crate.
+  cd "$here"
+  cargo info --quiet --registry crates-io "rmqttd@$RMQTT_VERSION" >/dev/null
+  archives=("${CARGO_HOME:-$HOME/.cargo}"/registry/cache/*/"rmqttd-$RMQTT_VERSION.crate")
+  mkdir "$source"
+  tar -xzf "${archives[0]}" -C "$source" --strip-components 1
+  awk '/^\[/ { omit = /\.rmqtt-(auth-|bridge-|cluster-|http-api|web-hook|.*-storage)/ } !omit; END { print "[workspace]" }' \
+    "$source/Cargo.toml" > "$source/manifest"
+  mv "$source/manifest" "$source/Cargo.toml"
+  # Removes the unused entries from the lock file, and keeps all other versions.
+  cargo update --quiet --workspace --manifest-path "$source/Cargo.toml"
+  install_broker "$1" --path "$source" --features time/macros
 }
 
 build_ruff() {
