@@ -3,8 +3,11 @@
 
 export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 
+BENCH = cargo run --release --locked -p tidemill-e2e --bin bench --
+COMPETITORS = rumqttd rmqtt
+
 .DEFAULT_GOAL := help
-.PHONY: help run demo down fmt check unit e2e test bench soak reliability images dist tools crds clean
+.PHONY: help run demo down fmt check unit e2e test bench results soak reliability images dist tools crds clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
@@ -47,18 +50,20 @@ bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	@deploy/local/tools.sh mosquitto || echo "using the Mosquitto in PATH for the MQTT bridge benchmark"
-ifneq ($(if $(findstring --only,$(ARGS)),$(findstring store,$(ARGS)),all),)
-	@deploy/local/packages.sh postgres
-	@deploy/local/tools.sh valkey hbase
-endif
 	cargo build --release --locked -p tidemill-broker
-# The rows of a cluster need leases. The API server stays until `make down`.
-ifneq ($(if $(findstring --only,$(ARGS)),$(findstring cluster,$(ARGS))$(findstring scale,$(ARGS))$(findstring store,$(ARGS)),all),)
-	cargo build --release --locked -p tidemill-operator
-	@deploy/local/tools.sh etcd kubernetes
-	@deploy/local/cluster.sh api
+# Provides what the selected benchmarks require. The API server runs until `make down`.
+ifeq ($(filter --list,$(ARGS)),)
+	@set -e; selected=$$($(BENCH) --list $(ARGS)); \
+	case "$$selected" in *'[competitors]'*) \
+	  for tool in $(COMPETITORS); do deploy/local/tools.sh $$tool || echo "continuing without $$tool"; done ;; esac; \
+	case "$$selected" in *'[databases]'*) deploy/local/packages.sh postgres; deploy/local/tools.sh valkey hbase ;; esac; \
+	case "$$selected" in *'[API server]'*) \
+	  cargo build --release --locked -p tidemill-operator; deploy/local/tools.sh etcd kubernetes; deploy/local/cluster.sh api ;; esac
 endif
-	eval "$$(deploy/local/cluster.sh env)" && cargo run --release --locked -p tidemill-e2e --bin bench -- $(ARGS)
+	eval "$$(deploy/local/cluster.sh env)" && $(BENCH) $(ARGS)
+
+results: ## Regenerate the benchmark tables and charts of the manual from docs/contributing/benchmarks.json
+	$(BENCH) render docs/contributing/benchmarks.json $$(git grep -l '^<!-- bench ' -- '*.md')
 
 soak: ## Run the long crash, fault, race and fuzz tests, the upgrade tests, and the unit tests under CPU load (root)
 	@TIDEMILL_SOAK=1 deploy/ci/steps.sh services

@@ -180,6 +180,12 @@ impl KafkaCluster {
         self.files.data(id)
     }
 
+    /// The process IDs of the running brokers.
+    #[must_use]
+    pub fn process_ids(&self) -> Vec<u32> {
+        self.brokers.iter().filter_map(Process::pid).collect()
+    }
+
     /// Stops broker `id` where it stands (SIGSTOP), as a long garbage collection or a suspended machine does.
     ///
     /// # Errors

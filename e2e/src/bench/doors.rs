@@ -6,7 +6,7 @@ mod logins;
 mod rules;
 mod traffic;
 
-use super::table::{lines, order};
+use super::table::{Column, MOSQUITTO, TIDEMILL, order};
 use crate::site::Site;
 use anyhow::{Result, anyhow};
 use std::time::Duration;
@@ -31,12 +31,12 @@ pub const ROWS: [Row; 4] = [
 ];
 
 impl Row {
-    /// The lines of the table. Each run has new brokers.
+    /// Each run has new brokers.
     ///
     /// # Errors
     ///
     /// When a client is refused, or a message is missing, repeated or out of order.
-    pub async fn measure(&self, runs: u32, duration: Duration) -> Result<String> {
+    pub async fn measure(&self, runs: u32, duration: Duration) -> Result<Vec<Column>> {
         let site = &Site::create()?;
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for run in 0..runs {
@@ -54,7 +54,7 @@ impl Row {
                 Load::Disturbances => ours.push(disturbances::run(site, duration).await?),
             }
         }
-        Ok(lines(self.name, &ours, &theirs))
+        Ok(vec![Column::new(TIDEMILL, &ours), Column::new(MOSQUITTO, &theirs)])
     }
 }
 

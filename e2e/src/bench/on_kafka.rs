@@ -1,58 +1,320 @@
-//! The rows whose log is in Kafka.
+//! The benchmarks of persistent sessions on Kafka, with one broker or three.
 
-use super::pair::{Pace, Plan};
-use super::pairs::{self, Outcome};
+use super::kafka::{Kafka, Sample};
+use super::pair::{self, Pace, Plan};
+use super::pairs::{self, PAIRS};
+use super::process::Threads;
 use super::subject::{BrokerKind, Subject};
-use super::table::Figure;
-use super::{pipeline, takeover};
-use anyhow::Result;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use super::table::{Column, Figure, LIBRDKAFKA, Measurement, TIDEMILL, rotation};
+use super::{pipeline, rate_search, takeover};
+use crate::broker::Broker;
+use crate::connection::Connection;
+use crate::mosquitto::Endpoint;
+use crate::processes::{Processes, Surroundings, unique};
+use anyhow::{Context, Result};
+use futures::future::try_join_all;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tidemill_contract::config::{Config, Membership};
+
+pub const ONE_BROKER: &str = "One broker";
+pub const CPU: &str = "CPU µs per message";
+pub const CLEAN_CPU: &str = "CPU µs per message with clean sessions";
+pub const KAFKA_CPU: &str = "Kafka CPU µs per message";
+pub const P99: &str = "latency p99, ms";
+pub const IDLE_CPU: [&str; 2] = ["% of a core before traffic", "% of a core after traffic"];
 
 /// Messages in flight of one pair at full speed.
 const WINDOW: u64 = 20;
-/// Traffic that is not measured: clients of Kafka connect, and Kafka compiles its code.
+/// Traffic before each run that is not measured, because the Kafka clients are still connecting.
 const WARM_UP: Duration = Duration::from_secs(2);
+/// The duration of each of the two loads that warm up the JVM.
+const JVM_WARM_UP: Duration = Duration::from_secs(3);
+const BROKERS: usize = 3;
+const GROUPS: u16 = 16;
+const P99_MICROS_MAX: f64 = 50_000.0;
 
-/// Pairs of persistent sessions that send `per_second` messages in total, or as many as they can. Kafka's client library
-/// alone takes the place of mosquitto.
-///
-/// # Errors
-///
-/// When a message is missing, repeated or out of order.
-pub async fn pairs(
-    kind: &BrokerKind,
-    servers: &str,
-    per_second: Option<u32>,
-    duration: Duration,
-) -> Result<Vec<Figure>> {
-    if *kind == BrokerKind::Mosquitto {
-        let pace = per_second.map_or(Pace::Window(u64::from(pairs::PAIRS) * WINDOW), |per_second| {
-            Pace::Every(Duration::from_secs(1) / per_second)
-        });
-        return Ok(figures(&pipeline::run(servers, pace, WARM_UP, duration).await?, 0.0, duration));
+pub const ROWS: [Row; 10] = [
+    Row { name: "50 pairs, QoS 1, on Kafka", load: Load::Standalone(None) },
+    Row { name: "5,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(5_000)) },
+    Row { name: "1,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(1_000)) },
+    Row { name: "idle on Kafka", load: Load::Idle },
+    Row { name: "takeover of 100,000 sessions on Kafka", load: Load::Takeover },
+    Row { name: "cluster, persistent, 5,000/s", load: Load::Cluster(5_000) },
+    Row { name: "cluster, persistent, 1,000/s", load: Load::Cluster(1_000) },
+    Row { name: "cluster, replicated, 1,000/s", load: Load::Replicated(Some(1_000)) },
+    Row { name: "cluster, replicated, highest rate", load: Load::HighestRate },
+    Row { name: "cluster, replicated, saturated", load: Load::Replicated(None) },
+];
+
+pub struct Row {
+    pub name: &'static str,
+    load: Load,
+}
+
+/// The total messages per second. `None` is a saturated load.
+type Rate = Option<u32>;
+
+enum Load {
+    Standalone(Rate),
+    Idle,
+    Takeover,
+    /// Three brokers on one Kafka node.
+    Cluster(u32),
+    /// Three brokers on three Kafka nodes.
+    Replicated(Rate),
+    HighestRate,
+}
+
+pub struct Options {
+    pub existing_kafka: Option<String>,
+    /// The builds for the benchmarks of one broker.
+    pub builds: Vec<BrokerKind>,
+    pub runs: Option<u32>,
+    pub duration: Duration,
+    /// The queued messages at the failover.
+    pub backlog: u64,
+}
+
+/// Consecutive cluster benchmarks with the same replication factor share their brokers and Kafka.
+#[derive(Default)]
+pub struct Suite(Option<Cluster>);
+
+impl Suite {
+    /// # Errors
+    ///
+    /// When a server does not start, or a message is missing, duplicated or out of order.
+    pub async fn measure(&mut self, row: &Row, options: &Options) -> Result<Vec<Column>> {
+        let existing = options.existing_kafka.as_deref();
+        match row.load {
+            Load::Standalone(rate) => {
+                let kafka = Kafka::start(existing, 1).await?;
+                warm_up_jvm(&kafka, System::Standalone(&BrokerKind::Tidemill)).await?;
+                let mut systems: Vec<_> =
+                    options.builds.iter().map(|kind| (kind.name(), System::Standalone(kind))).collect();
+                systems.push((LIBRDKAFKA, System::Pipeline));
+                compare(&kafka, &systems, rate, options).await
+            }
+            Load::Idle => {
+                each_build(options, async |kind, kafka| idle(kind, kafka, 3 * options.duration).await).await
+            }
+            Load::Takeover => {
+                each_build(options, async |kind, kafka| takeover(kind, kafka, options.backlog).await).await
+            }
+            Load::Cluster(rate) => {
+                let baseline = (ONE_BROKER, System::Standalone(&BrokerKind::Tidemill));
+                self.cluster(existing, 1).await?.compare(baseline, Some(rate), options).await
+            }
+            Load::Replicated(rate) => {
+                self.cluster(None, 3).await?.compare((LIBRDKAFKA, System::Pipeline), rate, options).await
+            }
+            Load::HighestRate => self.cluster(None, 3).await?.highest_rate(options).await,
+        }
     }
-    let subject = Subject::start(kind, &settings(servers)?).await?;
-    subject.wait_until_ready().await?;
-    let pace = per_second.map_or(Pace::Window(WINDOW), pairs::pace);
-    let run = |persistent, duration| {
-        let endpoint = subject.endpoint().clone();
-        pairs::run(&subject, Plan { endpoint, qos: 1, persistent, pace, payload_bytes: 64, duration })
+
+    async fn cluster(&mut self, existing: Option<&str>, replicas: u16) -> Result<&Cluster> {
+        let cluster = match self.0.take().filter(|cluster| cluster.kafka.replicas == replicas) {
+            Some(cluster) => cluster,
+            None => Box::pin(Cluster::start(Kafka::start(existing, replicas).await?)).await?,
+        };
+        Ok(self.0.insert(cluster))
+    }
+}
+
+struct Cluster {
+    brokers: Brokers,
+    _processes: Processes,
+    kafka: Kafka,
+}
+
+impl Cluster {
+    async fn start(kafka: Kafka) -> Result<Self> {
+        let surroundings = Surroundings {
+            membership: Membership::default(),
+            ..Surroundings::on(vec![kafka.servers.clone(); BROKERS])?
+        };
+        let configure = |_, config: &mut Config| {
+            if let Some(section) = &mut config.kafka {
+                section.partitions = pipeline::PARTITIONS;
+                section.partition_groups = Some(GROUPS);
+                section.replication_factor = kafka.replicas.cast_signed();
+                section.min_in_sync_replicas = kafka.min_in_sync_replicas().cast_signed();
+            }
+        };
+        let processes = Processes::start_with(&unique("bench"), surroundings, configure).await?;
+        processes.wait_for_balance().await?;
+        let pids = processes.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
+        let brokers = Brokers { endpoints: processes.endpoints(), pids };
+        warm_up_jvm(&kafka, System::Running(&brokers)).await?;
+        Ok(Self { brokers, _processes: processes, kafka })
+    }
+
+    async fn compare(
+        &self,
+        baseline: (&str, System<'_>),
+        rate: Rate,
+        options: &Options,
+    ) -> Result<Vec<Column>> {
+        compare(&self.kafka, &[(TIDEMILL, System::Running(&self.brokers)), baseline], rate, options).await
+    }
+
+    /// A rate passes if a majority of its runs pass. The results are those of all runs at the highest such rate.
+    async fn highest_rate(&self, options: &Options) -> Result<Vec<Column>> {
+        let (runs, duration) = (options.runs.unwrap_or(3), options.duration);
+        let (mut best, mut p99_by_rate) = (Vec::new(), BTreeMap::<u32, Vec<f64>>::new());
+        let search = rate_search::highest(async |rate| {
+            let (mut results, mut passed, mut failed) = (Vec::new(), 0, 0);
+            while 2 * passed <= runs && 2 * failed < runs {
+                let sample = self.brokers.run(&self.kafka, true, Some(rate), duration).await?;
+                let p99 = sample.outcome.latencies.micros(99);
+                let achieved = sample.outcome.received / duration.as_secs_f64();
+                eprintln!("rate {rate}/s: {achieved:.0}/s delivered, p99 {:.1} ms", p99 / 1e3);
+                p99_by_rate.entry(rate).or_default().extend(p99.is_finite().then_some(p99 / 1e3));
+                if p99 < P99_MICROS_MAX && achieved >= 0.98 * f64::from(rate) {
+                    passed += 1;
+                } else {
+                    failed += 1;
+                }
+                results.push(figures(&sample, duration));
+            }
+            if passed > failed {
+                best = results;
+            }
+            Ok(passed > failed)
+        });
+        let rate = search.await?.unwrap_or(0);
+        best.insert(0, vec![Figure::new("highest rate with p99 under 50 ms, messages/s", rate.into())]);
+        let mut column = Column::new(TIDEMILL, &best);
+        for (rate, runs) in p99_by_rate {
+            column.measurements.push(Measurement { name: format!("latency p99 at {rate}/s, ms"), runs });
+        }
+        Ok(vec![column])
+    }
+}
+
+struct Brokers {
+    endpoints: Vec<Endpoint>,
+    pids: Vec<u32>,
+}
+
+impl Brokers {
+    fn of(subject: &Subject) -> Result<Self> {
+        Ok(Self { endpoints: vec![subject.endpoint().clone()], pids: vec![subject.pid()?] })
+    }
+
+    /// Runs the pairs on new sessions. The measurement starts when all pairs have subscribed.
+    async fn run(&self, kafka: &Kafka, persistent: bool, rate: Rate, duration: Duration) -> Result<Sample> {
+        let pace = rate.map_or(Pace::Window(WINDOW), pairs::pace);
+        let at = |index: usize| self.endpoints[index % self.endpoints.len()].clone();
+        let connected = try_join_all((0..PAIRS).zip(0..).map(async |(number, index)| {
+            // A clean session deletes the session of the previous run.
+            Connection::open(&at(index), &pair::subscriber_id(number), true).await?;
+            let plan = Plan { endpoint: at(index), qos: 1, persistent, pace, payload_bytes: 64, duration };
+            // As with a load balancer, the broker of a publisher is independent of the broker of its subscriber.
+            let pair = pair::connect(plan, at(index / BROKERS), number).await?;
+            anyhow::Ok(pair::run_connected(pair, number))
+        }))
+        .await?;
+        let (kafka_before, before) = (kafka.threads()?, Threads::read(&self.pids)?);
+        let used = || anyhow::Ok(Threads::read(&self.pids)?.since(&before));
+        let outcome = pairs::measure(connected.into_iter(), || Ok(used()?.cpu_micros)).await?;
+        Ok(Sample { outcome, wake_ups: used()?.wake_ups, kafka: kafka.usage_since(kafka_before)? })
+    }
+
+    async fn measure(&self, kafka: &Kafka, rate: Rate, duration: Duration) -> Result<Vec<Figure>> {
+        self.run(kafka, true, rate, WARM_UP).await?;
+        let mut figures = figures(&self.run(kafka, true, rate, duration).await?, duration);
+        let clean = self.run(kafka, false, rate, duration / 2).await?;
+        figures.push(Figure::new(CLEAN_CPU, clean.outcome.cpu_micros));
+        Ok(figures)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum System<'a> {
+    /// A new broker for each run.
+    Standalone(&'a BrokerKind),
+    Running(&'a Brokers),
+    Pipeline,
+}
+
+impl System<'_> {
+    async fn measure(self, kafka: &Kafka, rate: Rate, duration: Duration) -> Result<Vec<Figure>> {
+        match self {
+            Self::Standalone(kind) => {
+                let subject = standalone(kind, kafka, pipeline::PARTITIONS, GROUPS).await?;
+                Brokers::of(&subject)?.measure(kafka, rate, duration).await
+            }
+            Self::Running(brokers) => brokers.measure(kafka, rate, duration).await,
+            Self::Pipeline => {
+                let saturated = Pace::Window(u64::from(PAIRS) * WINDOW);
+                let pace = rate.map_or(saturated, |rate| Pace::Every(Duration::from_secs(1) / rate));
+                Ok(figures(&pipeline::run(kafka, pace, WARM_UP, duration).await?, duration))
+            }
+        }
+    }
+}
+
+/// Lets the JVM compile the code for the requests of both Tidemill and the baseline.
+async fn warm_up_jvm(kafka: &Kafka, tidemill: System<'_>) -> Result<()> {
+    for system in [System::Pipeline, tidemill] {
+        system.measure(kafka, None, JVM_WARM_UP).await.context("warm-up")?;
+    }
+    Ok(())
+}
+
+async fn compare(
+    kafka: &Kafka,
+    systems: &[(&str, System<'_>)],
+    rate: Rate,
+    options: &Options,
+) -> Result<Vec<Column>> {
+    let mut columns: Vec<_> = systems.iter().map(|(name, _)| Column::new(name, &[])).collect();
+    for index in (0..options.runs.unwrap_or(3)).flat_map(|run| rotation(run, systems.len())) {
+        let (name, system) = systems[index];
+        columns[index].add(&system.measure(kafka, rate, options.duration).await.context(name.to_owned())?);
+    }
+    Ok(columns)
+}
+
+async fn each_build(
+    options: &Options,
+    measure: impl AsyncFn(&BrokerKind, &Kafka) -> Result<Vec<Figure>>,
+) -> Result<Vec<Column>> {
+    let (builds, kafka) = (&options.builds, Kafka::start(options.existing_kafka.as_deref(), 1).await?);
+    let mut columns: Vec<_> = builds.iter().map(|kind| Column::new(kind.name(), &[])).collect();
+    for index in (0..options.runs.unwrap_or(1)).flat_map(|run| rotation(run, builds.len())) {
+        columns[index].add(&measure(&builds[index], &kafka).await.context(builds[index].name())?);
+    }
+    Ok(columns)
+}
+
+/// Measures before and after traffic, because traffic can start threads and timers.
+async fn idle(kind: &BrokerKind, kafka: &Kafka, duration: Duration) -> Result<Vec<Figure>> {
+    let subject = standalone(kind, kafka, pipeline::PARTITIONS, GROUPS).await?;
+    let brokers = Brokers::of(&subject)?;
+    let measure = async |cpu, wake_ups, threads| {
+        // The commits that follow a start or a disconnect are not measured.
+        tokio::time::sleep(duration / 3).await;
+        let (before, started) = (Threads::read(&brokers.pids)?, Instant::now());
+        tokio::time::sleep(duration).await;
+        let (after, seconds) = (Threads::read(&brokers.pids)?, started.elapsed().as_secs_f64());
+        let used = after.since(&before);
+        anyhow::Ok([
+            Figure::new(cpu, used.cpu_micros / seconds / 1e4),
+            Figure::new(wake_ups, used.wake_ups / seconds),
+            Figure::new(threads, after.count() as f64),
+        ])
     };
-    run(true, WARM_UP).await?;
-    // Also ends the sessions, with whatever they would be sent again.
-    let clean = run(false, duration).await?;
-    Ok(figures(&run(true, duration).await?, clean.cpu_micros, duration))
+    let before = measure(IDLE_CPU[0], "wake-ups per second before traffic", "threads before traffic").await?;
+    brokers.run(kafka, true, Some(1_000), WARM_UP).await?;
+    let after = measure(IDLE_CPU[1], "wake-ups per second after traffic", "threads after traffic").await?;
+    Ok([before, after].concat())
 }
 
 /// One partition group, of two partitions as by default, with all sessions and messages.
-///
-/// # Errors
-///
-/// When the session that comes back misses a message.
-pub async fn takeover(kind: &BrokerKind, servers: &str, sessions: u32, messages: u64) -> Result<Vec<Figure>> {
-    let mut settings = settings(servers)?;
-    settings.extend(["kafka.partitions=2", "kafka.partitionGroups=1"].map(str::to_owned));
-    let cost = takeover::run(&mut Subject::start(kind, &settings).await?, sessions, messages).await?;
+async fn takeover(kind: &BrokerKind, kafka: &Kafka, messages: u64) -> Result<Vec<Figure>> {
+    let cost = takeover::run(&mut standalone(kind, kafka, 2, 1).await?, 100_000, messages).await?;
     Ok(vec![
         Figure::new("ms until a session is resumed", cost.resumed_millis),
         Figure::new("ms more until it has its messages", cost.drained_millis),
@@ -60,25 +322,33 @@ pub async fn takeover(kind: &BrokerKind, servers: &str, sessions: u32, messages:
     ])
 }
 
-/// What makes the log of a broker be in Kafka, in topics of its own.
-fn settings(servers: &str) -> Result<Vec<String>> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros();
-    Ok(vec![
-        format!("kafka.bootstrapServers={servers}"),
-        format!("kafka.topicPrefix=bench.{now}"),
-        "kafka.replicationFactor=1".to_owned(),
-        "kafka.minInSyncReplicas=1".to_owned(),
+/// Starts a broker on new topics, and waits until it is ready.
+async fn standalone(kind: &BrokerKind, kafka: &Kafka, partitions: u16, groups: u16) -> Result<Subject> {
+    let settings = [
+        format!("kafka.bootstrapServers={}", kafka.servers),
+        format!("kafka.topicPrefix={}", unique("bench")),
+        format!("kafka.partitions={partitions}"),
+        format!("kafka.partitionGroups={groups}"),
+        format!("kafka.replicationFactor={}", kafka.replicas),
+        format!("kafka.minInSyncReplicas={}", kafka.min_in_sync_replicas()),
         "kafka.createTopics=true".to_owned(),
-    ])
+    ];
+    let subject = Subject::start(kind, &settings).await?;
+    subject.wait_until_ready().await?;
+    Ok(subject)
 }
 
-/// `clean_micros` is what a message costs that needs no log.
-fn figures(outcome: &Outcome, clean_micros: f64, duration: Duration) -> Vec<Figure> {
-    vec![
-        Figure::new("CPU µs per message", outcome.cpu_micros),
-        Figure::new("of these, beyond a clean session's", outcome.cpu_micros - clean_micros),
+fn figures(Sample { outcome, wake_ups, kafka }: &Sample, duration: Duration) -> Vec<Figure> {
+    let mut figures = vec![
         Figure::new("messages per second", outcome.received / duration.as_secs_f64()),
-        Figure::new("latency p50, µs", outcome.latencies.micros(50)),
-        Figure::new("latency p99, µs", outcome.latencies.micros(99)),
-    ]
+        Figure::new("latency p50, ms", outcome.latencies.micros(50) / 1e3),
+        Figure::new(P99, outcome.latencies.micros(99) / 1e3),
+        Figure::new(CPU, outcome.cpu_micros),
+        Figure::new("wake-ups per message", wake_ups / outcome.received),
+    ];
+    if let Some(kafka) = kafka {
+        figures.push(Figure::new(KAFKA_CPU, kafka.cpu_micros / outcome.received));
+        figures.push(Figure::new("Kafka wake-ups per message", kafka.wake_ups / outcome.received));
+    }
+    figures
 }

@@ -11,7 +11,9 @@ use tidemill_load::pair::{self, Observation, Pair, Timing};
 use tokio::time::{Interval, MissedTickBehavior};
 
 /// Earlier messages do not count for the latency, because the connections are still starting.
-const WARM_UP_MICROS: u64 = 200_000;
+pub(super) const WARM_UP_MICROS: u64 = 200_000;
+/// Longer than any run. rumqttd rejects a keep alive of 0.
+const KEEP_ALIVE_SECS: u16 = 3_600;
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -44,8 +46,13 @@ pub struct Tally {
 ///
 /// When a message is missing, repeated or out of order, or the broker does not answer for 20 s.
 pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tally> {
+    run_connected(connect(plan, publisher_at, number).await?, number).await
+}
+
+/// The first half of [`run`]: connects and subscribes.
+pub(super) async fn connect(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Pair> {
     let client = |Endpoint { host, port }, id, persistent| Client {
-        server: Server { host, port, ..Server::default() },
+        server: Server { host, port, keep_alive_secs: KEEP_ALIVE_SECS, ..Server::default() },
         id,
         persistent,
     };
@@ -61,6 +68,11 @@ pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tall
         wait: PATIENCE,
         stop: Default::default(),
     };
+    Pair::connect(plan).await
+}
+
+/// The second half of [`run`].
+pub(super) async fn run_connected(pair: Pair, number: u32) -> Result<Tally> {
     let (mut tally, mut anomaly) = (Tally::default(), None);
     let latency = |timing: Timing| {
         (timing.created >= WARM_UP_MICROS).then(|| u32::try_from(timing.latency).unwrap_or(u32::MAX))
@@ -80,7 +92,7 @@ pub async fn run(plan: Plan, publisher_at: Endpoint, number: u32) -> Result<Tall
             anomaly.get_or_insert(observation);
         }
     };
-    Pair::connect(plan).await?.run(observe).await?;
+    pair.run(observe).await?;
     match anomaly {
         Some(anomaly) => bail!("pair {number}: {anomaly:?}"),
         None => Ok(tally),

@@ -1,20 +1,23 @@
 //! What Kafka's client library costs by itself: one producer and one consumer, with no broker of ours between them.
 
-use super::pair::Pace;
+use super::kafka::{Kafka, Sample};
+use super::pair::{Pace, WARM_UP_MICROS};
 use super::pairs::{Latencies, Outcome};
-use super::process::own_cpu_micros;
+use super::process::{Threads, own_cpu_micros};
+use crate::processes::unique;
 use anyhow::{Context, Result, ensure};
+use bytes::{Buf, BufMut};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::config::FromClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use std::sync::Barrier;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 /// As many as a cluster has by default.
-const PARTITIONS: i32 = 32;
+pub(super) const PARTITIONS: u16 = 32;
 /// About what the broker stores for a payload of 64 bytes.
 const RECORD_BYTES: usize = 128;
 /// For everything that Kafka does once.
@@ -26,32 +29,26 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// # Errors
 ///
 /// When a record is missing, or Kafka does not answer for 20 s.
-pub async fn run(
-    bootstrap_servers: &str,
-    pace: Pace,
-    warm_up: Duration,
-    duration: Duration,
-) -> Result<Outcome> {
-    let topic = format!("bench.pipeline.{}.{:?}", std::process::id(), Instant::now());
-    let topic: String =
-        topic.chars().filter(|character| character.is_ascii_alphanumeric() || *character == '.').collect();
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", bootstrap_servers);
-    let admin: AdminClient<DefaultClientContext> = config.create()?;
-    let new = NewTopic::new(&topic, PARTITIONS, TopicReplication::Fixed(1));
+pub(super) async fn run(kafka: &Kafka, pace: Pace, warm_up: Duration, duration: Duration) -> Result<Sample> {
+    let (topic, mut config) = (unique("bench.pipeline"), ClientConfig::new());
+    config.set("bootstrap.servers", &kafka.servers);
+    // No admin client exists during the measurement, because its threads would be counted.
+    let admin = || config.create::<AdminClient<DefaultClientContext>>();
+    let in_sync = kafka.min_in_sync_replicas().to_string();
+    let new = NewTopic::new(&topic, PARTITIONS.into(), TopicReplication::Fixed(kafka.replicas.into()))
+        .set("min.insync.replicas", &in_sync);
     let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
-    for created in admin.create_topics([&new], &options).await? {
+    for created in admin()?.create_topics([&new], &options).await? {
         created.map_err(|(topic, code)| anyhow::anyhow!("{topic}: {code}"))?;
     }
-    let pipeline = Pipeline { config, topic: topic.clone(), pace };
-    let outcome = tokio::task::spawn_blocking(move || {
+    let pipeline = Pipeline { config: config.clone(), topic: topic.clone(), pace };
+    let sample = tokio::task::block_in_place(|| {
         let (consumer, producer) = (pipeline.consumer()?, pipeline.producer()?);
-        pipeline.run(&consumer, &producer, warm_up)?;
-        pipeline.run(&consumer, &producer, duration)
-    })
-    .await?;
-    admin.delete_topics(&[&topic], &options).await?;
-    outcome
+        pipeline.run(kafka, &consumer, &producer, warm_up)?;
+        pipeline.run(kafka, &consumer, &producer, duration)
+    });
+    admin()?.delete_topics(&[&topic], &options).await?;
+    sample
 }
 
 struct Pipeline {
@@ -63,33 +60,43 @@ struct Pipeline {
 impl Pipeline {
     fn run(
         &self,
+        kafka: &Kafka,
         consumer: &BaseConsumer,
-        producer: &ThreadedProducer<DefaultProducerContext>,
+        producer: &BaseProducer,
         duration: Duration,
-    ) -> Result<Outcome> {
+    ) -> Result<Sample> {
         let window = match self.pace {
             Pace::Window(window) => usize::try_from(window)?,
             Pace::Every(_) => 1 << 20,
         };
         let (under_way, done) = sync_channel(window);
-        let started = Instant::now();
-        let before = own_cpu_micros();
-        let latencies = std::thread::scope(|scope| {
-            let reading = scope.spawn(move || read(consumer, &done, started));
-            self.send(producer, &under_way, started, duration)?;
-            drop(under_way);
-            reading.join().expect("the reader does not panic")
-        })?;
-        let used = own_cpu_micros() - before;
+        let own_threads = || Threads::read(&[std::process::id()]);
+        let (kafka_before, threads_before) = (kafka.threads()?, own_threads()?);
+        let (cpu_before, started) = (own_cpu_micros(), Instant::now());
+        // The counters of a thread are readable only until it exits.
+        let measured = Barrier::new(3);
+        let (read, used, threads, sent) = std::thread::scope(|scope| {
+            // `poll` spins during the last millisecond of its timeout, so one call handles all delivery reports.
+            scope.spawn(|| {
+                producer.poll(duration);
+                measured.wait();
+            });
+            let sender = scope.spawn(|| {
+                let sent = self.send(producer, &under_way, started, duration);
+                measured.wait();
+                sent
+            });
+            let read = read(consumer, done, started);
+            let (used, threads) = (own_cpu_micros() - cpu_before, own_threads());
+            measured.wait();
+            (read, used, threads, sender.join().expect("the sender does not panic"))
+        });
+        let kafka = kafka.usage_since(kafka_before)?;
+        let (received, latencies) = sent.and(read)?;
         producer.flush(PATIENCE)?;
-        let received = f64::from(u32::try_from(latencies.len()).context("a number of records")?);
-        ensure!(received > 0.0, "nothing was sent");
-        Ok(Outcome {
-            received,
-            cpu_micros: used / received,
-            latencies: Latencies::new(latencies),
-            acks: Latencies::default(),
-        })
+        let outcome =
+            Outcome { received, cpu_micros: used / received, latencies, acks: Latencies::default() };
+        Ok(Sample { outcome, wake_ups: threads?.since(&threads_before).wake_ups, kafka })
     }
 
     fn consumer(&self) -> Result<BaseConsumer> {
@@ -97,7 +104,7 @@ impl Pipeline {
         config.set("group.id", "bench.unused").set("enable.auto.commit", "false");
         let consumer: BaseConsumer = config.create()?;
         let mut partitions = TopicPartitionList::new();
-        for partition in 0..PARTITIONS {
+        for partition in 0..i32::from(PARTITIONS) {
             // Waits until the new partition has its leader.
             tidemill_kafka::watermarks(&consumer, &self.topic, partition)?;
             partitions.add_partition_offset(&self.topic, partition, Offset::Beginning)?;
@@ -106,47 +113,57 @@ impl Pipeline {
         Ok(consumer)
     }
 
-    fn producer(&self) -> Result<ThreadedProducer<DefaultProducerContext>> {
+    fn producer(&self) -> Result<BaseProducer> {
         let mut config = self.config.clone();
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "1");
-        Ok(ThreadedProducer::from_config(&config)?)
+        Ok(config.create()?)
     }
 
+    /// A record starts with a timestamp and a count. The count is the total in the last record, and 0 in all others.
     fn send(
         &self,
-        producer: &ThreadedProducer<DefaultProducerContext>,
+        producer: &BaseProducer,
         under_way: &SyncSender<()>,
         started: Instant,
         duration: Duration,
     ) -> Result<()> {
-        let mut sent = 0_u32;
-        while started.elapsed() < duration {
+        let (mut sent, mut is_last) = (0_u32, false);
+        // The channel closes if the reader fails.
+        while !is_last && under_way.send(()).is_ok() {
             if let Pace::Every(interval) = self.pace {
-                std::thread::sleep((interval * sent).saturating_sub(started.elapsed()));
+                // The timers of the MQTT publishers also have a resolution of 1 ms.
+                let due = Duration::from_millis((interval * sent).as_millis().try_into()?);
+                std::thread::sleep(due.saturating_sub(started.elapsed()));
             }
-            under_way.send(()).context("the reader has ended")?;
+            sent += 1;
+            is_last = started.elapsed() >= duration;
             let mut record = [b'x'; RECORD_BYTES];
-            record[..8].copy_from_slice(&micros(started).to_le_bytes());
-            let partition = i32::try_from(sent)? % PARTITIONS;
+            let mut header = &mut record[..];
+            header.put_u64(micros(started));
+            header.put_u32(if is_last { sent } else { 0 });
+            let partition = i32::try_from(sent)? % i32::from(PARTITIONS);
             let record = BaseRecord::<(), [u8]>::to(&self.topic).partition(partition).payload(&record[..]);
             producer.send(record).map_err(|(error, _)| error)?;
-            sent += 1;
         }
         Ok(())
     }
 }
 
-/// Reads one record for each token of `under_way`, until the sender is done. Returns their latencies in µs.
-fn read(consumer: &BaseConsumer, under_way: &Receiver<()>, started: Instant) -> Result<Vec<u32>> {
-    let mut latencies = Vec::new();
-    while under_way.recv().is_ok() {
+/// Reads all records, and returns their number and latencies. Each record frees one slot of `under_way`.
+fn read(consumer: &BaseConsumer, under_way: Receiver<()>, started: Instant) -> Result<(f64, Latencies)> {
+    let (mut received, mut total, mut latencies) = (0, 0, Vec::new());
+    while total == 0 || received < total {
         let record = consumer.poll(PATIENCE).context("no record for 20 s")??;
-        let stamp =
-            record.payload().and_then(|payload| payload.first_chunk()).context("a record with a time")?;
-        let took = micros(started).saturating_sub(u64::from_le_bytes(*stamp));
-        latencies.push(u32::try_from(took).unwrap_or(u32::MAX));
+        let mut header = record.payload().unwrap_or_default();
+        let created = header.try_get_u64()?;
+        total += header.try_get_u32()?;
+        received += 1;
+        if created >= WARM_UP_MICROS {
+            latencies.push(u32::try_from(micros(started).saturating_sub(created)).unwrap_or(u32::MAX));
+        }
+        ensure!(under_way.try_recv().is_ok(), "the consumer received a duplicate record");
     }
-    Ok(latencies)
+    Ok((received.into(), Latencies::new(latencies)))
 }
 
 fn micros(since: Instant) -> u64 {

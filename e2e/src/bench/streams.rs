@@ -6,15 +6,17 @@ mod load;
 mod plain_kafka;
 mod valkey;
 
-use super::table::{Figure, lines, order};
+pub use load::APPENDED;
+
+use super::table::{Column, Figure, LIBRDKAFKA, TIDEMILL, order};
 use anyhow::{Context, Result};
 
 /// The sizes of the rows.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Sizes {
-    /// Messages of a hot stream; the row of its archive has five times as many.
-    #[arg(long, default_value_t = 200_000)]
-    hot: usize,
+    /// Messages of a hot stream; the row of its archive has five times as many [default: 200000, 1000000 on Kafka].
+    #[arg(long)]
+    hot: Option<usize>,
     /// Messages of the row "long history".
     #[arg(long, default_value_t = 10_000_000)]
     history: usize,
@@ -23,7 +25,7 @@ pub struct Sizes {
 pub struct Row {
     pub name: &'static str,
     /// What is measured beside Tidemill.
-    pub other: Option<&'static str>,
+    other: Option<&'static str>,
     load: Load,
 }
 
@@ -37,7 +39,7 @@ enum Load {
 
 pub const ROWS: [Row; 4] = [
     Row { name: "stream, embedded log", other: Some("Valkey"), load: Load::Embedded },
-    Row { name: "stream on Kafka", other: Some("librdkafka alone"), load: Load::OnKafka },
+    Row { name: "stream on Kafka", other: Some(LIBRDKAFKA), load: Load::OnKafka },
     Row { name: "stream archive", other: None, load: Load::Archive },
     Row { name: "long history", other: None, load: Load::History },
 ];
@@ -48,15 +50,13 @@ impl Row {
         self.load == Load::OnKafka
     }
 
-    /// The lines of the table.
-    ///
     /// # Errors
     ///
     /// When a message is missing, repeated, changed or out of order.
-    pub async fn measure(&self, sizes: Sizes, runs: Option<u32>, kafka: Option<&str>) -> Result<String> {
+    pub async fn measure(&self, sizes: Sizes, runs: Option<u32>, kafka: Option<&str>) -> Result<Vec<Column>> {
         let mut figures: [Vec<Vec<Figure>>; 2] = Default::default();
-        let [hot, history] =
-            [sizes.hot, sizes.history].map(|count| count.max(1).next_multiple_of(load::ROUND));
+        let hot = sizes.hot.unwrap_or(if self.is_on_kafka() { 1_000_000 } else { 200_000 });
+        let [hot, history] = [hot, sizes.history].map(|count| count.max(1).next_multiple_of(load::ROUND));
         if let Some(servers) = kafka {
             // Kafka compiles its code.
             plain_kafka::run(servers, hot).await?;
@@ -75,6 +75,7 @@ impl Row {
                 (Load::Archive | Load::History, _) => continue,
             });
         }
-        Ok(lines(self.name, &figures[0], &figures[1]))
+        let names = std::iter::once(TIDEMILL).chain(self.other);
+        Ok(names.zip(&figures).map(|(name, runs)| Column::new(name, runs)).collect())
     }
 }

@@ -1,6 +1,8 @@
 //! A broker under load.
 
+use super::competitors::Competitor;
 use super::process::{cpu_micros, resident_bytes, written_bytes};
+use super::table::{OTHER_BUILD, TIDEMILL};
 use crate::broker::{free_port, get, metric};
 use crate::environment::binary;
 use crate::mosquitto::Endpoint;
@@ -16,10 +18,21 @@ use tokio::process::{Child, Command};
 pub enum BrokerKind {
     /// This build, standalone, with its embedded log.
     Tidemill,
-    /// As packaged by Debian.
-    Mosquitto,
+    Competitor(Competitor),
     /// Another build of Tidemill, run in the same way.
     OtherBuild(PathBuf),
+}
+
+impl BrokerKind {
+    /// The heading of its column.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Tidemill => TIDEMILL,
+            Self::Competitor(competitor) => competitor.name(),
+            Self::OtherBuild(_) => OTHER_BUILD,
+        }
+    }
 }
 
 /// A new broker process with limits that no benchmark reaches. It is killed when dropped.
@@ -27,7 +40,7 @@ pub struct Subject {
     command: Command,
     child: Child,
     endpoint: Endpoint,
-    /// Its admin port; mosquitto has none.
+    /// Its admin port; a competitor has none.
     admin: Option<Endpoint>,
     folder: tempfile::TempDir,
 }
@@ -42,22 +55,19 @@ impl Subject {
     pub async fn start(kind: &BrokerKind, settings: &[String]) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let port = free_port()?;
-        let program = match kind {
-            BrokerKind::Tidemill => Some(binary("tidemill-broker")?),
-            BrokerKind::OtherBuild(program) => Some(program.clone()),
-            BrokerKind::Mosquitto => None,
+        let build = |program: &Path| {
+            let admin = Endpoint::new("127.0.0.1", free_port()?);
+            let mut command = tidemill(program, folder.path(), port, &admin);
+            command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+            anyhow::Ok((command, Some(admin)))
         };
-        let (mut command, admin) = match program {
-            Some(program) => {
-                let admin = Endpoint::new("127.0.0.1", free_port()?);
-                let mut command = tidemill(&program, folder.path(), port, &admin);
-                command.args(settings.iter().flat_map(|setting| ["--set", setting]));
-                (command, Some(admin))
-            }
-            None => (mosquitto(folder.path(), port)?, None),
+        let (mut command, admin) = match kind {
+            BrokerKind::Tidemill => build(&binary("tidemill-broker")?)?,
+            BrokerKind::OtherBuild(program) => build(program)?,
+            BrokerKind::Competitor(competitor) => (competitor.command(folder.path(), port)?, None),
         };
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let child = command.spawn().with_context(|| format!("start {kind:?}"))?;
+        let child = command.spawn().with_context(|| format!("start {}", kind.name()))?;
         let endpoint = Endpoint::new("127.0.0.1", port);
         until("the broker", Duration::from_secs(30), || async {
             for endpoint in [Some(&endpoint), admin.as_ref()].into_iter().flatten() {
@@ -166,7 +176,10 @@ impl Subject {
         resident_bytes(self.pid()?)
     }
 
-    fn pid(&self) -> Result<u32> {
+    /// # Errors
+    ///
+    /// When the broker has exited.
+    pub fn pid(&self) -> Result<u32> {
         self.child.id().context("the broker has ended")
     }
 }
@@ -181,15 +194,4 @@ fn tidemill(program: &Path, folder: &Path, port: u16, admin: &Endpoint) -> Comma
         .arg("--data")
         .arg(folder.join("data"));
     command
-}
-
-fn mosquitto(folder: &Path, port: u16) -> Result<Command> {
-    let config = folder.join("mosquitto.conf");
-    let text = format!(
-        "listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\nmax_inflight_messages 100\n"
-    );
-    std::fs::write(&config, text)?;
-    let mut command = Command::new("mosquitto");
-    command.arg("-c").arg(&config);
-    Ok(command)
 }

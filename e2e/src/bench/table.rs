@@ -1,6 +1,11 @@
-//! Figures of several runs as a Markdown table.
+//! The results of a benchmark, and their Markdown table.
 
-use std::fmt::Write as _;
+use serde::{Deserialize, Serialize};
+
+pub const TIDEMILL: &str = "Tidemill";
+pub const OTHER_BUILD: &str = "Other build";
+pub const MOSQUITTO: &str = "Mosquitto";
+pub const LIBRDKAFKA: &str = "librdkafka alone";
 
 #[derive(Debug, Clone, Copy)]
 pub struct Figure {
@@ -16,13 +21,6 @@ impl Figure {
     }
 }
 
-/// The head of the table: a column for each broker, and the other's figure as a multiple of Tidemill's.
-#[must_use]
-pub fn head(other: Option<&str>) -> String {
-    let columns = other.map_or_else(|| " | ".to_owned(), |other| format!("{other} | {other} / tidemill"));
-    format!("| row | figure | tidemill | {columns} |\n|---|---|---|---|---|")
-}
-
 /// The order in which run number `run` measures two things. It alternates, because the second one finds the machine and
 /// Kafka warm.
 #[must_use]
@@ -30,60 +28,150 @@ pub fn order(run: u32) -> [usize; 2] {
     if run.is_multiple_of(2) { [0, 1] } else { [1, 0] }
 }
 
-/// The lines of one row. All runs of both brokers have the same figures in the same order.
-#[must_use]
-pub fn lines(row: &str, tidemill: &[Vec<Figure>], other: &[Vec<Figure>]) -> String {
-    let names = tidemill.first().map(|run| run.iter().map(|figure| figure.name)).into_iter().flatten();
-    let mut text = String::new();
-    for (index, name) in names.enumerate() {
-        let [ours, theirs] = [tidemill, other].map(|runs| spread(runs, index));
-        let ratio = match (&ours, &theirs) {
-            (Some(ours), Some(theirs)) if ours.median > 0.0 => format!("{:.2}", theirs.median / ours.median),
-            _ => String::new(),
-        };
-        let cell = |spread: Option<Spread>| spread.map_or_else(String::new, |spread| spread.cell());
-        let _ = writeln!(text, "| {row} | {name} | {} | {} | {ratio} |", cell(ours), cell(theirs));
-    }
-    text.trim_end().to_owned()
+/// Like [`order`], for `count` systems. Each run starts with the next system.
+pub fn rotation(run: u32, count: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |index| (index + run as usize) % count)
 }
 
-struct Spread {
-    median: f64,
-    min: f64,
-    max: f64,
+/// The results of one system in one benchmark.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Column {
+    pub name: String,
+    /// Why the system did not complete the benchmark. The results of its earlier runs are then ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    pub measurements: Vec<Measurement>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Measurement {
+    pub name: String,
+    pub runs: Vec<f64>,
+}
+
+impl Column {
+    #[must_use]
+    pub fn new(name: &str, runs: &[Vec<Figure>]) -> Self {
+        let mut column = Self { name: name.to_owned(), failure: None, measurements: Vec::new() };
+        column.add(&runs.concat());
+        column
+    }
+
+    /// Skips values that are not finite, because JSON cannot represent them.
+    pub fn add(&mut self, figures: &[Figure]) {
+        for &Figure { name, value } in figures.iter().filter(|figure| figure.value.is_finite()) {
+            match self.measurements.iter_mut().find(|measurement| measurement.name == name) {
+                Some(measurement) => measurement.runs.push(value),
+                None => self.measurements.push(Measurement { name: name.to_owned(), runs: vec![value] }),
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn spread(&self, name: &str) -> Option<Spread> {
+        let measurement = self.measurements.iter().find(|measurement| measurement.name == name);
+        let mut values = measurement.filter(|_| self.failure.is_none())?.runs.clone();
+        values.sort_by(f64::total_cmp);
+        let (min, max, runs) = (*values.first()?, *values.last()?, values.len());
+        Some(Spread { median: values[(runs - 1) / 2].midpoint(values[runs / 2]), min, max, runs })
+    }
+}
+
+pub struct Spread {
+    pub median: f64,
+    pub min: f64,
+    pub max: f64,
     runs: usize,
 }
 
-impl Spread {
-    /// `median [min-max] (runs)`.
-    fn cell(&self) -> String {
-        let [median, min, max] = [self.median, self.min, self.max].map(number);
-        if self.runs == 1 {
-            format!("{median} (1)")
-        } else {
-            format!("{median} [{min}-{max}] ({})", self.runs)
+/// One measurement of several systems, with its labels.
+pub struct Line<'a> {
+    pub workload: &'a str,
+    pub label: &'a str,
+    pub measurement: &'a str,
+    pub columns: Vec<&'a Column>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    Median,
+    /// Adds the range, the number of runs and the ratio to the first column.
+    Full,
+}
+
+impl<'a> Line<'a> {
+    /// One line for each measurement of the first column.
+    #[must_use]
+    pub fn all(workload: &'a str, columns: &'a [Column]) -> Vec<Self> {
+        let names =
+            columns.iter().take(1).flat_map(|column| &column.measurements).map(|each| each.name.as_str());
+        names
+            .map(|name| Self { workload, label: name, measurement: name, columns: columns.iter().collect() })
+            .collect()
+    }
+
+    fn cell(&self, system: &str, detail: Detail) -> Option<String> {
+        let index = self.columns.iter().position(|column| column.name == system)?;
+        if self.columns[index].failure.is_some() {
+            return Some("failed".to_owned());
         }
+        let Spread { median, min, max, runs } = self.columns[index].spread(self.measurement)?;
+        let mut cell = number(median);
+        if detail == Detail::Full {
+            if runs > 1 {
+                cell += &format!(" [{}-{}]", number(min), number(max));
+            }
+            cell += &format!(" ({runs})");
+            if let Some(first) =
+                self.columns[0].spread(self.measurement).filter(|first| index > 0 && first.median > 0.0)
+            {
+                cell += &format!(", {}×", number(median / first.median));
+            }
+        }
+        Some(cell)
     }
 }
 
-fn spread(runs: &[Vec<Figure>], index: usize) -> Option<Spread> {
-    let mut values: Vec<_> =
-        runs.iter().filter_map(|run| run.get(index)).map(|figure| figure.value).collect();
-    values.sort_by(f64::total_cmp);
-    Some(Spread {
-        median: *values.get(values.len() / 2)?,
-        min: *values.first()?,
-        max: *values.last()?,
-        runs: values.len(),
-    })
+/// A table with one column for each system, followed by the reasons for the failures.
+#[must_use]
+pub fn markdown(lines: &[Line<'_>], detail: Detail) -> String {
+    let (mut systems, mut failures) = (Vec::new(), Vec::new());
+    for line in lines {
+        for Column { name, failure, .. } in &line.columns {
+            if !systems.contains(&name.as_str()) && line.cell(name, detail).is_some() {
+                systems.push(name.as_str());
+            }
+            let reason = failure.as_ref().map(|reason| reason.replace(['`', '\n'], " "));
+            let note = reason.map(|reason| format!("- {name} failed \"{}\": `{reason}`\n", line.workload));
+            failures.extend(note.filter(|note| !failures.contains(note)));
+        }
+    }
+    let mut text = format!(
+        "| Workload | Measurement | {} |\n|---|---|{}\n",
+        systems.join(" | "),
+        "--:|".repeat(systems.len())
+    );
+    for line in lines {
+        let cells: Vec<_> =
+            systems.iter().map(|system| line.cell(system, detail).unwrap_or_default()).collect();
+        text += &format!("| {} | {} | {} |\n", line.workload, line.label, cells.join(" | "));
+    }
+    if failures.is_empty() { text } else { format!("{text}\n{}", failures.concat()) }
 }
 
-/// Leaves out digits that mean nothing.
-fn number(value: f64) -> String {
+/// Omits insignificant decimals, and separates thousands.
+#[must_use]
+pub fn number(value: f64) -> String {
     match value.abs() {
         size if size < 10.0 => format!("{value:.2}"),
         size if size < 100.0 => format!("{value:.1}"),
-        _ => format!("{value:.0}"),
+        size => {
+            let mut digits = format!("{size:.0}");
+            for position in (1..digits.len()).rev().skip(2).step_by(3) {
+                digits.insert(position, ',');
+            }
+            if value < 0.0 { format!("-{digits}") } else { digits }
+        }
     }
 }
 
@@ -94,16 +182,23 @@ mod tests {
     #[test]
     fn a_row_shows_median_least_and_most_of_its_runs_and_the_ratio_of_the_medians() {
         let runs = |values: [f64; 3]| values.map(|value| vec![Figure::new("µs", value)]);
+        let columns =
+            [Column::new("A", &runs([2.0, 1.0, 4.0])), Column::new("B", &runs([20.0, 500_000.0, 30.0]))];
 
-        let text = lines("pairs", &runs([2.0, 1.0, 4.0]), &runs([20.0, 50.0, 30.0]));
+        let text = markdown(&Line::all("pairs", &columns), Detail::Full);
 
-        assert_eq!(text, "| pairs | µs | 2.00 [1.00-4.00] (3) | 30.0 [20.0-50.0] (3) | 15.00 |");
+        assert_eq!(
+            text.lines().last(),
+            Some("| pairs | µs | 2.00 [1.00-4.00] (3) | 30.0 [20.0-500,000] (3), 15.0× |")
+        );
     }
 
     #[test]
     fn a_figure_that_only_one_broker_has_stands_alone() {
-        let text = lines("trie", &[vec![Figure::new("ns", 123.4)]], &[]);
+        let columns = [Column::new("A", &[vec![Figure::new("ns", 123.4)]]), Column::new("B", &[])];
 
-        assert_eq!(text, "| trie | ns | 123 (1) |  |  |");
+        let text = markdown(&Line::all("trie", &columns), Detail::Full);
+
+        assert_eq!(text.lines().last(), Some("| trie | ns | 123 (1) |"));
     }
 }

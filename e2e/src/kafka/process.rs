@@ -93,6 +93,10 @@ impl Process {
         }
     }
 
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.running.lock().as_ref().map(|running| running.child.id())
+    }
+
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
         let running = self.running.lock();
         let child =

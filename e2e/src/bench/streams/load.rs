@@ -15,7 +15,7 @@ pub(super) const BATCH: usize = 1_000;
 pub(super) const ROUND: usize = SENDERS * BATCH;
 pub(super) const PAYLOAD_BYTES: usize = 256;
 
-pub(super) const APPENDED: &str = "messages appended per second";
+pub const APPENDED: &str = "messages appended per second";
 pub(super) const READER: [&str; 2] = ["1,000 to a reader, p50 ms", "1,000 to a reader, p99 ms"];
 pub(super) const UNTIL_ACKED: [&str; 2] = ["1,000 of `untilAcked`, p50 ms", "1,000 of `untilAcked`, p99 ms"];
 pub(super) const ONCE: [&str; 2] = ["1,000 of `1`, p50 ms", "1,000 of `1`, p99 ms"];

@@ -18,7 +18,7 @@ use buffer::Guarantee;
 use std::time::Duration;
 use tidemill_e2e::bench::pair::Pace;
 use tidemill_e2e::bench::pairs::Latencies;
-use tidemill_e2e::bench::table::{Figure, lines, order};
+use tidemill_e2e::bench::table::{Column, Figure, LIBRDKAFKA, MOSQUITTO, TIDEMILL, order};
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
 
 const PUBLISHERS: u32 = 1_000;
@@ -27,7 +27,6 @@ const UNROUTED_TOPIC: &str = "bench/ignored";
 /// Longer than the maximum reconnect delay of a bridge.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LATENCY_WARM_UP: Duration = Duration::from_secs(1);
-const LIBRDKAFKA: &str = "librdkafka alone";
 
 pub(crate) const ROWS: [Row; 7] = [
     Row { name: "direct bridge", baseline: LIBRDKAFKA, load: Load::Direct },
@@ -35,13 +34,13 @@ pub(crate) const ROWS: [Row; 7] = [
     Row { name: "bridge exactlyOnce drain", baseline: LIBRDKAFKA, load: Load::Drain(Guarantee::ExactlyOnce) },
     Row { name: "bridge exactlyOnce latency", baseline: LIBRDKAFKA, load: Load::ExactlyOnceLatency },
     Row { name: "inbound bridge", baseline: LIBRDKAFKA, load: Load::Inbound },
-    Row { name: "MQTT bridge drain", baseline: "mosquitto", load: Load::Mqtt },
+    Row { name: "MQTT bridge drain", baseline: MOSQUITTO, load: Load::Mqtt },
     Row { name: "frozen bridge target", baseline: "undisturbed", load: Load::Frozen },
 ];
 
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    pub(crate) baseline: &'static str,
+    baseline: &'static str,
     load: Load,
 }
 
@@ -73,8 +72,7 @@ impl Suite {
         Self { existing_kafka, own_kafka: None, sizes }
     }
 
-    /// Returns the table lines of all runs.
-    pub(crate) async fn measure(&mut self, row: &Row, runs: u32, duration: Duration) -> Result<String> {
+    pub(crate) async fn measure(&mut self, row: &Row, runs: u32, duration: Duration) -> Result<Vec<Column>> {
         let (mut bridge, mut baseline, mut targets) = (Vec::new(), Vec::new(), Vec::new());
         for number in 0..runs {
             let run = Run { number, duration, sizes: self.sizes };
@@ -90,7 +88,7 @@ impl Suite {
             baseline.push(comparison.baseline);
             targets.push(comparison.targets);
         }
-        Ok(format!("{}\n{}", lines(row.name, &bridge, &baseline), lines(row.name, &targets, &[])))
+        Ok(vec![Column::new(TIDEMILL, &[bridge, targets].concat()), Column::new(row.baseline, &baseline)])
     }
 
     async fn servers(&mut self) -> Result<String> {
