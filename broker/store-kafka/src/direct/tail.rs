@@ -13,6 +13,8 @@ use tokio::time::Instant;
 const GAP_WAIT: Duration = Duration::from_millis(50);
 /// How long a fetch continues after it was last needed. Starting one takes several requests.
 const FETCH_MIN: Duration = Duration::from_secs(5);
+/// How long a new follower fetches at least. The other brokers may still send their offers to the previous owner.
+const FIRST_FETCH_MIN: Duration = Duration::from_secs(1);
 /// An older offer is discarded, because Kafka may have truncated the partition since.
 const OFFER_AGE_MAX: Duration = Duration::from_secs(1);
 const OFFERED_BYTES_MAX: usize = 4 << 20;
@@ -49,7 +51,7 @@ impl Tail {
             offered_bytes: 0,
             known_end: 0,
             gap_since: None,
-            fetch_until: Some(now + FETCH_MIN),
+            fetch_until: Some(now + FIRST_FETCH_MIN),
             is_catching_up: true,
             reused: None,
             waker: None,
@@ -70,7 +72,7 @@ impl Tail {
     }
 
     pub(super) fn needs_fetch(&self) -> bool {
-        self.fetch_until.is_some()
+        self.fetch_until.is_some() || self.is_catching_up
     }
 
     pub(super) fn require_fetch(&mut self, now: Instant) {
@@ -95,7 +97,11 @@ impl Tail {
         if self.offered_bytes >= OFFERED_BYTES_MAX {
             return;
         }
-        match self.offered.binary_search_by_key(&record.offset, |(other, _)| other.offset) {
+        let index = match self.offered.back() {
+            Some((last, _)) if last.offset < record.offset => Err(self.offered.len()),
+            Some(_) | None => self.offered.binary_search_by_key(&record.offset, |(other, _)| other.offset),
+        };
+        match index {
             // Only a fetch can tell which of the two records Kafka has.
             Ok(_) => self.discard_offers(now),
             Err(index) => {
@@ -157,7 +163,7 @@ impl Tail {
         self.gap_since = (self.known_end > self.position).then(|| self.gap_since.unwrap_or(now));
         let gap_ends = self.gap_since.map(|since| since + GAP_WAIT);
         if self.fetch_until.is_none_or(|until| until <= now) {
-            let is_needed = !is_complete || self.is_catching_up || gap_ends.is_some_and(|ends| ends <= now);
+            let is_needed = !is_complete || gap_ends.is_some_and(|ends| ends <= now);
             self.fetch_until = is_needed.then(|| now + FETCH_MIN);
         }
         self.fetch_until.or(gap_ends)

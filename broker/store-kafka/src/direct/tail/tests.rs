@@ -61,10 +61,10 @@ fn the_fetch_continues_during_a_backlog_and_while_a_broker_sends_no_offers() {
     let later = tail.plan(now, false).unwrap();
     assert!(tail.needs_fetch());
     tail.fetched(ReadEvent::Records(vec![record(10)]));
-    let later = tail.plan(later, true).unwrap();
+    tail.plan(later, true);
     assert!(tail.needs_fetch());
     tail.fetched(ReadEvent::End(11));
-    assert_eq!(tail.plan(later, true), None);
+    assert!(!tail.needs_fetch());
 }
 
 #[test]
