@@ -216,10 +216,10 @@ build_cargo-deny() {
 # install_broker DIRECTORY ARGUMENTS...: uses the same optimizations as the release profile of Tidemill.
 install_broker() {
   CARGO_PROFILE_RELEASE_LTO=fat CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 \
-    cargo install --locked --quiet --root "$1" --target-dir "$1/src/target" "${@:2}"
+    cargo install --quiet --root "$1" --target-dir "$1/src/target" "${@:2}"
 }
 
-# The default features are TLS and WebSocket.
+# The default features are TLS and WebSocket. The lock file pins a version of `metrics` that Rust 1.95 does not compile.
 build_rumqttd() { install_broker "$1" rumqttd --version "$RUMQTTD_VERSION" --no-default-features; }
 
 # Omits the large plugins that the benchmarks do not start. The crate has no features for that, so this edits its manifest.
@@ -240,7 +240,7 @@ build_rmqtt() {
   mv "$source/manifest" "$source/Cargo.toml"
   # Removes the unused entries from the lock file, and keeps all other versions.
   cargo update --quiet --workspace --manifest-path "$source/Cargo.toml"
-  install_broker "$1" --path "$source" --features time/macros
+  install_broker "$1" --locked --path "$source" --features time/macros
 }
 
 build_ruff() {
