@@ -247,15 +247,16 @@ impl Served {
         let mut fetched = Fetched::default();
         while fetched.fetches < FETCHES_MAX {
             match self.with(|partition| {
-// Consecutive records are usually in the same run, and each lookup locks the shared cache.
-let last = RefCell::new(None::<Arc<Run>>);
-let runs = |place: Place| {
-let mut last = last.borrow_mut();
-if !matches!((&*last, place), (Some(run), Place::At(offset)) if run.offsets.contains(&offset)) {
-*last = fetched.get(self, place);
-}
-last.clone()
-};
+                // Consecutive records are usually in the same run, and each lookup locks the shared cache.
+                let last = RefCell::new(None::<Arc<Run>>);
+                let runs = |place: Place| {
+                    let mut last = last.borrow_mut();
+                    let has_place = |run: &Run| matches!(place, Place::At(at) if run.offsets.contains(&at));
+                    if !last.as_deref().is_some_and(has_place) {
+                        *last = fetched.get(self, place);
+                    }
+                    last.clone()
+                };
                 records.iter().map(|record| partition.timestamp_of(record, &runs)).collect()
             }) {
                 Ok(timestamps) => return Ok(timestamps),
