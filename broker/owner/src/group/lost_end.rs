@@ -144,8 +144,7 @@ impl Group {
     /// Sets the queues of a refused partition back. The commit that stores the last of them calls [`Self::serve_again`].
     pub(super) fn set_back(&mut self, partition: Partition) {
         // Hosts have reported the ends of the connections before they answered.
-        let notices = self.inbox.notices.take_now();
-        self.handle_notices(notices);
+        self.take_notices();
         let has_index = self.parts.state.index().is_some();
         if self.owner.set_back(partition)
             && has_index
