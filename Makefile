@@ -3,7 +3,9 @@
 
 export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 
-BENCH = cargo run --release --locked -p tidemill-e2e --bin bench --
+# --workspace selects the same dependency features as `make dist`, so both targets share one build.
+RELEASE = cargo build --release --locked --workspace
+BENCH = cargo run --release --locked --bin bench --
 COMPETITORS = rumqttd rmqtt
 
 .DEFAULT_GOAL := help
@@ -50,7 +52,7 @@ bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
 	@deploy/local/tools.sh mosquitto || echo "using the Mosquitto in PATH for the MQTT bridge benchmark"
-	cargo build --release --locked -p tidemill-broker
+	$(RELEASE) --bin tidemill-broker --bin bench
 # Provides what the selected benchmarks require. The API server runs until `make down`.
 ifeq ($(filter --list,$(ARGS)),)
 	@set -e; selected=$$($(BENCH) --list $(ARGS)); \
@@ -58,7 +60,7 @@ ifeq ($(filter --list,$(ARGS)),)
 	  for tool in $(COMPETITORS); do deploy/local/tools.sh $$tool || echo "continuing without $$tool"; done ;; esac; \
 	case "$$selected" in *'[databases]'*) deploy/local/packages.sh postgres; deploy/local/tools.sh valkey hbase ;; esac; \
 	case "$$selected" in *'[API server]'*) \
-	  cargo build --release --locked -p tidemill-operator; deploy/local/tools.sh etcd kubernetes; deploy/local/cluster.sh api ;; esac
+	  $(RELEASE) --bin tidemill-operator; deploy/local/tools.sh etcd kubernetes; deploy/local/cluster.sh api ;; esac
 endif
 	eval "$$(deploy/local/cluster.sh env)" && $(BENCH) $(ARGS)
 
