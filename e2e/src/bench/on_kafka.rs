@@ -3,10 +3,11 @@
 use super::kafka::{Kafka, Sample};
 use super::pair::{self, Pace, Plan};
 use super::pairs::{self, PAIRS};
+use super::pipeline::{self, PARTITIONS};
 use super::process::Threads;
 use super::subject::{BrokerKind, Subject};
 use super::table::{Column, Figure, LIBRDKAFKA, Measurement, TIDEMILL, rotation};
-use super::{pipeline, rate_search, takeover};
+use super::{rate_search, takeover};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::mosquitto::Endpoint;
@@ -34,7 +35,7 @@ const BROKERS: usize = 3;
 const GROUPS: u16 = 16;
 const P99_MICROS_MAX: f64 = 50_000.0;
 
-pub const ROWS: [Row; 10] = [
+pub const ROWS: [Row; 11] = [
     Row { name: "50 pairs, QoS 1, on Kafka", load: Load::Standalone(None) },
     Row { name: "5,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(5_000)) },
     Row { name: "1,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(1_000)) },
@@ -43,8 +44,9 @@ pub const ROWS: [Row; 10] = [
     Row { name: "cluster, persistent, 5,000/s", load: Load::Cluster(5_000) },
     Row { name: "cluster, persistent, 1,000/s", load: Load::Cluster(1_000) },
     Row { name: "cluster, replicated, 1,000/s", load: Load::Replicated(Some(1_000)) },
-    Row { name: "cluster, replicated, highest rate", load: Load::HighestRate },
+    Row { name: "cluster, replicated, highest rate", load: Load::HighestRate(PARTITIONS) },
     Row { name: "cluster, replicated, saturated", load: Load::Replicated(None) },
+    Row { name: "cluster, replicated, 3 partitions, highest rate", load: Load::HighestRate(3) },
 ];
 
 pub struct Row {
@@ -63,7 +65,8 @@ enum Load {
     Cluster(u32),
     /// Three brokers on three Kafka nodes.
     Replicated(Rate),
-    HighestRate,
+    /// Three brokers on three Kafka nodes, with this number of partitions.
+    HighestRate(u16),
 }
 
 pub struct Options {
@@ -76,7 +79,7 @@ pub struct Options {
     pub backlog: u64,
 }
 
-/// Consecutive cluster benchmarks with the same replication factor share their brokers and Kafka.
+/// Consecutive cluster benchmarks with the same replication factor and partitions share their brokers and Kafka.
 #[derive(Default)]
 pub struct Suite(Option<Cluster>);
 
@@ -103,19 +106,23 @@ impl Suite {
             }
             Load::Cluster(rate) => {
                 let baseline = (ONE_BROKER, System::Standalone(&BrokerKind::Tidemill));
-                self.cluster(existing, 1).await?.compare(baseline, Some(rate), options).await
+                self.cluster(existing, 1, PARTITIONS).await?.compare(baseline, Some(rate), options).await
             }
             Load::Replicated(rate) => {
-                self.cluster(None, 3).await?.compare((LIBRDKAFKA, System::Pipeline), rate, options).await
+                let baseline = (LIBRDKAFKA, System::Pipeline);
+                self.cluster(None, 3, PARTITIONS).await?.compare(baseline, rate, options).await
             }
-            Load::HighestRate => self.cluster(None, 3).await?.highest_rate(options).await,
+            Load::HighestRate(partitions) => {
+                self.cluster(None, 3, partitions).await?.highest_rate(options).await
+            }
         }
     }
 
-    async fn cluster(&mut self, existing: Option<&str>, replicas: u16) -> Result<&Cluster> {
-        let cluster = match self.0.take().filter(|cluster| cluster.kafka.replicas == replicas) {
+    async fn cluster(&mut self, existing: Option<&str>, replicas: u16, partitions: u16) -> Result<&Cluster> {
+        let fits = |cluster: &Cluster| cluster.kafka.replicas == replicas && cluster.partitions == partitions;
+        let cluster = match self.0.take().filter(fits) {
             Some(cluster) => cluster,
-            None => Box::pin(Cluster::start(Kafka::start(existing, replicas).await?)).await?,
+            None => Box::pin(Cluster::start(Kafka::start(existing, replicas).await?, partitions)).await?,
         };
         Ok(self.0.insert(cluster))
     }
@@ -125,18 +132,19 @@ struct Cluster {
     brokers: Brokers,
     _processes: Processes,
     kafka: Kafka,
+    partitions: u16,
 }
 
 impl Cluster {
-    async fn start(kafka: Kafka) -> Result<Self> {
+    async fn start(kafka: Kafka, partitions: u16) -> Result<Self> {
         let surroundings = Surroundings {
             membership: Membership::default(),
             ..Surroundings::on(vec![kafka.servers.clone(); BROKERS])?
         };
         let configure = |_, config: &mut Config| {
             if let Some(section) = &mut config.kafka {
-                section.partitions = pipeline::PARTITIONS;
-                section.partition_groups = Some(GROUPS);
+                section.partitions = partitions;
+                section.partition_groups = Some(GROUPS.min(partitions));
                 section.replication_factor = kafka.replicas.cast_signed();
                 section.min_in_sync_replicas = kafka.min_in_sync_replicas().cast_signed();
             }
@@ -146,7 +154,7 @@ impl Cluster {
         let pids = processes.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
         let brokers = Brokers { endpoints: processes.endpoints(), pids };
         warm_up_jvm(&kafka, System::Running(&brokers)).await?;
-        Ok(Self { brokers, _processes: processes, kafka })
+        Ok(Self { brokers, _processes: processes, kafka, partitions })
     }
 
     async fn compare(
@@ -242,7 +250,7 @@ impl System<'_> {
     async fn measure(self, kafka: &Kafka, rate: Rate, duration: Duration) -> Result<Vec<Figure>> {
         match self {
             Self::Standalone(kind) => {
-                let subject = standalone(kind, kafka, pipeline::PARTITIONS, GROUPS).await?;
+                let subject = standalone(kind, kafka, PARTITIONS, GROUPS).await?;
                 Brokers::of(&subject)?.measure(kafka, rate, duration).await
             }
             Self::Running(brokers) => brokers.measure(kafka, rate, duration).await,
@@ -291,7 +299,7 @@ async fn each_build(
 
 /// Measures before and after traffic, because traffic can start threads and timers.
 async fn idle(kind: &BrokerKind, kafka: &Kafka, duration: Duration) -> Result<Vec<Figure>> {
-    let subject = standalone(kind, kafka, pipeline::PARTITIONS, GROUPS).await?;
+    let subject = standalone(kind, kafka, PARTITIONS, GROUPS).await?;
     let brokers = Brokers::of(&subject)?;
     let measure = async |cpu, wake_ups, threads| {
         // The commits that follow a start or a disconnect are not measured.
