@@ -257,6 +257,7 @@ needs_stores() {
 }
 needs_store_faults() {
   needs_stores
+  deploy/local/tools.sh kafka
   export RUST_TEST_THREADS=1
 }
 needs_store_pods() {

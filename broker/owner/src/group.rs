@@ -21,6 +21,7 @@ mod queue_reader;
 mod readings;
 mod rebuild;
 mod recent;
+mod rollback;
 mod routes;
 mod rules;
 mod scan;
@@ -41,12 +42,13 @@ use futures::StreamExt;
 use inbox::Inbox;
 use job::{Job, Jobs};
 use partition_run::PartitionRun;
+use rollback::Rollback;
 use routes::RouteChanges;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::attach::{OwnerNotice, OwnerRequest};
+use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerRequest};
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::owner::attach::OldConnection;
 use tidemill_core::owner::effect::Ticket;
@@ -97,6 +99,7 @@ pub(super) fn prepare(
         started,
         runs: BTreeMap::new(),
         is_damaged: false,
+        rollback: Rollback::default(),
         answers: HashMap::new(),
         counted: OwnerCounts::default(),
         commits: CommitQueue::new(group),
@@ -136,6 +139,7 @@ pub(super) struct Group {
     runs: BTreeMap<Partition, PartitionRun>,
     /// The state cannot be read.
     is_damaged: bool,
+    rollback: Rollback,
     /// Where the answers to requests under way go.
     answers: HashMap<Ticket, ReplySender>,
     /// The numbers of clients and sessions that the metrics have.
@@ -211,7 +215,11 @@ impl Group {
             // A connection that is gone must not take over the one that its client may have now.
             Request::OfHost(OwnerRequest::Attach(_), answer) if answer.is_closed() => {}
             Request::OfHost(request, answer) => {
-                if let OwnerRequest::Reattach { host, .. } = &request {
+                if let OwnerRequest::Reattach { host, attachments } = &request {
+                    if !self.check_reattach(host, attachments) {
+                        // The host retries without the closed connections.
+                        return drop(answer.send(Err(OwnerError::Unavailable)));
+                    }
                     self.owner.handle_link(host, self.parts.hosts.link(host));
                 }
                 let ticket = Ticket(self.jobs.next_ticket());
@@ -370,6 +378,7 @@ impl Group {
             }
             self.parts.metrics.hand_over.observe(Phase::Stop, started);
         }
+        self.close_after_loss().await;
         self.routes.finish().await;
         for (partition, run) in &self.runs {
             run.forget(&self.parts.metrics);

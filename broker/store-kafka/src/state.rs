@@ -17,7 +17,7 @@ use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
 use group_topic::{Claim, GroupTopic};
 use load::{Loaded, load};
-use owner::{Owner, PendingCommit};
+use owner::{CommitReply, Owner, PendingCommit};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -121,7 +121,8 @@ fn start_writer(loaded: Loaded, owner: Owner) -> Result<OpenedGroup, OpenError> 
         .name(format!("tidemill-pg-{group}"))
         .spawn(move || owner.run(taken))
         .map_err(|error| OpenError::Unavailable { group, reason: error.to_string() })?;
-    Ok(OpenedGroup { entries, stored_ms, of_other_log, writer: Box::new(Writer { index, commits }) })
+    let writer = Box::new(Writer { index, commits, has_lost_state: false });
+    Ok(OpenedGroup { entries, stored_ms, of_other_log, writer })
 }
 
 fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {
@@ -173,6 +174,7 @@ struct Writer {
     index: Arc<KafkaIndex>,
     /// To the thread of this owner, which ends with the writer.
     commits: mpsc::Sender<PendingCommit>,
+    has_lost_state: bool,
 }
 
 impl StateWriter for Writer {
@@ -188,11 +190,18 @@ impl StateWriter for Writer {
             if self.commits.send(PendingCommit { writes, blocks, reply }).await.is_err() {
                 return CommitOutcome::Unknown;
             }
-            let outcome = replied.await.unwrap_or(CommitOutcome::Unknown);
+            let Ok(CommitReply { outcome, has_lost_state }) = replied.await else {
+                return CommitOutcome::Unknown;
+            };
+            self.has_lost_state = has_lost_state;
             if outcome == CommitOutcome::Committed {
                 self.index.handle_committed(index);
             }
             outcome
         })
+    }
+
+    fn has_lost_state(&self) -> bool {
+        self.has_lost_state
     }
 }

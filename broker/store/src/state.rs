@@ -90,6 +90,12 @@ pub trait StateWriter: Send {
     /// Commits all of it or nothing, in one step. One commit at a time. Not cancel-safe: a dropped call counts as
     /// [`CommitOutcome::Unknown`].
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome>;
+
+    /// Whether a commit returned [`CommitOutcome::Fenced`] because the store lost committed state. A store that fails as a
+    /// whole after such a loss keeps the default.
+    fn has_lost_state(&self) -> bool {
+        false
+    }
 }
 
 /// The state of a group that another broker may still own. It writes nothing and fences nobody before [`Self::open`].

@@ -33,6 +33,7 @@ mod log_kafka;
 mod long_bridges;
 mod long_store_faults;
 mod long_store_hbase;
+mod long_store_kafka;
 mod long_store_postgres;
 mod long_store_valkey;
 mod operator_kafka;

@@ -216,7 +216,10 @@ impl Group {
                 self.report("cannot store the state: commits are not being confirmed".to_owned());
                 self.push_commit(writer, commit, pause);
             }
-            CommitOutcome::Fenced => self.end = Some(End::Fenced),
+            CommitOutcome::Fenced => {
+                self.rollback.has_lost_state = writer.has_lost_state();
+                self.end = Some(End::Fenced);
+            }
         }
     }
 
@@ -245,7 +248,11 @@ impl Group {
                     self.commits.is_in_flight = false;
                     self.commits.writer = Some(writer);
                 }
-                Some(Job::Committed { .. }) | None => return,
+                Some(Job::Committed { writer, .. }) => {
+                    self.rollback.has_lost_state = writer.has_lost_state();
+                    return;
+                }
+                None => return,
                 Some(_) => {}
             }
         }
@@ -258,7 +265,8 @@ impl Group {
         match writer.commit(commit).await {
             CommitOutcome::Committed => self.parts.metrics.commits.inc(),
             // What is not stored is delivered again by the next owner.
-            CommitOutcome::Unknown | CommitOutcome::Fenced => {}
+            CommitOutcome::Unknown => {}
+            CommitOutcome::Fenced => self.rollback.has_lost_state = writer.has_lost_state(),
         }
     }
 }

@@ -58,6 +58,8 @@ pub(super) struct Loaded {
     streams: StreamEntries,
     /// Partitions that were in use and have no state.
     lost: Vec<Partition>,
+    /// The end offset of each partition that is not rejected.
+    log_ends: BTreeMap<Partition, Offset>,
 }
 
 impl Group {
@@ -85,6 +87,14 @@ impl Group {
     pub(super) fn handle_loaded(&mut self, outcome: LoadOutcome) {
         match outcome {
             LoadOutcome::Loaded(loaded) => {
+                if let Some(closed) = self.check_early_reattaches(&loaded.log_ends) {
+                    return self.jobs.push(async move {
+                        closed.await;
+                        super::job::Job::Loaded(LoadOutcome::Loaded(loaded))
+                    });
+                }
+                // Closed connections must be detached before their offsets reach the queues.
+                self.take_notices();
                 let started = Instant::now();
                 self.serve(*loaded);
                 self.parts.metrics.hand_over.observe(Phase::Resume, started);
@@ -119,7 +129,8 @@ impl Group {
     }
 
     fn serve(&mut self, loaded: Loaded) {
-        let Loaded { mut group, stored_ms, writer, streams, lost } = loaded;
+        let Loaded { mut group, stored_ms, writer, streams, lost, log_ends } = loaded;
+        self.rollback.log_ends = Some(log_ends);
         self.commits.set_writer(writer);
         for (partition, owned) in &group.partitions {
             let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
@@ -210,8 +221,10 @@ async fn open(
             lost.extend(was_in_use(parts, *partition, log).await.map_err(unavailable)?.then_some(*partition));
         }
     }
+    let mut log_ends: BTreeMap<_, _> = logs.iter().map(|(partition, log)| (*partition, log.end)).collect();
     let mut loaded = build(parts, stored, prepared, logs, lease_epoch).await?;
     lost.iter().for_each(|partition| loaded.refuse(*partition, STATE_LOST));
+    log_ends.retain(|partition, _| loaded.partitions.get(partition).is_some_and(|owned| !owned.is_refused()));
     if parts.state.index().is_some() {
         loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
     }
@@ -242,7 +255,7 @@ async fn open(
         }
     }
     parts.metrics.hand_over.observe(Phase::Commit, started);
-    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost })))
+    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost, log_ends })))
 }
 
 fn unavailable(error: ReadError) -> LoadOutcome {

@@ -8,7 +8,6 @@ use super::job::Job;
 use super::origins::Origins;
 use super::partition_run::{Refusal, served_one};
 use crate::refused::{Acceptance, RefusedPartition};
-use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::OwnerError;
@@ -130,11 +129,7 @@ impl Group {
     /// Closes the connections of a partition that is about to be set back. What they have in flight names offsets that
     /// other messages get.
     fn close_connections(&mut self, partition: Partition) {
-        let hosts = &self.parts.hosts;
-        let connections = self.owner.connections(partition).into_iter();
-        let closing = connections.map(|(host, id)| hosts.take_over(&host, &id.client_id, id.connection));
-        // Each has a bound of its own.
-        let closed = join_all(closing.collect::<Vec<_>>());
+        let closed = self.close(self.owner.connections(partition));
         self.jobs.push(async move {
             closed.await;
             Job::ConnectionsClosed { partition }

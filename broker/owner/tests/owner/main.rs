@@ -17,6 +17,7 @@ mod model;
 mod parts;
 mod replay;
 mod retained;
+mod rollback;
 mod slow_reads;
 mod subscribe;
 mod values;

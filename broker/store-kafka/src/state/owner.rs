@@ -26,7 +26,12 @@ pub(super) struct PendingCommit {
     pub(super) writes: Vec<StateWrite>,
     /// Records of the index, each with its partition.
     pub(super) blocks: Vec<(Partition, Bytes)>,
-    pub(super) reply: oneshot::Sender<CommitOutcome>,
+    pub(super) reply: oneshot::Sender<CommitReply>,
+}
+
+pub(super) struct CommitReply {
+    pub(super) outcome: CommitOutcome,
+    pub(super) has_lost_state: bool,
 }
 
 pub(super) struct Owner {
@@ -42,6 +47,7 @@ pub(super) struct Owner {
     /// Whether blocks of the index are written, too.
     index_pause: Pause,
     is_over: bool,
+    has_lost_state: bool,
 }
 
 impl Owner {
@@ -61,6 +67,7 @@ impl Owner {
             failing_since: None,
             index_pause: Pause::default(),
             is_over: false,
+            has_lost_state: false,
         }
     }
 
@@ -73,7 +80,7 @@ impl Owner {
         while let Some(PendingCommit { writes, blocks, reply }) = commits.blocking_recv() {
             let outcome = self.commit(&writes, &blocks);
             // An owner that stopped waiting counts it as unknown.
-            let _ = reply.send(outcome);
+            let _ = reply.send(CommitReply { outcome, has_lost_state: self.has_lost_state });
         }
         self.note_end();
     }
@@ -89,7 +96,8 @@ impl Owner {
                     self.note_end();
                     return CommitOutcome::Committed;
                 }
-                Err(Failure::Superseded | Failure::Lost) => {
+                Err(failure @ (Failure::Superseded | Failure::Lost)) => {
+                    self.has_lost_state = matches!(failure, Failure::Lost);
                     self.is_over = true;
                     self.note_end();
                     return CommitOutcome::Fenced;

@@ -34,6 +34,7 @@ struct Switches {
     producer_failed: bool,
     failed: bool,
     dead: bool,
+    lost_state: bool,
     unreadable_since: Option<Instant>,
     next_commit: Option<UnknownCommit>,
 }
@@ -69,6 +70,10 @@ impl Faults {
 
     pub(super) fn is_dead(&self) -> bool {
         self.switches.lock().dead
+    }
+
+    pub(super) fn has_lost_state(&self) -> bool {
+        self.switches.lock().lost_state
     }
 
     pub(super) fn is_unreadable(&self) -> bool {
@@ -142,6 +147,11 @@ impl MemoryLog {
     /// One record can never be read again.
     pub fn damage(&self, partition: Partition, offset: Offset) {
         self.inner.store.damage(partition, offset);
+    }
+
+    /// The state writers of this broker are fenced and report lost state. The stored entries do not change.
+    pub fn report_lost_state(&self) {
+        self.inner.faults.switch(|switches| switches.lost_state = true);
     }
 
     /// The next commit of the state through this broker answers `Unknown`.

@@ -121,7 +121,7 @@ impl MemoryWriter {
         }
         let mut groups = self.inner.store.groups.lock();
         let state = groups.entry(self.group).or_default();
-        if state.generation != self.generation {
+        if state.generation != self.generation || self.has_lost_state() {
             return CommitOutcome::Fenced;
         }
         for StateWrite { partition, key, value } in commit.writes {
@@ -150,6 +150,10 @@ impl MemoryWriter {
 impl StateWriter for MemoryWriter {
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
         Box::pin(async move { self.commit_now(commit) })
+    }
+
+    fn has_lost_state(&self) -> bool {
+        self.inner.faults.has_lost_state()
     }
 }
 
