@@ -114,6 +114,22 @@ async fn as_many_subscriptions_as_a_session_may_have_pass_a_link_both_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn delayed_reports_pass_a_link_in_order_and_without_further_traffic() {
+    let nodes = three(LONG).await;
+    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let directory = nodes[0].node.directory();
+
+    directory.tell_later(GROUP, OwnerNotice::Acked(acked(1)));
+    directory.tell_later(GROUP, OwnerNotice::Acked(acked(2)));
+    directory.tell(GROUP, OwnerNotice::Acked(acked(3)));
+    nodes[1].until("the urgent report", |seen| seen.acked.len() == 3).await;
+    directory.tell_later(GROUP, OwnerNotice::Acked(acked(4)));
+
+    let seen = nodes[1].until("the delayed report", |seen| seen.acked.len() == 4).await;
+    assert_eq!(seen.acked, [1, 2, 3, 4].map(acked));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acknowledgements_of_a_full_window_pass_a_link() {
     let nodes = three(LONG).await;
     give_group(&nodes.each_ref(), &nodes[1].member, 1);

@@ -4,6 +4,7 @@
 
 mod attach;
 mod change;
+mod delayed_reports;
 mod delivery;
 mod exactly_once;
 mod expiry;
