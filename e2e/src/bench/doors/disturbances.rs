@@ -27,21 +27,20 @@ pub(super) async fn run(site: &Site, duration: Duration) -> Result<Vec<Figure>> 
     let start = || site.broker(json!({}));
     let calm = p99(&start().await?, duration).await?;
     let mut figures = vec![Figure::new("p99 µs, undisturbed", calm)];
-    let compared = |name, micros| [Figure::new(name, micros), Figure::new("… / undisturbed", micros / calm)];
     {
         let broker = start().await?;
         let sockets = open_silent(&broker, HALF_OPEN).await?;
-        figures.extend(compared("p99 µs, 10,000 half-open connections", p99(&broker, duration).await?));
+        figures.push(Figure::new("p99 µs, 10,000 half-open connections", p99(&broker, duration).await?));
         let is_open = |socket: &&TcpStream| {
             socket.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };
         figures.push(Figure::new("… still open at the end", sockets.iter().filter(is_open).count() as f64));
     }
-    figures.extend(compared(
+    figures.push(Figure::new(
         "p99 µs, a subscriber to `#` that never reads",
         beside_deaf(&start().await?, duration).await?,
     ));
-    figures.extend(compared(
+    figures.push(Figure::new(
         "p99 µs, 100 clients at one byte a second",
         beside_dripping(&start().await?, duration).await?,
     ));
@@ -51,7 +50,7 @@ pub(super) async fn run(site: &Site, duration: Duration) -> Result<Vec<Figure>> 
         site.broker(json!({"listeners": [site.listener("mqtt", 0), site.listener("mqtts", port)]})).await?;
     let transport = Transport::tls(site, port)?;
     let handshakes = tokio::task::spawn_blocking(move || shake_hands(&transport, duration));
-    figures.extend(compared("p99 µs, 1,000 TLS handshakes a second", p99(&broker, duration).await?));
+    figures.push(Figure::new("p99 µs, 1,000 TLS handshakes a second", p99(&broker, duration).await?));
     figures.push(Figure::new("… handshakes a second reached", handshakes.await?? / duration.as_secs_f64()));
     Ok(figures)
 }
