@@ -7,10 +7,12 @@ mod files;
 mod gate;
 mod listener;
 mod process;
+mod request;
 
-pub use gate::{ApiKey, CutPoint};
 pub use listener::{Listener, PLAIN, Protocol};
+pub use request::{ApiKey, CutPoint, Request};
 
+use crate::broker::READY_LIMIT;
 use crate::certificates::Authority;
 use anyhow::{Context, Result, ensure};
 use files::Files;
@@ -253,7 +255,7 @@ impl KafkaCluster {
         self.gates.set_open(listener, id, false)
     }
 
-    /// As [`Self::cut`], at the next matching request on a listener without TLS. The future completes at the cut.
+    /// As [`Self::cut`], at the next matching request on a listener without TLS. The future returns that request.
     ///
     /// # Errors
     ///
@@ -263,14 +265,22 @@ impl KafkaCluster {
         listener: Listener,
         id: u16,
         point: CutPoint,
-    ) -> Result<impl Future<Output = Result<()>>> {
-        let mut is_open = self.gates.close_at(listener, id, point)?;
+    ) -> Result<impl Future<Output = Result<Request>>> {
+        let request = self.gates.close_at(listener, id, point)?;
         Ok(async move {
-            let closed =
-                tokio::time::timeout(crate::broker::READY_LIMIT, is_open.wait_for(|is_open| !is_open));
-            closed.await.with_context(|| format!("no request for the cut {point:?}"))??;
-            Ok(())
+            let request = tokio::time::timeout(READY_LIMIT, request).await;
+            Ok(request.with_context(|| format!("no request for the cut {point:?}"))??)
         })
+    }
+
+    /// Delivers an `InitProducerId` or `EndTxn` request of [`Self::cut_at`] to broker `id`, and returns Kafka's error
+    /// code. [`Self::heal`] does not show when or whether Kafka processes the request.
+    ///
+    /// # Errors
+    ///
+    /// When Kafka does not respond.
+    pub async fn deliver(&self, id: u16, request: &Request) -> Result<i16> {
+        tokio::time::timeout(READY_LIMIT, request.send(self.gates.address(PLAIN, id))).await?
     }
 
     /// Permanently blocks each connection that sends a small Produce request for `topic`. Kafka does not receive the

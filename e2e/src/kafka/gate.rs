@@ -2,6 +2,7 @@
 
 use super::Reach;
 use super::listener::{Listener, Ports};
+use super::request::{ApiKey, CutPoint, Request, requests};
 use anyhow::{Context, Result};
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -12,51 +13,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 /// Bytes that one direction of a connection reads at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes that a connection sends in one turn on a gate with a rate limit.
 const PACKET_BYTES: usize = 4 << 10;
-
-/// The type of a Kafka request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ApiKey {
-    Produce = 0,
-    DeleteRecords = 21,
-    InitProducerId = 22,
-    EndTxn = 26,
-    DescribeConfigs = 32,
-    IncrementalAlterConfigs = 44,
-}
-
-/// The request at which a gate closes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CutPoint {
-    /// Kafka gets the request when the gate opens again.
-    Before(ApiKey),
-    /// Kafka gets the request at once. The client gets the response when the gate opens again.
-    After(ApiKey),
-}
-
-impl CutPoint {
-    fn matches(self, bytes: &[u8]) -> bool {
-        let (Self::Before(key) | Self::After(key)) = self;
-        requests(key, bytes).next().is_some()
-    }
-}
-
-/// The complete requests at the start of `bytes` that have this type.
-fn requests(key: ApiKey, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let all = std::iter::from_fn(move || {
-        let (size, rest) = bytes.split_first_chunk()?;
-        let (request, next) = rest.split_at_checked(u32::from_be_bytes(*size) as usize)?;
-        bytes = next;
-        Some(request)
-    });
-    all.filter(move |request| request.starts_with(&[0, key as u8]))
-}
 
 /// The host name that brokers advertise to each other. Each broker resolves it to its own [`peers_address`].
 /// Separate ports in `controller.quorum.voters` would not suffice: a follower also uses the leader's advertised endpoint.
@@ -82,11 +45,16 @@ pub(super) struct Gates {
 struct Gate {
     address: SocketAddr,
     is_open: watch::Sender<bool>,
-    cut_point: Arc<Mutex<Option<CutPoint>>>,
+    cut: Arc<Mutex<Option<PendingCut>>>,
     hidden: Arc<Mutex<Vec<ApiKey>>>,
     blocked_topic: Arc<Mutex<Option<String>>>,
     /// A connection holds the lock during its turn, so all connections share the rate.
     bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
+}
+
+struct PendingCut {
+    point: CutPoint,
+    reached: oneshot::Sender<Request>,
 }
 
 impl Gates {
@@ -131,16 +99,16 @@ impl Gates {
         self.gate(listener, id)?.set_open(is_open)
     }
 
-    /// The receiver tells whether the gate is open.
+    /// The receiver gets the request after the gate has closed.
     pub(super) fn close_at(
         &self,
         listener: Listener,
         id: u16,
         point: CutPoint,
-    ) -> Result<watch::Receiver<bool>> {
-        let gate = self.gate(listener, id)?;
-        *gate.cut_point.lock() = Some(point);
-        Ok(gate.is_open.subscribe())
+    ) -> Result<oneshot::Receiver<Request>> {
+        let (reached, request) = oneshot::channel();
+        *self.gate(listener, id)?.cut.lock() = Some(PendingCut { point, reached });
+        Ok(request)
     }
 
     pub(super) fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
@@ -187,8 +155,8 @@ impl Drop for Gates {
 impl Gate {
     fn open(runtime: &Runtime, address: SocketAddr, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
-        let (cut_point, hidden, blocked_topic, bytes_per_second) = Default::default();
-        let at = |address| Self { address, is_open, cut_point, hidden, blocked_topic, bytes_per_second };
+        let (cut, hidden, blocked_topic, bytes_per_second) = Default::default();
+        let at = |address| Self { address, is_open, cut, hidden, blocked_topic, bytes_per_second };
         if reach == Reach::Direct {
             return Ok(at(SocketAddr::new(address.ip(), port)));
         }
@@ -234,14 +202,19 @@ impl Gate {
         if self.is_blocked(request) {
             return std::future::pending().await;
         }
-        let Some(point) = self.cut_point.lock().take_if(|point| point.matches(request)) else {
-            return Ok(());
-        };
-        self.is_open.send_replace(false);
-        if matches!(point, CutPoint::Before(_)) {
+        if matches!(self.close_at_cut(request), Some(CutPoint::Before(_))) {
             self.is_open.subscribe().wait_for(|open| *open).await?;
         }
         Ok(())
+    }
+
+    fn close_at_cut(&self, bytes: &[u8]) -> Option<CutPoint> {
+        let mut cut = self.cut.lock();
+        let request = cut.as_ref()?.point.find(bytes)?;
+        let PendingCut { point, reached } = cut.take()?;
+        self.is_open.send_replace(false);
+        drop(reached.send(request));
+        Some(point)
     }
 }
 

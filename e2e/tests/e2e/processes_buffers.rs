@@ -2,19 +2,21 @@
 
 pub(crate) mod load;
 
-use crate::client::connect;
+use crate::client::{Client, connect};
 use crate::kafka_bridges::fixture::{
-    LATE_COMMIT, LATE_INIT, LIMIT, assert_unacknowledged, bridge_status, buffered, exactly_once,
-    expect_pubacks, fill_buffer, has_error, kafka, numbers, open, send, send_numbers, set_bridges, through,
+    LATE_COMMIT, LATE_INIT, LIMIT, OWNER, assert_unacknowledged, bridge_status, buffered, exactly_once,
+    expect_pubacks, fill_buffer, kafka, numbers, open, send, send_numbers, set_bridges, through,
 };
 use crate::kafka_bridges::topic::Topic;
 use load::Load;
+use rdkafka::error::RDKafkaErrorCode::{ConcurrentTransactions, InvalidProducerEpoch, ProducerFenced};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tidemill_contract::config::Config;
 use tidemill_core::packet::Version;
+use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::{self, is_soak};
-use tidemill_e2e::kafka::{ApiKey, CutPoint};
+use tidemill_e2e::kafka::{ApiKey, CutPoint, Request};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::stores::Kind;
 use tidemill_e2e::wait::until;
@@ -45,7 +47,7 @@ async fn a_rolling_restart_under_load_causes_no_duplicates_and_no_second_mqtt_co
 async fn a_full_buffer_blocks_all_brokers_and_a_frozen_owner_causes_no_duplicates() {
     let (name, exact) = (unique("buffers"), Topic::new(1).await);
     let late = Topic::missing(exact.servers.clone());
-    let bridges = [buffered("full", &late), exactly_once("exact", &exact)];
+    let bridges = [buffered("full", &late), through(OWNER, exactly_once("exact", &exact)).await];
     let mut cluster = start_cluster(&name, &bridges).await;
     cluster.wait_for_balance().await.unwrap();
 
@@ -94,11 +96,11 @@ async fn freeze_the_owner(cluster: &mut Processes, [full, exact]: &[Value; 2], t
     topic.values_through("1").await;
     let init = kafka.cut_at(LATE_INIT, 1, CutPoint::Before(ApiKey::InitProducerId)).unwrap();
     set_bridges(former, &[full.clone(), through(LATE_INIT, exact.clone()).await]);
-    init.await.unwrap();
+    let init = init.await.unwrap();
     let commit = kafka.cut_at(LATE_COMMIT, 1, CutPoint::Before(ApiKey::EndTxn)).unwrap();
     send_numbers(&mut client, "exact", 2..=5).await;
     set_bridges(former, &[full.clone(), through(LATE_COMMIT, exact.clone()).await]);
-    commit.await.unwrap();
+    let commit = commit.await.unwrap();
 
     former.signal(Signal::STOP).unwrap();
     cluster.wait_until_replaced(owner).await.unwrap();
@@ -106,23 +108,43 @@ async fn freeze_the_owner(cluster: &mut Processes, [full, exact]: &[Value; 2], t
     assert_eq!(topic.uncommitted_values().await.iter().filter(|value| *value == "2").count(), 2);
     let others = [1, 2].map(|step| &cluster.brokers[(owner + step) % 3]);
     let mut client = open(others[0], connect(Version::V5, "pump")).await;
+    let code = kafka.deliver(1, &commit).await.unwrap();
+    assert!([InvalidProducerEpoch as i16, ProducerFenced as i16].contains(&code), "EndTxn returned {code}");
+    fence_the_new_owner(&init, others, &mut client).await;
+    assert_eq!(topic.values_through("6").await, numbers(6));
+
     kafka.heal(LATE_COMMIT, 1).unwrap();
     kafka.heal(LATE_INIT, 1).unwrap();
     former.signal(Signal::CONT).unwrap();
-
-    let (mut last, mut is_fenced) = (5, false);
-    while !is_fenced {
-        last += 1;
-        assert!(last < 2_000, "the late InitProducerId request did not fence the new owner");
-        send_numbers(&mut client, "exact", last..=last).await;
-        for broker in others {
-            is_fenced |=
-                has_error(&bridge_status(broker, "exact").await.unwrap(), "cannot write a transaction");
-        }
-    }
+    send_numbers(&mut client, "exact", 7..=49).await;
     cluster.brokers[owner].wait_for_end(LIMIT).await.unwrap();
-    send_numbers(&mut client, "exact", last + 1..=last + 1).await;
-    assert_eq!(topic.values_through(&(last + 1).to_string()).await, numbers(last + 1));
+    send(&mut client, "exact", "50").await;
+    assert_eq!(topic.values_through("50").await, numbers(50));
+}
+
+/// Delivers `init` between two transactions, so that the transaction of message 6 fails.
+async fn fence_the_new_owner(init: &Request, brokers: [&Broker; 2], client: &mut Client) {
+    let kafka = kafka().await;
+    // Consumers see a commit before the coordinator has completed it. Until then, the request has no effect.
+    let deliver = || async {
+        Ok(Some(kafka.deliver(1, init).await?).filter(|code| *code != ConcurrentTransactions as i16))
+    };
+    assert_eq!(until("the end of the last transaction", LIMIT, deliver).await.unwrap(), 0);
+
+    // The task reports its error only until the next producer has started.
+    let next_producer = kafka.cut_at(OWNER, 1, CutPoint::Before(ApiKey::InitProducerId)).unwrap();
+    send(client, "exact", "6").await;
+    next_producer.await.expect("the late InitProducerId request fences the new owner");
+    let find_error = || async {
+        let mut tasks = Vec::new();
+        for broker in brokers {
+            tasks.extend(bridge_status(broker, "exact").await?.tasks);
+        }
+        Ok(tasks.into_iter().find_map(|task| task.error))
+    };
+    let error = until("the error of the new owner", LIMIT, find_error).await.unwrap();
+    assert!(error.contains("cannot write a transaction"), "{error}");
+    kafka.heal(OWNER, 1).unwrap();
 }
 
 pub(crate) async fn start_cluster(name: &str, bridges: &[Value]) -> Processes {

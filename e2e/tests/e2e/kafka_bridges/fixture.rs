@@ -31,6 +31,7 @@ pub(super) const RESTORE: Listener = Listener { name: "RESTORE", protocol: Proto
 pub(super) const REJECTION: Listener = Listener { name: "REJECTION", protocol: Protocol::Plaintext };
 pub(crate) const LATE_INIT: Listener = Listener { name: "LATE_INIT", protocol: Protocol::Plaintext };
 pub(crate) const LATE_COMMIT: Listener = Listener { name: "LATE_COMMIT", protocol: Protocol::Plaintext };
+pub(crate) const OWNER: Listener = Listener { name: "OWNER", protocol: Protocol::Plaintext };
 pub(crate) const SLOW_OUT: Listener = Listener { name: "SLOW_OUT", protocol: Protocol::Plaintext };
 pub(crate) const SLOW_LARGE: Listener = Listener { name: "SLOW_LARGE", protocol: Protocol::Plaintext };
 pub(crate) const SLOW_IN: Listener = Listener { name: "SLOW_IN", protocol: Protocol::Plaintext };
@@ -50,6 +51,7 @@ pub(crate) async fn kafka() -> &'static KafkaCluster {
             REJECTION,
             LATE_INIT,
             LATE_COMMIT,
+            OWNER,
             SLOW_OUT,
             SLOW_LARGE,
             SLOW_IN,
