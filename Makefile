@@ -20,7 +20,7 @@ help: ## Show this list
 run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' passes flags
 	@deploy/local/packages.sh build clients
 	@cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill
-	@printf '\nInspect the broker from another terminal (docs/cli.md):\n  export PATH="%s/quick:$$PATH"\n  tidemill status\n\n' \
+	@printf '\nInspect the broker from another terminal (docs/tools.md):\n  export PATH="%s/quick:$$PATH"\n  tidemill status\n\n' \
 	  "$$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
 	@exec cargo run --profile quick --locked --bin tidemill-broker -- serve $(ARGS)
 

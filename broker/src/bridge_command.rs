@@ -215,7 +215,7 @@ pub fn check_buffers(config: &Config) -> anyhow::Result<()> {
         bridge.check_against(&catalog)?;
         if let Some(buffer) = bridge.buffer_stream().filter(|buffer| catalog.get(&buffer.name).is_none()) {
             bail!(
-                "bridges[{}]: streamsFile does not define the buffer {}; add it to {} (see docs/bridges/buffers.md)",
+                "bridges[{}]: streamsFile does not define the buffer {}; add it to {} (see docs/bridges/kafka.md#buffers)",
                 bridge.name,
                 buffer.name,
                 path.display()

@@ -56,7 +56,11 @@ impl CheckKafka {
             },
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(check.run());
-        ensure!(failures.get() == 0, "{} of the checks failed; see docs/managed-kafka.md", failures.get());
+        ensure!(
+            failures.get() == 0,
+            "{} of the checks failed; see docs/stores/kafka.md#managed-services",
+            failures.get()
+        );
         Ok(())
     }
 }

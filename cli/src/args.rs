@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use clap::Parser;
 
-    const REFERENCE: &str = include_str!("../../docs/reference/cli.md");
+    const REFERENCE: &str = include_str!("../../docs/reference/commands.md");
 
     /// Parses each line that starts with the program name, and returns the number of these lines.
     fn parse_examples(text: &str) -> usize {
@@ -119,19 +119,21 @@ mod tests {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(parse_examples(&help) > 0, "{command} has no example");
         }
-        assert!(parse_examples(include_str!("../../docs/cli.md")) > 10);
+        assert!(parse_examples(include_str!("../../docs/tools.md")) > 10);
     }
 
     #[test]
     fn the_reference_lists_every_command_and_option() {
+        let (_, rest) = REFERENCE.split_once("\n## tidemill\n").unwrap();
+        let (section, _) = rest.split_once("\n## ").unwrap();
         let root = Arguments::command();
         let mut pending = vec![&root];
         while let Some(command) = pending.pop() {
-            assert!(REFERENCE.contains(command.get_name()), "{command}");
+            assert!(section.contains(command.get_name()), "{command}");
             for option in command.get_arguments().filter_map(clap::Arg::get_long) {
-                assert!(REFERENCE.contains(&format!("--{option}")), "{command} --{option}");
+                assert!(section.contains(&format!("--{option}")), "{command} --{option}");
             }
-            // `bench` has its own page.
+            // docs/tools.md describes the options of `bench`.
             pending.extend(command.get_subcommands().filter(|command| command.get_name() != "bench"));
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The exit codes in docs/reference/cli.md.
+/// The exit codes in docs/reference/commands.md#tidemill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Failed = 1,

@@ -10,22 +10,18 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
+/// Returns the Markdown files below `directory`.
+fn pages(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let files = paths.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
 #[test]
 fn every_cluster_of_the_manual_and_the_samples_is_read() {
-    let pages = [
-        "README.md",
-        "docs/bridges.md",
-        "docs/install-kubernetes.md",
-        "docs/prometheus.md",
-        "docs/reference/mqttcluster.md",
-        "docs/reference/mqttcluster-monitoring.md",
-        "docs/reference/mqttcluster-bridges.md",
-        "docs/reference/mqttcluster-stores.md",
-        "docs/security/kubernetes.md",
-    ];
     let mut shown: Vec<String> = Vec::new();
-    for page in pages {
-        let text = fs::read_to_string(root().join(page)).unwrap();
+    for page in pages(&root().join("docs")).into_iter().chain([root().join("README.md")]) {
+        let text = fs::read_to_string(page).unwrap();
         let blocks = text.split("```yaml\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
         shown.extend(blocks.filter(|block| block.contains("kind: MqttCluster")).map(str::to_owned));
     }
@@ -39,7 +35,7 @@ fn every_cluster_of_the_manual_and_the_samples_is_read() {
 
     let clusters: Vec<MqttCluster> = shown.iter().map(|text| serde_saphyr::from_str(text).unwrap()).collect();
 
-    assert!(clusters.len() > pages.len());
+    assert!(clusters.len() > 9);
     for MqttCluster { spec, .. } in clusters {
         let stores = [
             spec.kafka.is_some(),

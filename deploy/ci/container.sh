@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs the broker image with the settings of docs/docker.md. It needs root.
+# Runs the broker image with the settings of docs/standalone.md. It needs root.
 #
 #   container.sh ARCHIVE
 #
 # The script starts its own containerd in private network, mount and PID namespaces, which end with the script.
 set -euo pipefail
-page=$(dirname "${BASH_SOURCE[0]}")/../../docs/docker.md
+page=$(dirname "${BASH_SOURCE[0]}")/../../docs/standalone.md
 archive=${1:?container.sh takes an image archive}
 if [ $# -eq 1 ]; then
   work=$(mktemp -d)

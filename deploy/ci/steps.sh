@@ -5,7 +5,7 @@
 #   steps.sh services              tests that need a broker process, a store, an API server, or Kubernetes (root)
 #   steps.sh check services        both; services only if check passed
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
-#   steps.sh reliability           the long fault schedules; prints the table of docs/reliability.md
+#   steps.sh reliability           the long fault schedules; prints the table of docs/performance.md#reliability
 #
 # A failed step does not hide the next ones, unless those need its result.
 # TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.

@@ -103,7 +103,7 @@ A subscriber that was away gets its message, although the broker that took it is
 
 TEXT
   [ "$store" != kafka ] || cat <<TEXT
-Publish over MQTT, and read the record that the bridge writes to Kafka (docs/bridges.md):
+Publish over MQTT, and read the record that the bridge writes to Kafka (docs/bridges/kafka.md):
   mosquitto_pub -h $service -i pump-7 -q 1 -t telemetry/temp -m 21.5
   java -cp '$TIDEMILL_E2E_KAFKA_JARS/*' -Dorg.slf4j.simpleLogger.defaultLogLevel=error org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server $TIDEMILL_E2E_KAFKA --topic telemetry --from-beginning --max-messages 1 --property print.key=true
 
@@ -117,7 +117,7 @@ TEXT
 Any broker, through the Service $name-mqtt:
   mosquitto_sub -h $service -t 'demo/#' -v
 
-Add kubectl, helm and the CLI tidemill to this shell, and inspect the cluster (docs/cli.md):
+Add kubectl, helm and the CLI tidemill to this shell, and inspect the cluster (docs/tools.md):
   eval "\$($cluster env)"
   kubectl tidemill status -n $namespace
 
@@ -137,7 +137,7 @@ case ${1:-kafka} in
 esac
 [ "$(id -u)" -eq 0 ] || die "the local Kubernetes needs root (namespaces, mounts, cgroups): run 'sudo make demo', or 'make run' for one broker without"
 if [ -n "${KUBECONFIG:-}" ] && [ "$KUBECONFIG" != "$TIDEMILL_CACHE/run/local/admin.kubeconfig" ]; then
-  die "KUBECONFIG is set. The demo brings its own cluster: unset it. To install on yours, see docs/install-kubernetes.md"
+  die "KUBECONFIG is set. The demo brings its own cluster: unset it. To install on yours, see docs/kubernetes.md"
 fi
 setup
 [ "${1:-}" != cluster ] || exit 0

@@ -1,4 +1,4 @@
-# Scales the cluster demo by its number of connections. It needs the custom metric that docs/autoscaling.md sets up.
+# Scales the cluster demo by its number of connections. It needs the custom metric that docs/operating.md#autoscaling sets up.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:

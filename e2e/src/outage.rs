@@ -1,5 +1,5 @@
 //! The outage harness: a cluster with named faults, a steady load, and a report of what its clients saw.
-//! `docs/reliability.md` describes the method.
+//! `docs/performance.md#reliability` describes the method.
 
 mod client;
 mod cluster;

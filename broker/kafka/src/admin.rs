@@ -37,7 +37,7 @@ pub enum DescribeError {
     /// Whoever administers Kafka has to allow it.
     #[error(
         "the Kafka user is not authorized to inspect the topics: it needs {operation} on {resource} (see \
-         docs/kafka.md)"
+         docs/stores/kafka.md)"
     )]
     Forbidden {
         /// As ACLs call it.
@@ -48,7 +48,7 @@ pub enum DescribeError {
     /// This Kafka cannot be the store of a cluster.
     #[error(
         "this Kafka cluster does not support DescribeConfigs, so the retention of its topics cannot be verified; \
-         use another service as the store (see docs/managed-kafka.md)"
+         use another service as the store (see docs/stores/kafka.md#managed-services)"
     )]
     Unsupported,
 }
@@ -79,7 +79,7 @@ pub struct DeleteError {
 #[derive(Debug, thiserror::Error)]
 pub enum TrimError {
     /// An administrator has to add the ACL.
-    #[error("the Kafka user is not authorized: it needs Delete on topic {topic} (see docs/kafka.md)")]
+    #[error("the Kafka user is not authorized: it needs Delete on topic {topic} (see docs/stores/kafka.md)")]
     Forbidden { topic: String },
     /// This Kafka cannot store a cluster's log.
     #[error("this Kafka cluster does not support DeleteRecords")]

@@ -153,7 +153,7 @@ async fn transaction_state(admin: &Admin, wanted: &[Topic]) -> Outcome {
     };
     let problems = compare_topics(wanted, &observed).problems;
     if !problems.is_empty() {
-        Outcome::Fail(format!("{}; see Replication in docs/kafka.md", problems.join("; ")))
+        Outcome::Fail(format!("{}; see Replication in docs/stores/kafka.md", problems.join("; ")))
     } else if observed.values().all(|topic| topic.settings.is_empty()) {
         Outcome::Skip(
             "Kafka does not describe it; the Kafka administrator must verify its replication".to_owned(),
@@ -191,7 +191,7 @@ async fn new_topics(admin: &Admin, topics: &[Topic]) -> Result<Outcome, Describe
             required.join("; ")
         ))
     } else if !optional.is_empty() {
-        Outcome::Warn(format!("{}; see Topic settings in docs/kafka.md", optional.join("; ")))
+        Outcome::Warn(format!("{}; see Topic settings in docs/stores/kafka.md", optional.join("; ")))
     } else {
         Outcome::Pass
     })

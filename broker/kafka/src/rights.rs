@@ -14,7 +14,7 @@ pub fn missing_right(reason: &str, operation: &str, topic: &str) -> Option<Strin
         true => "Write on its transactional ids".to_owned(),
         false => format!("{operation} on topic {topic}"),
     };
-    Some(format!("the Kafka user is not authorized: it needs {right} (see docs/kafka.md)"))
+    Some(format!("the Kafka user is not authorized: it needs {right} (see docs/stores/kafka.md)"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The bytes of the embedded log. `docs/internals/embedded-log.md` describes them; every version ever released stays
+//! The bytes of the embedded log. `docs/internals/formats.md#embedded-log` describes them; every version ever released stays
 //! readable. All numbers of fixed size are little endian, those of variable size unsigned LEB128.
 
 mod frame;

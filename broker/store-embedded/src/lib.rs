@@ -1,5 +1,5 @@
 //! The embedded logs of one broker, in one data directory: records in segments, the state and the retained messages in
-//! fjall. `docs/internals/embedded-log.md` describes the files.
+//! fjall. `docs/internals/formats.md#embedded-log` describes the files.
 //!
 //! All partitions of a log share the file that is written, so that one write and one sync carry the appends of everyone.
 //! Each log has files and a committer thread of its own, because logs are trimmed by different rules.

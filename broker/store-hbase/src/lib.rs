@@ -1,4 +1,4 @@
-//! The adapter for Apache HBase. `docs/internals/hbase-layout.md` describes the stored data.
+//! The adapter for Apache HBase. `docs/internals/formats.md#hbase-layout` describes the stored data.
 //!
 //! Each partition and each partition group is one row, so every step is atomic without a coprocessor.
 

@@ -1,4 +1,4 @@
-//! The adapter for PostgreSQL. Each call is one stored procedure; `docs/internals/postgres-layout.md` describes them.
+//! The adapter for PostgreSQL. Each call is one stored procedure; `docs/internals/formats.md#postgresql-layout` describes them.
 
 mod calls;
 mod connect;

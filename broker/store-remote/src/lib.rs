@@ -1,7 +1,7 @@
 //! The store contract on a database that brokers share.
 //!
 //! This crate implements batching, retries, tailing, fencing, the detection of lost data, cleaning and health. A database
-//! needs only an [`adapter::Adapter`]. See `docs/internals/database-stores.md`.
+//! needs only an [`adapter::Adapter`]. See `docs/internals/stores.md#database-stores`.
 
 pub mod adapter;
 mod appender;

@@ -1,4 +1,4 @@
-//! The adapter for Valkey and Redis. `docs/internals/valkey-layout.md` describes the keys.
+//! The adapter for Valkey and Redis. `docs/internals/formats.md#valkey-layout` describes the keys.
 
 mod calls;
 mod info;

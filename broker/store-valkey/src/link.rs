@@ -127,7 +127,7 @@ fn rejection(section: &str, address: &str, code: &str, details: &str) -> CallErr
             unusable(format!("has no password; set requirepass, or remove {section}.passwordFile"))
         }
         _ if code == "NOPERM" || details.starts_with("ACL failure") => {
-            unusable(format!("denied access: {details}; grant the ACL permissions in docs/valkey.md"))
+            unusable(format!("denied access: {details}; grant the ACL permissions in docs/stores/valkey.md"))
         }
         "INCOMPLETE" => unusable(format!(
             "lacks the key {details} of the store; restore a backup, or delete all keys with this prefix"

@@ -1,4 +1,4 @@
-"""An MQTT 5 client with a persistent session. README.md lists the environment variables."""
+"""An MQTT 5 client with a persistent session. docs/mqtt/examples.md lists the environment variables."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-//! Valkey, PostgreSQL and HBase, each compared with a bare client. `docs/store-benchmarks.md` describes the method.
+//! Valkey, PostgreSQL and HBase, each compared with a bare client. `docs/performance.md#database-stores` describes the method.
 
 mod brokers;
 mod logs;

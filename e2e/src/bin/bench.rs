@@ -1,5 +1,5 @@
 //! `make bench`: measures Tidemill and its baselines on this machine. A slow result is not an error, but a lost,
-//! duplicated or reordered message is. docs/contributing/running-benchmarks.md describes the benchmarks.
+//! duplicated or reordered message is. docs/performance.md#run-the-benchmarks describes the benchmarks.
 
 mod bench {
     pub(crate) mod bridge;

@@ -1,4 +1,4 @@
-//! What the clients of a load saw, as a row of the table in `docs/reliability.md`.
+//! What the clients of a load saw, as a row of the table that `make reliability` prints.
 
 use super::journal::Kind;
 use crate::crash::auditor::{Verdict, Violation};

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Sentinel, Valkey};
 
-/// The commands that `docs/valkey.md` grants to the user of the brokers.
+/// The commands that `docs/stores/valkey.md` grants to the user of the brokers.
 pub const PERMISSIONS: &str = "+@hash +@stream +@sortedset +exists +unlink +time +evalsha +script|load +wait +waitaof +info +config|get +cluster|slots";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 const TLS: Listener = Listener { name: "TLS", protocol: Protocol::Ssl };
 const SECURE: Listener = Listener { name: "SECURE", protocol: Protocol::SaslSsl };
 /// Its commands are run as they stand there.
-const MANUAL: &str = include_str!("../../../docs/kafka.md");
+const MANUAL: &str = include_str!("../../../docs/stores/kafka.md");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn start(properties: Vec<String>, access: Access) -> KafkaCluster {

@@ -109,7 +109,7 @@ async fn unsafe_settings_are_rejected_by_name() -> Result<()> {
 
 #[tokio::test]
 async fn wrong_credentials_and_missing_permissions_are_rejected() -> Result<()> {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/valkey.md"))?;
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/stores/valkey.md"))?;
     assert!(manual.contains(PERMISSIONS), "the tests must use the documented permissions");
     let servers = ValkeyServers::start(Topology::Single).await?;
     let config = servers.config("own");

@@ -228,7 +228,7 @@ impl Situation<'_> {
         let fault = match report.missing.first() {
             Some(topic) if self.catalogs.is_released(&made.definition.name) => {
                 format!(
-                    "{} no longer exists; to continue without its records, follow docs/damaged-log.md#recover-a-stream \
+                    "{} no longer exists; to continue without its records, follow docs/recovery.md#recover-a-stream \
                      after you run: {}",
                     topic.name,
                     topic.creation_command(&connection)

@@ -103,7 +103,7 @@ impl PartitionRun {
             partition = self.partition.0,
             reason,
             "partition rejected: its queues are unavailable until an administrator accepts the data loss \
-             (docs/damaged-log.md#rejected-partitions)"
+             (docs/recovery.md#rejected-partitions)"
         );
     }
 

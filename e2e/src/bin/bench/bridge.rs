@@ -1,4 +1,4 @@
-//! Compares bridges with their baselines. docs/contributing/bridge-benchmarks.md describes the method.
+//! Compares bridges with their baselines. docs/performance.md#bridges describes the method.
 
 mod broker;
 mod buffer;

@@ -1,5 +1,5 @@
 //! Generates the text between the markers of a Markdown page.
-//! docs/contributing/running-benchmarks.md#publish-the-results describes the markers.
+//! docs/performance.md#publish-the-results describes the markers.
 
 use super::report::Report;
 use super::{chart, targets};

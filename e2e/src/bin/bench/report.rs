@@ -95,13 +95,17 @@ impl Report {
         self.rows.iter().find(|row| row.name == name && row.failure.is_none()).map(|row| &row.columns[..])
     }
 
-    /// A Markdown list.
+    /// A Markdown list. Commits and the version of the other build are only in the data file.
     pub(crate) fn setup(&self) -> String {
-        let Self { commit, profile, date, cpu, cores, .. } = self;
-        let versions: Vec<_> =
-            self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
+        let Self { profile, date, cpu, cores, .. } = self;
+        let versions: Vec<_> = self
+            .versions
+            .iter()
+            .filter(|(name, _)| name.as_str() != OTHER_BUILD)
+            .map(|(name, version)| format!("{name} {}", version.split(' ').next().unwrap_or_default()))
+            .collect();
         format!(
-            "- Recorded: {date}, commit `{commit}`, Cargo profile `{profile}`\n\
+            "- Recorded: {date}, Cargo profile `{profile}`\n\
              - Hardware: {cores} cores of {cpu}, shared by all servers and the load generator\n\
              - Versions: {}\n",
             versions.join(", ")

@@ -1,4 +1,4 @@
-//! Runs the programs of `docs/examples/clients` as their README describes.
+//! Runs the programs of `docs/examples/clients` as `docs/mqtt/examples.md` describes.
 
 use serde_json::json;
 use std::path::Path;

@@ -169,7 +169,7 @@ async fn the_check_does_not_affect_a_running_broker() {
 
     let output = assert_check(&section, 0, &["PASS fencing"]).await;
 
-    let manual = include_str!("../../../../docs/managed-kafka.md");
+    let manual = include_str!("../../../../docs/stores/kafka.md");
     assert!(manual.contains(&output.replace("running.", "mq.demo.")), "the manual shows other output");
     watched.expect_flow("after the check").await.unwrap();
     assert!(!watched.broker.log().unwrap().contains("fenced"), "{}", watched.broker.warnings());

@@ -80,7 +80,9 @@ fn prometheus_rule(cluster: &ValidatedCluster, settings: &PrometheusRuleSettings
     let rules = file["groups"][0]["rules"].as_array_mut().expect("the rule file has one group");
     let is_known = |name: &&Text| rules.iter().any(|rule| rule["alert"] == name.0);
     if let Some(Text(name)) = settings.disabled_alerts.iter().find(|name| !is_known(name)) {
-        return Err(format!("disabledAlerts has the unknown alert {name:?}; use a name from docs/alerts.md"));
+        return Err(format!(
+            "disabledAlerts has the unknown alert {name:?}; use a name from docs/monitoring.md"
+        ));
     }
     // The API server accepts such a name, but the Prometheus Operator would then skip all rules.
     if let Some(name) = settings.alert_labels.keys().find(|name| !is_label_name(name)) {
@@ -144,17 +146,13 @@ mod tests {
             serde_saphyr::from_str(include_str!("../../../../charts/tidemill/files/alerts.yaml")).unwrap();
         let mut rules = rules(3, json!({})).unwrap();
         rules.extend_from_slice(chart["groups"][0]["rules"].as_array().unwrap());
-        let page = include_str!("../../../../docs/alerts.md");
+        let page = include_str!("../../../../docs/monitoring.md");
         let headings: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("### ")).collect();
 
         assert_eq!(rules.iter().map(|rule| &rule["alert"]).collect::<Vec<_>>(), headings);
         for (rule, heading) in rules.iter().zip(headings) {
-            let url = format!(
-                "{}/blob/main/docs/alerts.md#{}",
-                env!("CARGO_PKG_REPOSITORY"),
-                heading.to_lowercase()
-            );
-            assert_eq!(rule["annotations"]["runbook_url"], url);
+            let path = format!("docs/monitoring.md#{}", heading.to_lowercase());
+            assert_eq!(rule["annotations"]["runbook_url"], path);
         }
     }
 
