@@ -136,7 +136,8 @@ go_build() {
   shift
   (
     flock 7
-    CGO_ENABLED=0 go build -trimpath -o "$output" "$@"
+    # Less garbage collection, no inlining and no debug information shorten the compilation.
+    GOGC=400 CGO_ENABLED=0 go build -trimpath -gcflags 'all=-l -dwarf=false' -o "$output" "$@"
   ) 7>"$TOOLS/.go-builds.lock"
 }
 
