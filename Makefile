@@ -7,27 +7,31 @@ export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 RELEASE = cargo build --release --locked --workspace
 BENCH = cargo run --release --locked --bin bench --
 COMPETITORS = rumqttd rmqtt
+TARGET_DIRECTORY = $$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+# With TIDEMILL_PROGRAMS=DIRECTORY, run and demo take the programs from there and compile nothing.
+PROGRAMS = $(or $(TIDEMILL_PROGRAMS),$(TARGET_DIRECTORY)/quick)
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo down fmt check unit e2e test bench results soak reliability images dist tools crds clean
+.PHONY: help run demo down fmt check unit e2e test test-all bench results soak reliability images dist tools crds clean
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
 	@printf '\nTargets marked (root) need root privileges.\nrun and demo use the Cargo profile "quick". bench, images and dist use the fully optimized profile "release",\nwhich takes longer to compile.\n'
 
 ## Run
 
 run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' passes flags
 	@deploy/local/packages.sh build clients
+ifndef TIDEMILL_PROGRAMS
 	@cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill
-	@printf '\nInspect the broker from another terminal (docs/tools.md):\n  export PATH="%s/quick:$$PATH"\n  tidemill status\n\n' \
-	  "$$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
-	@exec cargo run --profile quick --locked --bin tidemill-broker -- serve $(ARGS)
+endif
+	@printf '\nInspect the broker from another terminal (docs/tools.md):\n  export PATH="%s:$$PATH"\n  tidemill status\n\n' "$(PROGRAMS)"
+	@exec "$(PROGRAMS)/tidemill-broker" serve $(ARGS)
 
 demo: ## Start a local Kubernetes cluster with the operator and three brokers; STORE=kafka, postgres or valkey (root)
 	@deploy/local/demo.sh "$(STORE)"
 
-down: ## Stop the local cluster of demo, e2e, test or bench, and delete its state (root)
+down: ## Stop the local cluster of demo, e2e, test-all or bench, and delete its state (root)
 	@deploy/local/cluster.sh down
 
 ## Develop
@@ -44,8 +48,12 @@ unit: ## Run the unit tests whose name contains T; P=core selects the crate tide
 e2e: ## Run e2e/tests/e2e/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
-test: ## Run check, then the end-to-end tests on real stores and Kubernetes (root)
-	@deploy/ci/steps.sh check services
+# TIDEMILL_STEPS selects from all steps.
+test: ## Run the tests that need only the build prerequisites, including those with broker processes
+	@deploy/ci/steps.sh $(if $(TIDEMILL_STEPS),all,test)
+
+test-all: ## Run check, test, and all end-to-end tests on real stores and Kubernetes (root)
+	@deploy/ci/steps.sh all
 
 bench: ## Run the benchmarks and print the results; ARGS='...' passes options
 	@deploy/local/packages.sh build mosquitto kafka valgrind
@@ -68,10 +76,10 @@ results: ## Regenerate the benchmark tables and charts of the manual from docs/c
 	$(BENCH) render docs/contributing/benchmarks.json $$(git grep -l '^<!-- bench ' -- '*.md')
 
 soak: ## Run the long crash, fault, race and fuzz tests, the upgrade tests, and the unit tests under CPU load (root)
-	@TIDEMILL_SOAK=1 deploy/ci/steps.sh services
+	@deploy/ci/steps.sh soak
 
 reliability: ## Inject outages, splits and broker failures, and print what clients saw (root)
-	@TIDEMILL_SOAK=1 deploy/ci/steps.sh reliability
+	@deploy/ci/steps.sh reliability
 
 crds: ## Regenerate the CustomResourceDefinitions
 	TIDEMILL_UPDATE_GOLDEN=1 cargo test --locked -p tidemill-crds --test golden

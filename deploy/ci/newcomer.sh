@@ -5,6 +5,8 @@
 #   newcomer.sh            both: `make run`, then `make demo`     (root)
 #   newcomer.sh run | demo
 #   newcomer.sh compile    only clones and compiles; the next call uses that clone
+#
+# With TIDEMILL_PROGRAMS=DIRECTORY, both commands use those programs and compile nothing.
 set -euo pipefail
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}

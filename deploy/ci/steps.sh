@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
-# Runs groups of steps, shows where the time went, and leaves nothing running.
+# Runs the steps of a test command, shows where the time went, and leaves nothing running.
 #
-#   steps.sh check                 quick ones, no services
-#   steps.sh services              tests that need a broker process, a store, an API server, or Kubernetes (root)
-#   steps.sh check services        both; services only if check passed
+#   steps.sh test                  the tests that need only the build prerequisites
+#   steps.sh check                 the lints and the tests of `cargo test`
+#   steps.sh ci                    what CI runs after `test`: the lints, and the tests on real services (root)
+#   steps.sh all                   `test` and `ci`, with the slow tests and the optimized build of `make run` (root)
+#   steps.sh soak                  the long forms (root)
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
 #   steps.sh reliability           the long fault schedules; prints the table of docs/performance.md#reliability
 #
 # A failed step does not hide the next ones, unless those need its result.
 # TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.
-# A local cluster that runs already is removed first.
+# The commands that need root first remove a local cluster that is running.
 set -euo pipefail
 shopt -s extglob
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -21,6 +23,15 @@ TOOLS=$TIDEMILL_CACHE/tools
 cluster=deploy/local/cluster.sh
 # The commit from which the step `released` upgrades.
 LAST_RELEASE=d4fde9e
+# shellcheck source=e2e.sh
+. deploy/ci/e2e.sh
+
+# Each step is a child process, and inherits these variables.
+case ${1:-} in
+  test | ci) export TIDEMILL_SHORT=1 ;;
+  soak | reliability) export TIDEMILL_SOAK=1 ;;
+esac
+is_short() { [ "${TIDEMILL_SHORT:-}" = 1 ]; }
 
 # Random tests take the same cases in every run, so that a commit is judged by what it changes. Only `make soak` looks for new ones.
 seed=1
@@ -30,15 +41,18 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} TIDEMILL_CRASH_SEED=${TIDEM
 # `make soak` starts the optimised binaries of `make run`. Debug builds are too slow for millions of messages.
 [ "${TIDEMILL_SOAK:-}" != 1 ] || export TIDEMILL_E2E_BINARIES=$TIDEMILL_CACHE/run/soak
 
-# --- check ---
+# --- without services ---
 
-step_setup() { deploy/local/packages.sh build check && bound_target; }
+step_setup() { deploy/local/packages.sh build && bound_target; }
 step_format() { cargo fmt --all --check; }
 step_scripts() {
   local scripts
-  # The parts in lib/ are read together with cluster.sh, which sources them.
-  mapfile -t scripts < <(git ls-files -co --exclude-standard '*.sh' .ci/run ':!deploy/local/lib')
+  deploy/local/packages.sh check
+  # A sourced file is checked together with the script that sources it.
+  mapfile -t scripts < <(git ls-files -co --exclude-standard '*.sh' .ci/run ':!deploy/local/lib' ':!deploy/ci/e2e.sh')
   shellcheck --external-sources --source-path=SCRIPTDIR "${scripts[@]}"
+  # The script uses only some variables of versions.env.
+  shellcheck --check-sourced --external-sources --source-path=SCRIPTDIR --exclude=SC2034 deploy/ci/steps.sh
   deploy/local/tools.sh actionlint
   "$TOOLS/actionlint-$ACTIONLINT_VERSION/bin/actionlint"
 }
@@ -58,23 +72,18 @@ step_charts() {
     "$TOOLS/helm-$HELM_VERSION/bin/helm" template --kube-version "$KUBERNETES_VERSION" check "$chart" > /dev/null
   done
 }
-step_lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
-# All but the files of e2e/tests, which need services. Leaving out that crate instead would change the features of dependencies, and
-# everything would be compiled again for the later steps.
+step_lints() {
+  cargo clippy --workspace --all-targets --locked -- -D warnings
+  # --all-targets omits a target with `test = false`.
+  cargo clippy --workspace --test e2e --locked -- -D warnings
+}
+# Many tests wait for a timer or a child process, so a small machine runs more tests than it has cores.
 step_unit() {
-  local targets
-  mapfile -t targets < <(test_options ':!e2e')
-  cargo test --workspace --locked --quiet --no-fail-fast --lib --bins "${targets[@]}"
-  cargo test --workspace --locked --quiet --doc
+  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) < 6 ? 6 : $(nproc)))}
+  cargo test --workspace --locked --quiet --no-fail-fast --tests
 }
-# The same without doc tests and without the crate core. Core has no clock and no I/O, so load cannot change its results.
-timed_unit_tests() {
-  local targets
-  mapfile -t targets < <(test_options ':!e2e' ':!broker/core')
-  cargo test --workspace --exclude tidemill-core --locked --quiet --no-fail-fast --lib --bins "${targets[@]}" "$@"
-}
-# test_options PATHSPEC...: the option --test for each integration test in these paths.
-test_options() { git ls-files -co --exclude-standard "$@" | sed -nE '\|/src/|d; s|.*/tests/([^/]+)(/main)?\.rs$|--test=\1|p'; }
+# The same without the crate core. Core has no clock and no I/O, so load cannot change its results.
+timed_unit_tests() { cargo test --workspace --exclude tidemill-core --locked --quiet --no-fail-fast --tests "$@"; }
 
 # A target folder that is kept between runs for years would fill the disk. People clean theirs themselves.
 bound_target() {
@@ -93,24 +102,26 @@ step_tools() {
   deploy/local/tools.sh cluster
 }
 step_binaries() {
-  # With one test, so that dependencies have the same features as for the tests.
-  cargo build --workspace --bins --test import_rules --locked
+  # With a test, so that dependencies have the same features as for all tests.
+  cargo build --workspace --bins --test e2e --locked
+  every_test_has_a_step
+  every_slow_test_exists
   [ "${TIDEMILL_SOAK:-}" = 1 ] || return 0
   cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
   # A copy, because the job quick-build replaces these files while tests run.
   install -D --target-directory "$TIDEMILL_E2E_BINARIES" "${CARGO_TARGET_DIR:-target}"/quick/tidemill{,-broker,-operator}
 }
 step_recipe() { deploy/local/selftest.sh; }
-step_standalone() { needs_standalone; e2e standalone; }
+step_standalone() { needs_standalone; e2e standalone 2; }
 # Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
 step_interop() {
   local modules=$TOOLS/interop-$INTEROP_VERSION/node_modules
   needs_interop
-  e2e interop
+  e2e interop 3
   # Not in `scripts`, so that `make check` needs neither Node.js nor Python packages.
   deploy/local/tools.sh ruff mypy
   PYTHONPATH=$TOOLS/mypy-$MYPY_VERSION:$TOOLS/interop-$INTEROP_VERSION/python python3 -B -m mypy --strict --cache-dir /dev/null \
-    --untyped-calls-exclude paho deploy/ci/check_docs.py docs/examples/clients/client.py
+    --untyped-calls-exclude paho deploy/ci/{check_docs,tutorial}.py docs/examples/clients/client.py
   cd e2e/interop
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../*.py ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
@@ -133,10 +144,16 @@ step_fuzz() {
 }
 # The tests start their own stores, and mostly wait for them.
 step_archives() { needs_archives; RUST_TEST_THREADS=4 e2e archives; }
-step_kafka() { needs_kafka; e2e kafka; }
-step_processes() { needs_processes; e2e processes; }
+step_kafka() { needs_kafka; e2e kafka 3; }
+step_tutorial() {
+  deploy/local/packages.sh mosquitto
+  needs_kafka
+  eval "$($cluster env)"
+  PATH=$(realpath "${CARGO_TARGET_DIR:-target}/debug"):$PATH python3 -B deploy/ci/tutorial.py
+}
+step_processes() { needs_processes; e2e processes 3; }
 # The tests start their own Valkey, PostgreSQL and HBase.
-step_stores() { needs_stores; e2e stores; }
+step_stores() { needs_stores; e2e stores 2; }
 # The fault schedules of the databases. They print the measured pauses. Only in `make soak`.
 step_store_faults() { needs_store_faults; RUST_TEST_NOCAPTURE=1 e2e store_faults; }
 # The short form of the cluster tests on each database, or on the one in TIDEMILL_E2E_STORE. Only in `make soak`.
@@ -144,6 +161,7 @@ step_store_clusters() {
   local store status=0
   needs_processes
   needs_stores
+  find_e2e_binary
   for store in ${TIDEMILL_E2E_STORE:-valkey postgres hbase}; do
     printf '\n--- on %s\n' "$store"
     TIDEMILL_SOAK=0 TIDEMILL_E2E_STORE=$store run_files "${ON_EVERY_STORE[@]}" || status=1
@@ -184,7 +202,12 @@ step_load() {
   rmdir "$logs" 2>/dev/null || { tail --verbose --lines=+1 "$logs"/*; rm -r "$logs"; return 1; }
 }
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
+# The short form uses the binaries of the tests, because the optimized build takes longer than any other step.
 step_newcomer() {
+  if is_short; then
+    export TIDEMILL_PROGRAMS=$TIDEMILL_CACHE/run/programs
+    install --strip -D --target-directory "$TIDEMILL_PROGRAMS" "${CARGO_TARGET_DIR:-target}"/debug/tidemill{,-broker,-operator}
+  fi
   deploy/ci/newcomer.sh
   deploy/ci/container.sh "$TIDEMILL_CACHE/images/tidemill-broker.tar"
 }
@@ -197,8 +220,8 @@ step_release() {
 }
 step_kubernetes() {
   deploy/local/packages.sh ldap
-  needs_kafka_image
-  e2e kubernetes || { deploy/local/explain.sh; return 1; }
+  is_short || needs_kafka_image
+  e2e kubernetes 2 || { deploy/local/explain.sh; return 1; }
 }
 # Broker pods on each database. Only in `make soak`.
 step_store_pods() {
@@ -217,9 +240,9 @@ step_nodes() {
 }
 
 # What the test files of a step need beside the binaries.
-needs_standalone() { deploy/local/packages.sh build mosquitto; }
+needs_standalone() { deploy/local/packages.sh build; }
 needs_clients() {
-  needs_standalone
+  deploy/local/packages.sh build mosquitto
   deploy/local/tools.sh interop
 }
 needs_interop() {
@@ -228,7 +251,8 @@ needs_interop() {
 }
 needs_archives() {
   deploy/local/packages.sh hdfs
-  deploy/local/tools.sh seaweedfs hadoop azurite duckdb
+  deploy/local/tools.sh seaweedfs duckdb
+  is_short || deploy/local/tools.sh hadoop azurite
   export TIDEMILL_E2E_SEAWEEDFS=$TOOLS/seaweedfs-$SEAWEEDFS_VERSION TIDEMILL_E2E_HADOOP=$TOOLS/hadoop-$HADOOP_VERSION
   export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
 }
@@ -250,7 +274,7 @@ needs_databases() {
   deploy/local/tools.sh valkey redis hbase
 }
 needs_stores() {
-  needs_standalone
+  deploy/local/packages.sh mosquitto
   needs_databases
   deploy/local/tools.sh etcd kubernetes
   $cluster api
@@ -300,110 +324,6 @@ needs_kafka_image() {
   $cluster load "$TIDEMILL_CACHE/images/tidemill-kafka.tar"
 }
 
-# Which test files of e2e/tests/e2e belong to which step; each matches one of these.
-declare -A TESTS=(
-  [standalone]='standalone*'
-  [interop]='interop* rumqttd*'
-  [archives]='archives'
-  [kafka]='kafka* !(released|long_store)_kafka*'
-  [processes]='*processes* api_server* leases* released_kafka'
-  [stores]='store_*'
-  [store_faults]='long_store_*'
-  [store_pods]='pods_stores'
-  [released]='upgrade*'
-  [bridges]='long_bridges'
-  [chains]='fault_chains'
-  [kubernetes]='pods!(_outages|_stores|_upgrades)'
-  [upgrades]='pods_upgrades'
-  [nodes]='pods_outages'
-)
-
-# The test files that the step `store_clusters` repeats on each database.
-ON_EVERY_STORE=(
-  three_processes processes_races processes_streams processes_bridges processes_bridge_inbound processes_buffers processes_crash
-)
-
-# The test files that mostly wait for a lease or a time-out and need little CPU. They run beside the other files of their step.
-WAITING=(
-  api_server_rules processes_admin processes_bans processes_clock processes_drain processes_handover released_kafka
-  processes_explain processes_tracing
-  kafka_appends kafka_reads kafka_retained kafka_state rumqttd_router
-  kafka_losses log_kafka operator_kafka standalone_full_disk
-)
-# The test files that keep every core busy or have the shortest leases. No other file runs beside them.
-EXCLUSIVE=(kafka_crash kafka_topics processes_crash processes_outages leases)
-
-# test_files STEP: the names of its test files.
-test_files() {
-  local pattern file
-  for pattern in ${TESTS[$1]}; do
-    for file in e2e/tests/e2e/$pattern.rs; do
-      [ ! -e "$file" ] || basename "$file" .rs
-    done
-  done
-}
-
-# Runs the test files of STEP with the services that are running. A test that misses one fails and names it.
-e2e() {
-  local name waiting=() exclusive=() others=() status=0 output job
-  for name in $(test_files "$1"); do
-    if [[ " ${WAITING[*]} " == *" $name "* ]]; then waiting+=("$name")
-    elif [[ " ${EXCLUSIVE[*]} " == *" $name "* ]]; then exclusive+=("$name")
-    else others+=("$name"); fi
-  done
-  [ ${#others[@]} -gt 0 ] || { echo "no test file matches ${TESTS[$1]}"; return 0; }
-  # Compiles first, so that no compiler competes with a test.
-  e2e_binary --list > /dev/null
-  if [ ${#waiting[@]} -gt 0 ]; then
-    output=$(mktemp)
-    # A background command would ignore Ctrl-C.
-    (trap - INT; run_files "${waiting[@]}") > "$output" 2>&1 &
-    job=$!
-  fi
-  run_files "${others[@]}" || status=1
-  if [ ${#waiting[@]} -gt 0 ]; then
-    printf '\n--- these files ran beside the previous ones: %s\n' "${waiting[*]}"
-    tail --lines=+1 --follow --pid="$job" "$output"
-    wait "$job" || status=1
-    rm "$output"
-  fi
-  [ ${#exclusive[@]} -eq 0 ] || run_files "${exclusive[@]}" || status=1
-  return $status
-}
-
-# e2e_binary ARGUMENTS...: runs the test binary, which has one module for each test file.
-e2e_binary() {
-  eval "$($cluster env)"
-  export TIDEMILL_E2E_INTEROP=$TOOLS/interop-$INTEROP_VERSION
-  # With --workspace, dependencies have the features they were built with and are not compiled again.
-  cargo test --workspace --locked --test e2e -- "$@"
-}
-
-# run_tests NAME [ARGUMENTS...]: the tests of one file. An argument is an option of the test binary or a part of a test's name.
-run_tests() {
-  local name=$1 previous='' argument tests options=()
-  # The arguments that select tests apply to the list. The others apply to the run.
-  for argument in "${@:2}"; do
-    case $previous,$argument in
-      *,--exact | *,--skip | *,--skip=* | --skip,*) ;;
-      *,-* | --test-threads,* | --color,* | --format,*) options+=("$argument") ;;
-    esac
-    previous=$argument
-  done
-  # A filter would match anywhere in a name, so the tests are listed and then named exactly.
-  mapfile -t tests < <(CARGO_TERM_QUIET=true e2e_binary --list "${@:2}" | sed -n "s/^\($name::.*\): test$/\1/p")
-  [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in e2e/tests/e2e/$name.rs" >&2; return 1; }
-  printf '\n--- %s\n' "$name"
-  e2e_binary --exact "${options[@]}" "${tests[@]}"
-}
-
-# run_files NAME...: runs the files one after the other, because tests of different files would disturb each other's services.
-run_files() {
-  local name status=0
-  for name in "$@"; do run_tests "$name" || status=1; done
-  return $status
-}
-
 # run_file NAME [TEST...]: one test file, for whoever works on it.
 run_file() {
   local name=${1:-} step
@@ -411,7 +331,7 @@ run_file() {
     if [ -n "$name" ] && grep -qxF -- "$name" <<< "$(test_files "$step")"; then
       step_binaries
       "needs_$step"
-      e2e_binary --list > /dev/null
+      find_e2e_binary
       run_tests "$name" "${@:2}"
       return
     fi
@@ -428,17 +348,6 @@ run_reliability() {
   printf '\n'
   awk '/^\|/ && !seen[$0]++' "$output"
   return $status
-}
-
-# A test file that no step runs would never fail.
-every_test_has_a_step() {
-  local file step names=''
-  for step in "${!TESTS[@]}"; do names+=" $(test_files "$step" | tr '\n' ' ')"; done
-  for file in e2e/tests/e2e/!(main).rs; do
-    [ -e "$file" ] || continue
-    file=$(basename "$file" .rs)
-    [[ " $names " == *" $file "* ]] || { echo "steps.sh: no step runs e2e/tests/e2e/$file.rs; name it in TESTS" >&2; return 1; }
-  done
 }
 
 # --- background jobs ---
@@ -460,7 +369,6 @@ start_job() {
 
 # With the scheduling policy SCHED_IDLE, a job gets only the CPU time that the tests leave unused.
 start_idle_job() { start_job "$1" chrt --idle 0 "${@:2}"; }
-start_quick_build() { start_idle_job quick-build deploy/ci/newcomer.sh compile; }
 
 # await_job NAME: gives the job the normal scheduling policy and waits for it. The table of steps shows how long that took.
 await_job() {
@@ -506,48 +414,64 @@ run_step() {
   [ "$result" = passed ]
 }
 
-run_check() {
+# run_steps NAME...: runs all of them, also after a failure.
+run_steps() {
   local name failed=0
-  run_step setup || return 1
-  [ "$with_services" = no ] || start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs hadoop azurite duckdb \
-    valkey redis hbase
-  for name in format scripts docs dependencies charts lints; do run_step "$name" || failed=1; done
-  await_job downloads
-  [ "$with_services" = no ] || start_quick_build
-  run_step unit || failed=1
+  for name in "$@"; do run_step "$name" || failed=1; done
   return $failed
 }
 
+LINTS=(format scripts docs dependencies charts lints)
+
+prepare_services() {
+  [ "$(id -u)" -eq 0 ] || { echo "steps.sh: the tests on real services need root; 'make test' does not" >&2; return 1; }
+  run_step packages
+  start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs duckdb valkey redis hbase
+}
+
+# run_services [STEP...]: runs these steps, and then the steps that need services.
 run_services() {
-  local failed=0 name
-  every_test_has_a_step || return 1
+  local failed=0
   # What a demo or an interrupted run has left behind could change the results.
   services_started=yes
   $cluster down
-  run_step binaries || return 1
-  start_idle_job go-builds deploy/local/tools.sh cluster
-  start_quick_build
-  for name in standalone interop archives kafka; do run_step "$name" || failed=1; done
+  await_job downloads
+  # The step `processes` needs etcd. Only pods need the other programs.
+  start_idle_job go-builds sh -c 'deploy/local/tools.sh etcd && deploy/local/tools.sh cluster'
+  is_short || start_idle_job quick-build deploy/ci/newcomer.sh compile
+  run_steps "$@" interop archives kafka tutorial processes stores || failed=1
   await_job go-builds
   run_step tools || return 1
-  for name in processes stores; do run_step "$name" || failed=1; done
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    for name in released chains bridges store_faults store_clusters fuzz; do run_step "$name" || failed=1; done
+    run_steps released chains bridges store_faults store_clusters fuzz || failed=1
   fi
   $cluster down
   run_step recipe || failed=1
   $cluster down
   if run_step newcomer; then
-    for name in release kubernetes; do run_step "$name" || failed=1; done
+    run_steps release kubernetes || failed=1
     if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-      for name in store_pods upgrades nodes; do run_step "$name" || failed=1; done
+      run_steps store_pods upgrades nodes || failed=1
     fi
   else
     failed=1
   fi
   [ "${TIDEMILL_SOAK:-}" != 1 ] || run_step load || failed=1
   return $failed
+}
+
+print_omitted_suites() {
+  cat <<TEXT
+
+These suites did not run (docs/contributing/testing.md):
+  lints, dependency rules, charts and the manual                  make check
+  third-party clients, a browser, a full disk and archives        make test-all (root)
+  Kafka, PostgreSQL, Valkey, Redis and HBase                      make test-all (root)
+  clusters of broker processes, the operator and pods             make test-all (root)
+  the slow tests in deploy/ci/slow-tests.txt                      make test-all (root)
+  long crash, fault, fuzz and upgrade tests                       make soak (root)
+TEXT
 }
 
 finish() {
@@ -565,6 +489,7 @@ finish() {
   printf '\n%-14s %8s  %s\n' step seconds result
   for i in "${!names[@]}"; do printf '%-14s %8d  %s\n' "${names[i]}" "${seconds[i]}" "${results[i]}"; done
   printf '%-14s %8d\n' total "$SECONDS"
+  [ "$command" != test ] || print_omitted_suites
   exit "$status"
 }
 
@@ -581,23 +506,48 @@ case ${1:-} in
     run_reliability
     exit
     ;;
+  test | check | ci | all | soak) command=$1 ;;
+  *)
+    echo "usage: steps.sh test | check | ci | all | soak | reliability | file NAME [TEST...]" >&2
+    exit 2
+    ;;
 esac
 
-services_started=no
-with_services=no
-for group in "$@"; do
-  case $group in
-    check) ;;
-    services) with_services=yes ;;
-    *) echo "steps.sh: unknown group '$group' (check, services)" >&2; exit 2 ;;
-  esac
+for name in ${TIDEMILL_STEPS:-}; do
+  declare -F "step_$name" > /dev/null || { echo "steps.sh: TIDEMILL_STEPS has the unknown step '$name'" >&2; exit 2; }
 done
-[ $# -gt 0 ] || { echo "steps.sh: takes groups: check, services; or file NAME" >&2; exit 2; }
-if [ "$with_services" = yes ] && [ "$(id -u)" -ne 0 ]; then
-  echo "steps.sh: the service tests need root (a local Kubernetes); 'make check' does not" >&2
-  exit 1
-fi
+services_started=no
 trap finish EXIT
 trap 'exit 130' INT TERM
-[ "$with_services" = no ] || run_step packages
-for group in "$@"; do "run_$group"; done
+case $command in
+  test)
+    run_step setup
+    run_step binaries
+    run_steps unit standalone
+    ;;
+  check)
+    run_step setup
+    run_steps "${LINTS[@]}" unit
+    ;;
+  ci)
+    prepare_services
+    run_step binaries
+    run_steps "${LINTS[@]}"
+    run_services
+    ;;
+  all)
+    prepare_services
+    run_step setup
+    run_step binaries
+    run_steps "${LINTS[@]}"
+    run_services unit standalone
+    ;;
+  soak)
+    prepare_services
+    run_step binaries
+    run_services standalone
+    ;;
+esac
+for name in ${TIDEMILL_STEPS:-}; do
+  [[ " ${names[*]} " == *" $name "* ]] || { echo "steps.sh: '$command' does not include the step '$name'" >&2; exit 2; }
+done

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use std::path::PathBuf;
 
-/// Bootstrap servers of the Kafka that `make test` started.
+/// Bootstrap servers of the Kafka that `make e2e` started.
 ///
 /// # Errors
 ///
@@ -24,7 +24,7 @@ pub fn kafka_jars() -> Result<PathBuf> {
         .context("TIDEMILL_E2E_KAFKA_JARS is not set; run the test with `make e2e T=<its file>`")
 }
 
-/// Kubeconfig of the API server that `make test` started.
+/// Kubeconfig of the API server that `make e2e` started.
 ///
 /// # Errors
 ///
@@ -35,7 +35,7 @@ pub fn kubeconfig() -> Result<PathBuf> {
         .context("TIDEMILL_E2E_KUBECONFIG is not set; run the test with `make e2e T=<its file>`")
 }
 
-/// The folder with the third-party MQTT clients that `make test` installed: `python/` and `node_modules/`.
+/// The folder with the third-party MQTT clients that `make e2e` installed: `python/` and `node_modules/`.
 ///
 /// # Errors
 ///

@@ -15,7 +15,7 @@ use tidemill_crds::MqttCluster;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// A client of the API server that `make test` started.
+/// A client of the API server that `make e2e` started.
 ///
 /// # Errors
 ///

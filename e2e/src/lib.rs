@@ -1,6 +1,6 @@
 //! The end-to-end harness: real broker processes and pods, real Kafka, a real Kubernetes API, real MQTT clients.
 //!
-//! The tests need services, which `make test` starts: `TIDEMILL_E2E_KAFKA` names the bootstrap servers,
+//! The tests need services, which `make e2e` starts: `TIDEMILL_E2E_KAFKA` names the bootstrap servers,
 //! `TIDEMILL_E2E_KUBECONFIG` a kubeconfig, `TIDEMILL_E2E_KAFKA_JARS` the Kafka that a test starts for itself. A test
 //! whose service is missing fails; it is never skipped.
 

@@ -1,7 +1,7 @@
 //! What the embedded log promises holds on Kafka: acknowledged messages survive `kill -9` of the broker and every outage of
 //! Kafka at any moment, and exactly-once messages are not repeated.
 //!
-//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make test` fixes it; a run without it
+//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make e2e` fixes it; a run without it
 //! prints its own. `make soak` runs more rounds of the same.
 
 use tidemill_contract::config::Config;

@@ -1,6 +1,6 @@
 //! The cluster of `make demo`: operator, chart and three broker pods on a real kubelet, with a real Kafka.
 //!
-//! `make test` installs the operator and the charts before; each test applies its own `MqttCluster`.
+//! `make e2e` installs the operator and the charts before; each test applies its own `MqttCluster`.
 
 mod bridges;
 

@@ -1,7 +1,7 @@
 //! What one broker promises holds in a cluster that loses brokers at any moment, retained messages and shared
 //! subscriptions included.
 //!
-//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make test` fixes it; a run without it
+//! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make e2e` fixes it; a run without it
 //! prints its own. `make soak` runs more rounds, and also freezes brokers.
 
 use tidemill_e2e::crash::cluster::expect_no_violation;

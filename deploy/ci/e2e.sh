@@ -1,0 +1,160 @@
+# shellcheck shell=bash
+# Selects and schedules the end-to-end tests. Sourced by steps.sh.
+
+# Which test files of e2e/tests/e2e belong to which step; each matches one of these.
+declare -A TESTS=(
+  [standalone]='standalone_!(full_disk)'
+  [interop]='interop* rumqttd* standalone standalone_full_disk'
+  [archives]='archives'
+  [kafka]='kafka* !(released|long_store)_kafka*'
+  [processes]='*processes* api_server* leases* released_kafka'
+  [stores]='store_*'
+  [store_faults]='long_store_*'
+  [store_pods]='pods_stores'
+  [released]='upgrade*'
+  [bridges]='long_bridges'
+  [chains]='fault_chains'
+  [kubernetes]='pods!(_outages|_stores|_upgrades)'
+  [upgrades]='pods_upgrades'
+  [nodes]='pods_outages'
+)
+
+# The test files that the step `store_clusters` repeats on each database.
+ON_EVERY_STORE=(
+  three_processes processes_races processes_streams processes_bridges processes_bridge_inbound processes_buffers processes_crash
+)
+
+# The test files that start many JVMs or send many messages. They run one after another, beside the other files.
+BUSY=(
+  kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_topics
+  processes_interop processes_reach processes_routes processes_streams processes_buffers
+  store_brokers store_hbase store_postgres pods_samples pods_secured
+)
+# The test files that keep every core busy or depend on short timeouts of the broker. No other file runs beside them.
+EXCLUSIVE=(processes_crash processes_outages processes_races leases)
+SLOW_TESTS=deploy/ci/slow-tests.txt
+
+# test_files STEP: the names of its test files.
+test_files() {
+  local pattern file
+  for pattern in ${TESTS[$1]}; do
+    for file in e2e/tests/e2e/$pattern.rs; do
+      [ ! -e "$file" ] || basename "$file" .rs
+    done
+  done
+}
+
+slow_prefixes() { sed '/^#/d; /^$/d' "$SLOW_TESTS"; }
+
+# Filters test names. The short form omits the slow tests.
+selected_tests() {
+  if is_short; then sed -f <(slow_prefixes | sed 's|.*|/^&/d|'); else cat; fi
+}
+
+# e2e STEP [LANES]: runs the test files of STEP with the services that are running. A test that misses one fails and names it.
+# Most tests wait for a Lease or a timeout, so LANES files run at the same time. The default is 1.
+e2e() {
+  local lanes=${2:-1} name busy=() exclusive=() others=() status=0
+  # The long forms need more CPU time.
+  if [ "${TIDEMILL_SOAK:-}" = 1 ] && [ "$lanes" -gt 1 ]; then lanes=$((lanes - 1)); fi
+  find_e2e_binary
+  for name in $(test_files "$1"); do
+    if [ "$lanes" -eq 1 ] || [[ " ${EXCLUSIVE[*]} " == *" $name "* ]]; then exclusive+=("$name")
+    elif [[ " ${BUSY[*]} " == *" $name "* ]]; then busy+=("$name")
+    else others+=("$name"); fi
+  done
+  [ -n "${name:-}" ] || { echo "steps.sh: no test file matches ${TESTS[$1]}" >&2; return 1; }
+  run_lanes "$lanes" "${busy[*]}" "${others[*]}" || status=1
+  run_files "${exclusive[@]}" || status=1
+  return $status
+}
+
+# run_lanes LANES BUSY OTHERS: the first lane starts with the files in BUSY. A free lane takes the next file in OTHERS.
+run_lanes() {
+  local outputs lane files="$2 $3" pid pids=() status=0
+  outputs=$(mktemp -d)
+  for ((lane = 0; lane < $1; lane++)); do
+    # A background command would ignore Ctrl-C.
+    (trap - INT; run_lane "$outputs" "$files") &
+    pids+=($!)
+    files=$3
+  done
+  for pid in "${pids[@]}"; do wait "$pid" || status=1; done
+  rm -r "$outputs"
+  return $status
+}
+
+# run_lane DIRECTORY FILES: prints the output of each file when that file has finished.
+run_lane() {
+  local name status=0
+  for name in $2; do
+    # Only one lane can create the directory.
+    if ! mkdir "$1/$name" 2>/dev/null; then
+      [ -d "$1/$name" ] || { echo "steps.sh: cannot create $1/$name" >&2; return 1; }
+      continue
+    fi
+    echo "started $name"
+    run_tests "$name" > "$1/$name/output" 2>&1 || status=1
+    cat "$1/$name/output"
+  done
+  return $status
+}
+
+# Compiles the test binary, which has one module for each test file. Sets e2e_program and all_tests.
+find_e2e_binary() {
+  # With --workspace, dependencies have the features they were built with and are not compiled again.
+  e2e_program=$(cargo test --workspace --locked --quiet --test e2e --no-run --message-format json-render-diagnostics |
+    sed -n 's|.*"executable":"\([^"]*/e2e-[0-9a-f]*\)".*|\1|p') || exit
+  eval "$($cluster env)"
+  export TIDEMILL_E2E_INTEROP=$TOOLS/interop-$INTEROP_VERSION
+  all_tests=$(e2e_binary --list) || exit
+}
+
+e2e_binary() { (cd e2e && exec "$e2e_program" "$@"); }
+
+# run_tests NAME [ARGUMENTS...]: the tests of one file. An argument is an option of the test binary or a part of a test's name.
+run_tests() {
+  local name=$1 previous='' argument tests options=()
+  # The arguments that select tests apply to the list. The others apply to the run.
+  for argument in "${@:2}"; do
+    case $previous,$argument in
+      *,--exact | *,--skip | *,--skip=* | --skip,*) ;;
+      *,-* | --test-threads,* | --color,* | --format,*) options+=("$argument") ;;
+    esac
+    previous=$argument
+  done
+  # A filter would match anywhere in a name, so the tests are listed and then named exactly.
+  mapfile -t tests < <(e2e_binary --list "${@:2}" | sed -n "s/^\($name::.*\): test$/\1/p")
+  [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in e2e/tests/e2e/$name.rs" >&2; return 1; }
+  printf '\n--- %s\n' "$name"
+  mapfile -t tests < <(printf '%s\n' "${tests[@]}" | selected_tests)
+  [ ${#tests[@]} -gt 0 ] || { echo "'make test-all' runs the tests of this file"; return 0; }
+  e2e_binary --exact "${options[@]}" "${tests[@]}"
+}
+
+# run_files NAME...: runs the files one after the other.
+run_files() {
+  local name status=0
+  for name in "$@"; do run_tests "$name" || status=1; done
+  return $status
+}
+
+# A test file that no step runs would never fail.
+every_test_has_a_step() {
+  local file step names=''
+  for step in "${!TESTS[@]}"; do names+=" $(test_files "$step" | tr '\n' ' ')"; done
+  for file in e2e/tests/e2e/!(main).rs; do
+    [ -e "$file" ] || continue
+    file=$(basename "$file" .rs)
+    [[ " $names " == *" $file "* ]] || { echo "steps.sh: no step runs e2e/tests/e2e/$file.rs; name it in TESTS" >&2; return 1; }
+  done
+}
+
+# A line of slow-tests.txt that matches no test is left over from a renamed test, which CI would then run.
+every_slow_test_exists() {
+  local prefix
+  find_e2e_binary
+  while read -r prefix; do
+    grep -q "^$prefix" <<< "$all_tests" || { echo "steps.sh: no test matches '$prefix' in $SLOW_TESTS" >&2; return 1; }
+  done < <(slow_prefixes)
+}
