@@ -15,6 +15,7 @@ mod interop;
 mod interop_bridges;
 mod interop_console;
 mod interop_listeners;
+mod interop_terminal;
 mod kafka_administrators;
 mod kafka_appends;
 mod kafka_bridges;

@@ -4,7 +4,6 @@ mod commands;
 mod connection;
 mod failures;
 mod plugin;
-mod terminal;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -22,13 +21,13 @@ use tokio::time::timeout;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-struct Site {
+pub(crate) struct Site {
     broker: Broker,
     directory: TempDir,
 }
 
 impl Site {
-    async fn start(config: Value) -> Self {
+    pub(crate) async fn start(config: Value) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let broker =
             Broker::start(directory.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
@@ -36,7 +35,7 @@ impl Site {
     }
 
     /// The environment selects this broker, and contains nothing else of the user except `PATH`.
-    fn program(&self, program: &Path) -> Command {
+    pub(crate) fn program(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(&self.directory);
         command.env("TIDEMILL_URL", format!("http://127.0.0.1:{}", self.broker.admin().port));
@@ -45,17 +44,17 @@ impl Site {
     }
 
     /// Spaces separate the arguments.
-    fn cli(&self, arguments: &str) -> Command {
+    pub(crate) fn cli(&self, arguments: &str) -> Command {
         let mut command = self.program(&binary("tidemill").unwrap());
         command.args(arguments.split(' '));
         command
     }
 
-    async fn expect(&self, arguments: &str, code: i32, text: &str) {
+    pub(crate) async fn expect(&self, arguments: &str, code: i32, text: &str) {
         expect(&mut self.cli(arguments), code, text).await;
     }
 
-    async fn json(&self, arguments: &str) -> Value {
+    pub(crate) async fn json(&self, arguments: &str) -> Value {
         serde_json::from_slice(&expect(self.cli(arguments).arg("-ojson"), 0, "").await).unwrap()
     }
 
@@ -66,7 +65,7 @@ impl Site {
         until(&format!("`{arguments}` prints {text}"), LIMIT, printed).await.unwrap();
     }
 
-    async fn client(&self, id: &str, clean: bool) -> RawClient {
+    pub(crate) async fn client(&self, id: &str, clean: bool) -> RawClient {
         RawClient::connect(self.broker.mqtt(), 5, id, clean).await.unwrap().0
     }
 
@@ -79,7 +78,7 @@ impl Site {
 }
 
 /// Checks the exit code and that an output contains `text`, ignoring alignment. Returns the standard output.
-async fn expect(command: &mut Command, code: i32, text: &str) -> Vec<u8> {
+pub(crate) async fn expect(command: &mut Command, code: i32, text: &str) -> Vec<u8> {
     let output = timeout(LIMIT, command.output()).await.unwrap().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     let arguments = command.as_std().get_args();
@@ -116,7 +115,7 @@ impl Running {
     }
 }
 
-async fn exit_code(child: &mut Child) -> Option<i32> {
+pub(crate) async fn exit_code(child: &mut Child) -> Option<i32> {
     timeout(LIMIT, child.wait()).await.unwrap().unwrap().code()
 }
 

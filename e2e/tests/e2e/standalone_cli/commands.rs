@@ -5,6 +5,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::streams::StreamClient;
 
 #[tokio::test]
 async fn clients_are_listed_disconnected_and_banned() {
@@ -121,9 +122,7 @@ async fn a_trace_is_deleted_after_a_signal_or_a_closed_pipe_unless_it_is_detache
 async fn streams_and_their_consumers_are_managed() {
     let site =
         Site::start(json!({"member": "b-0", "streams": [{"name": "chat", "filters": ["chat/#"]}]})).await;
-    let url = format!("http://127.0.0.1:{}/v1/streams/chat/receive", site.broker.admin().port);
-    expect(site.program("curl".as_ref()).args(["-fsS", &url, "--json", r#"{"consumer": "mailer"}"#]), 0, "")
-        .await;
+    StreamClient::new(site.broker.admin(), "chat").receive(json!({"consumer": "mailer"})).await.unwrap();
     site.expect("pub chat/1 hi", 0, "Published").await;
     site.expect("streams", 0, "chat chat/# 1").await;
     site.expect("streams show chat", 0, "HEALTH-ISSUE 0 b-0 1").await;

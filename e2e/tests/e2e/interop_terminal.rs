@@ -1,6 +1,6 @@
-//! Output and prompts on a pseudo-terminal, which `script` of util-linux provides.
+//! Output and prompts of the CLI on a pseudo-terminal, which `script` of util-linux provides.
 
-use super::{Site, exit_code, expect};
+use crate::standalone_cli::{Site, exit_code, expect};
 use serde_json::json;
 use std::process::Stdio;
 use tidemill_e2e::environment::binary;
