@@ -48,9 +48,9 @@ unit: ## Run the unit tests whose name contains T; P=core selects the crate tide
 e2e: ## Run e2e/tests/e2e/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
-# TIDEMILL_STEPS selects from all steps.
+# TIDEMILL_STEPS can also select steps of test-all.
 test: ## Run the tests that need only the build prerequisites, including those with broker processes
-	@deploy/ci/steps.sh $(if $(TIDEMILL_STEPS),all,test)
+	@deploy/ci/steps.sh $(if $(filter-out setup binaries unit standalone,$(TIDEMILL_STEPS)),all,test)
 
 test-all: ## Run check, test, and all end-to-end tests on real stores and Kubernetes (root)
 	@deploy/ci/steps.sh all

@@ -26,7 +26,7 @@ ON_EVERY_STORE=(
 
 # The test files that start many JVMs or send many messages. They run one after another, beside the other files.
 BUSY=(
-  kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_topics
+  kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_topics
   processes_interop processes_reach processes_routes processes_streams processes_buffers
   store_brokers store_hbase store_postgres pods_samples pods_secured
 )
@@ -70,9 +70,11 @@ e2e() {
 }
 
 # run_lanes LANES BUSY OTHERS: the first lane starts with the files in BUSY. A free lane takes the next file in OTHERS.
-run_lanes() {
-  local outputs lane files="$2 $3" pid pids=() status=0
-  outputs=$(mktemp -d)
+run_lanes() (
+  local lane files="$2 $3" pid pids=() status=0
+  outputs=$(mktemp -d) || exit
+  # After an interruption, the remaining output shows which tests did not finish.
+  trap 'cat "$outputs"/*/output 2>/dev/null || true; rm -r "$outputs"' EXIT
   for ((lane = 0; lane < $1; lane++)); do
     # A background command would ignore Ctrl-C.
     (trap - INT; run_lane "$outputs" "$files") &
@@ -80,9 +82,8 @@ run_lanes() {
     files=$3
   done
   for pid in "${pids[@]}"; do wait "$pid" || status=1; done
-  rm -r "$outputs"
   return $status
-}
+)
 
 # run_lane DIRECTORY FILES: prints the output of each file when that file has finished.
 run_lane() {
@@ -96,6 +97,7 @@ run_lane() {
     echo "started $name"
     run_tests "$name" > "$1/$name/output" 2>&1 || status=1
     cat "$1/$name/output"
+    rm "$1/$name/output"
   done
   return $status
 }

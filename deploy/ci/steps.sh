@@ -29,7 +29,8 @@ LAST_RELEASE=d4fde9e
 # Each step is a child process, and inherits these variables.
 case ${1:-} in
   test | ci) export TIDEMILL_SHORT=1 ;;
-  soak | reliability) export TIDEMILL_SOAK=1 ;;
+  soak | reliability) export TIDEMILL_SHORT=0 TIDEMILL_SOAK=1 ;;
+  all | file) export TIDEMILL_SHORT=0 ;;
 esac
 is_short() { [ "${TIDEMILL_SHORT:-}" = 1 ]; }
 
@@ -551,3 +552,4 @@ esac
 for name in ${TIDEMILL_STEPS:-}; do
   [[ " ${names[*]} " == *" $name "* ]] || { echo "steps.sh: '$command' does not include the step '$name'" >&2; exit 2; }
 done
+[ ${#names[@]} -gt 0 ] || { echo "steps.sh: TIDEMILL_STEPS selects no step" >&2; exit 2; }
