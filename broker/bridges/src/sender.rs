@@ -92,7 +92,9 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
         };
         tokio::select! {
             () = sending => {}
-            () = async { session.stopping().await; sleep(FINISH_TIMEOUT).await } => {}
+            () = async { session.stopping().await; sleep(FINISH_TIMEOUT).await } => {
+                tracing::warn!(bridge = partition.bridge, "timed out finishing the messages in flight; duplicates are possible");
+            }
         }
     }
     partition.commit().await;

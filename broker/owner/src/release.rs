@@ -26,8 +26,9 @@ impl Release {
         !self.0.is_closed()
     }
 
-    pub(crate) async fn wait_for_guards(&self) {
-        drop(tokio::time::timeout(WAIT_MAX, self.0.closed()).await);
+    /// Returns whether all guards were dropped in time.
+    pub(crate) async fn wait_for_guards(&self) -> bool {
+        tokio::time::timeout(WAIT_MAX, self.0.closed()).await.is_ok()
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
@@ -44,5 +45,19 @@ impl ReleaseGuard {
     /// Completes when the group is about to stop.
     pub async fn requested(&self) {
         drop(self.0.clone().wait_for(|is_requested| *is_requested).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_reports_a_guard_that_is_not_dropped() {
+        let release = Release::default();
+        let guard = release.guard();
+        assert!(!release.wait_for_guards().await);
+        drop(guard);
+        assert!(release.wait_for_guards().await);
     }
 }

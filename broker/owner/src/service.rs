@@ -23,7 +23,7 @@ use tidemill_core::topic::TopicName;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{info, warn};
 
 /// How long an answer to a host or an administrator may take. Changes of subscriptions also wait until their routes are
 /// known everywhere; that time is added.
@@ -172,7 +172,9 @@ impl OwnerService {
         handle: GroupHandle,
         stopped: oneshot::Sender<()>,
     ) {
-        handle.release.wait_for_guards().await;
+        if !handle.release.wait_for_guards().await {
+            warn!(group = group.0, "timed out storing the positions of bridges; duplicates are possible");
+        }
         // The group may have been started again.
         self.groups
             .write()

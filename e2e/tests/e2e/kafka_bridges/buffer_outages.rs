@@ -75,8 +75,10 @@ async fn after_an_outage_of_eight_days_nothing_has_expired_and_full_buffers_appl
     let control = StreamClient::new(fixture.broker.admin(), "control");
     control.read("earliest", 5).await.unwrap();
 
+    fixture.wait_for("wait", |status| status.backlog == 5).await;
     // A running broker does not count a clock step as elapsed time.
     fixture.broker.terminate().await.unwrap();
+    assert!(fixture.broker.log().unwrap().contains("timed out finishing the messages in flight"));
     set_clock(&clock, "+0");
     fixture.broker.restart().await.unwrap();
     fixture.wait_for("wait", |status| status.backlog == 5 && status.backlog_age_ms > 7 * 86_400_000).await;
