@@ -27,11 +27,12 @@ ON_EVERY_STORE=(
 # The test files that start many JVMs or send many messages. They run one after another, beside the other files.
 BUSY=(
   kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_topics
-  processes_interop processes_reach processes_routes processes_streams processes_buffers
+  processes_crash processes_interop processes_reach processes_routes processes_streams
   store_brokers store_hbase store_postgres pods_samples pods_secured
 )
 # The test files that keep every core busy or depend on short timeouts of the broker. No other file runs beside them.
-EXCLUSIVE=(processes_crash processes_outages processes_races leases)
+# For example, a handover repeats messages if its last commit takes more than 1 or 2 s.
+EXCLUSIVE=(processes_buffers processes_drain processes_outages processes_races leases)
 SLOW_TESTS=deploy/ci/slow-tests.txt
 
 # test_files STEP: the names of its test files.
