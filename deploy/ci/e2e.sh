@@ -3,8 +3,8 @@
 
 # Which test files of e2e/tests/e2e belong to which step; each matches one of these.
 declare -A TESTS=(
-  [standalone]='standalone_!(full_disk)'
-  [interop]='interop* rumqttd* standalone standalone_full_disk'
+  [standalone]='standalone_!(full_disk|dead_clients)'
+  [interop]='interop* rumqttd* standalone standalone_full_disk standalone_dead_clients'
   [archives]='archives'
   [kafka]='kafka* !(released|long_store)_kafka*'
   [processes]='*processes* api_server* leases* released_kafka'

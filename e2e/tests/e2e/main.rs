@@ -73,6 +73,7 @@ mod standalone;
 mod standalone_bench;
 mod standalone_cli;
 mod standalone_crash;
+mod standalone_dead_clients;
 mod standalone_full_disk;
 mod standalone_fuzz;
 mod standalone_sessions;

@@ -3,8 +3,7 @@
 use super::site::{Folder, login, user, users};
 use super::wire::Wire;
 use crate::client::{Client, connect, will};
-use socket2::{SockFilter, SockRef};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use tidemill_core::packet::{Connect, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -113,31 +112,6 @@ async fn ignored_credentials_give_only_the_permissions_of_an_anonymous_client() 
 
     assert_eq!(Wire::to(site.addresses[1]).connect(user("factory")), Some(0x86));
     site.line_with("set ignoreCredentials: true").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn tcp_keep_alive_detects_a_dead_client_only_if_it_has_no_mqtt_keep_alive() {
-    let config = "listeners:
-- {name: a, protocol: mqtt, address: '127.0.0.1:0', tcpKeepAliveSecs: 1}
-- {name: b, protocol: mqtt, address: '127.0.0.1:0', tcpKeepAliveSecs: 0}";
-    let site = Folder::with(&[]).serve(config).await;
-    let mut watcher = site.enter(user("watcher")).await;
-    watcher.ask_for("#").await;
-
-    let _sockets = [("sleeping", 0, 600), ("disabled", 1, 0), ("dead", 0, 0)].map(
-        |(name, listener, keep_alive_secs)| {
-            let socket = TcpStream::connect(site.addresses[listener]).unwrap();
-            let connect = Connect { keep_alive_secs, will: will(name, 0), ..user(name) };
-            assert_eq!(Wire(Box::new(socket.try_clone().unwrap())).connect(connect), Some(0));
-            // The BPF instruction `ret 0` discards every incoming segment.
-            SockRef::from(&socket).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
-            socket
-        },
-    );
-
-    assert!(site.line_with("connection_lost").await.contains(r#""client_id":"dead""#));
-    assert_eq!(watcher.next_topic().await, "dead");
-    site.until_counted("connections", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
