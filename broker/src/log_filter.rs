@@ -154,8 +154,11 @@ mod tests {
     fn every_current_target_is_a_module() {
         for (_, current) in MOVED {
             let (name, module) = current.split_once("::").unwrap_or((current, "lib"));
-            let directory = name.trim_start_matches("tidemill_").replace("broker", ".").replace('_', "-");
-            let file = format!("{directory}/src/{}.rs", module.replace("::", "/"));
+            let key = format!("{} = {{ path = \"broker/", name.replace('_', "-"));
+            let entry = include_str!("../../Cargo.toml").lines().find_map(|line| line.strip_prefix(&key));
+            let directory = entry.and_then(|entry| entry.split('"').next());
+            assert!(directory.is_some() || name == "tidemill_broker", "{name}");
+            let file = format!("{}/src/{}.rs", directory.unwrap_or("."), module.replace("::", "/"));
             assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(&file).exists(), "{file}");
         }
     }

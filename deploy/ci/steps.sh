@@ -127,7 +127,7 @@ step_interop() {
   "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../*.py ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
   (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
-  (cd ../../broker/console && "$modules/.bin/tsc" && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
+  (cd ../../broker/admin/console && "$modules/.bin/tsc" && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
 }
 # The long form of the fuzz and property tests; the short one is in `unit` and `standalone`. Each run uses other seeds.
 step_fuzz() {

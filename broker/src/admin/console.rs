@@ -1,4 +1,4 @@
-//! Serves the web console, which is compiled in from `broker/console`.
+//! Serves the web console, which is compiled in from `broker/admin/console`.
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 macro_rules! files {
-    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../../console/", $name)))),*] };
+    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../../admin/console/", $name)))),*] };
 }
 
 /// The name and the content of each file.

@@ -6,8 +6,8 @@
 mod sources;
 
 use sources::{
-    all_sources, code_of, controller_module_of, module_of, modules_named, names_crate, rooms_named, root,
-    sources, without_tests,
+    all_sources, code_of, controller_module_of, manifests, module_of, modules_named, names_crate,
+    rooms_named, sources, without_tests,
 };
 use std::collections::BTreeSet;
 
@@ -79,29 +79,29 @@ const CONTROLLER: &[&str] = &[
 
 /// Crates that only some files may import.
 const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
-    ("rmqtt_codec", &["broker/codec/"]),
-    ("rdkafka", &["broker/kafka/", "broker/store-kafka/", "e2e/"]),
-    ("kube", &["broker/leases/", "operator/", "crds/", "e2e/"]),
-    ("k8s_openapi", &["broker/leases/", "operator/", "crds/", "e2e/"]),
-    ("fjall", &["broker/store-embedded/"]),
-    ("redis", &["broker/store-valkey/", "e2e/"]),
-    ("tokio_postgres", &["broker/store-postgres/", "e2e/"]),
-    ("parquet", &["broker/archive/src/segment"]),
-    ("object_store", &["broker/archive/src/store", "broker/kafka/src/security/aws"]),
+    ("rmqtt_codec", &["broker/mqtt/codec/"]),
+    ("rdkafka", &["broker/clients/kafka/", "broker/stores/kafka/", "e2e/"]),
+    ("kube", &["broker/cluster/leases/", "operator/", "crds/", "e2e/"]),
+    ("k8s_openapi", &["broker/cluster/leases/", "operator/", "crds/", "e2e/"]),
+    ("fjall", &["broker/stores/embedded/"]),
+    ("redis", &["broker/stores/valkey/", "e2e/"]),
+    ("tokio_postgres", &["broker/stores/postgres/", "e2e/"]),
+    ("parquet", &["broker/streams/archive/src/segment"]),
+    ("object_store", &["broker/streams/archive/src/store", "broker/clients/kafka/src/security/aws"]),
 ];
 
 /// `(files, words)`: these files must not contain these words, because the files are pure or the work belongs to another
 /// crate.
 const FORBIDDEN: &[(&str, &[&str])] = &[
     // It must use the clients that tidemill-kafka configures.
-    ("broker/store-kafka/", &["ClientConfig", "AdminClient"]),
+    ("broker/stores/kafka/", &["ClientConfig", "AdminClient"]),
     (
-        "broker/access/src/",
+        "broker/mqtt/access/src/",
         &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
     ),
-    ("broker/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
+    ("broker/admin/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
     (
-        "broker/core/src/",
+        "broker/base/core/src/",
         &[
             "tokio",
             "std::time::Instant",
@@ -165,13 +165,13 @@ const CORE_DEPENDENCIES: &[&str] =
     &["arcstr", "base64", "bytes", "bytestring", "crc32c", "thiserror", "xxhash-rust"];
 
 /// The only file that may allow itself unsafe code.
-const UNSAFE: &str = "broker/kafka/src/native.rs";
+const UNSAFE: &str = "broker/clients/kafka/src/native.rs";
 
 const LINES_MAX: usize = 800;
 
-/// The names in the `[dependencies]` of a crate under `broker/`.
+/// The names in the `[dependencies]` of a crate of the workspace.
 fn dependencies(name: &str) -> BTreeSet<String> {
-    let manifest = std::fs::read_to_string(root().join(format!("broker/{name}/Cargo.toml"))).unwrap();
+    let manifest = &manifests()[name];
     let section = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
     let names = section.lines().filter_map(|line| line.split(['.', ' ', '=']).next());
     names.filter(|name| !name.is_empty() && !name.starts_with('#')).map(str::to_owned).collect()
@@ -192,7 +192,7 @@ fn crates_depend_only_on_their_layers() {
 #[test]
 fn imports_between_the_modules_of_the_server_point_one_way() {
     let mut broken = Vec::new();
-    for (path, text) in sources("broker/server/src/") {
+    for (path, text) in sources("broker/mqtt/server/src/") {
         let module = module_of(&path);
         let Some(place) = SERVER.iter().position(|name| *name == module) else {
             broken.extend((module != "lib").then(|| format!("{path}: module '{module}' has no layer")));
@@ -297,8 +297,8 @@ fn the_checker_sees_what_it_must_see() {
     assert!(!names_crate("// kube::Client is elsewhere\nuse minikube::x;", "kube"));
     assert_eq!(code_of("a // std::fs\n#[cfg(test)]\nmod tests {\nstd::fs }"), "a \n");
     assert_eq!(code_of("#[cfg(test)]\nmod tests;\nb"), "#[cfg(test)]\nmod tests;\nb\n");
-    assert_eq!(module_of("broker/server/src/router/shared/group.rs"), "router");
-    assert_eq!(module_of("broker/server/src/sys.rs"), "sys");
+    assert_eq!(module_of("broker/mqtt/server/src/router/shared/group.rs"), "router");
+    assert_eq!(module_of("broker/mqtt/server/src/sys.rs"), "sys");
     let controller = |path| controller_module_of(path).unwrap_or_default();
     assert_eq!(controller("operator/src/controller/build/leases.rs"), "build");
     assert_eq!(controller("operator/src/clients/authority.rs"), "clients");

@@ -1,6 +1,6 @@
 //! Reads the sources of the workspace, and which modules and crates they name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The modules in `crate::…` paths, including those in groups.
@@ -80,9 +80,9 @@ pub(crate) fn code_of(text: &str) -> String {
     code
 }
 
-/// `broker/server/src/router/live.rs` -> `router`.
+/// `broker/mqtt/server/src/router/live.rs` -> `router`.
 pub(crate) fn module_of(path: &str) -> String {
-    let inner = path.trim_start_matches("broker/server/src/");
+    let inner = path.trim_start_matches("broker/mqtt/server/src/");
     inner.split(['/', '.']).next().unwrap_or_default().to_owned()
 }
 
@@ -97,7 +97,17 @@ pub(crate) fn controller_module_of(path: &str) -> Option<&str> {
     (!is_test).then_some(module)
 }
 
-pub(crate) fn root() -> PathBuf {
+/// The manifest of each member of the workspace, by its package name without `tidemill-`.
+pub(crate) fn manifests() -> BTreeMap<String, String> {
+    let read = |directory: &str| std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
+    let between =
+        |text: &str, start, end| text.split_once(start).unwrap().1.split_once(end).unwrap().0.to_owned();
+    let members = between(&read("."), "members = [", ']');
+    let manifests = members.split('"').skip(1).step_by(2).map(read);
+    manifests.map(|manifest| (between(&manifest, "name = \"tidemill-", '"'), manifest)).collect()
+}
+
+fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 

@@ -1,7 +1,7 @@
 //! Malformed and forbidden input over real sockets: the broker gives the right answer, closes that connection, and
 //! disturbs no other client (MQTT 5.0 section 4.13, MQTT 3.1.1 section 4.8).
 
-#[path = "../../codec/tests/codec/rows.rs"]
+#[path = "../../mqtt/codec/tests/codec/rows.rs"]
 mod rows;
 
 use crate::client::{Client, Received, connect};

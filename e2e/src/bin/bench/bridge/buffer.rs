@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// As in `broker/bridges/src/sender/at_least_once.rs`.
+/// As in `broker/bridges/service/src/sender/at_least_once.rs`.
 const WINDOW_MESSAGES: usize = 16_384;
-/// As in `broker/bridges/src/sender/exactly_once.rs`.
+/// As in `broker/bridges/service/src/sender/exactly_once.rs`.
 const TRANSACTION_MESSAGES: usize = 20_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -25,7 +25,7 @@ const OPTIONS: ReaderOptions<'static> = ReaderOptions {
     fetch_wait: Duration::from_millis(100),
     fetch: Fetch::Much,
 };
-/// As in `broker/kafka/src/bridge_consumer.rs`.
+/// As in `broker/clients/kafka/src/bridge_consumer.rs`.
 const PROPERTIES: [(&str, &str); 4] = [
     ("fetch.max.bytes", "1048576"),
     ("queued.max.messages.kbytes", "8192"),

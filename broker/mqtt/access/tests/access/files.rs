@@ -108,7 +108,7 @@ fn each_test_of_rules_holds_and_its_opposite_fails() {
 
 #[test]
 fn the_rules_in_the_manual_pass_their_tests() {
-    let page = include_str!("../../../../docs/security/authorization.md");
+    let page = include_str!("../../../../../docs/security/authorization.md");
     let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
     assert_eq!(expectation::check(&policy(rules)), Ok(()));
 }

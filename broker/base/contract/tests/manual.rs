@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tidemill_contract::config::Config;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize().unwrap()
 }
 
 /// Path and text of each page: those at the top, and everything below `docs`.
