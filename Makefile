@@ -45,7 +45,7 @@ check: ## Check formatting, lints and dependency rules, and run the unit tests; 
 unit: ## Run the unit tests whose name contains T; P=core selects the crate tidemill-core
 	cargo test --locked $(if $(P),-p tidemill-$(P),--workspace --exclude tidemill-e2e) -- $(T)
 
-e2e: ## Run e2e/tests/e2e/T.rs and start the services that it needs; ARGS=name selects a test (most need root)
+e2e: ## Run the test file T.rs of e2e/tests/e2e and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
 
 # TIDEMILL_STEPS can also select steps of test-all.

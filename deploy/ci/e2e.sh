@@ -1,23 +1,8 @@
 # shellcheck shell=bash
 # Selects and schedules the end-to-end tests. Sourced by steps.sh.
 
-# Which test files of e2e/tests/e2e belong to which step; each matches one of these.
-declare -A TESTS=(
-  [standalone]='standalone_!(full_disk|dead_clients)'
-  [interop]='interop* rumqttd* standalone standalone_full_disk standalone_dead_clients'
-  [archives]='archives'
-  [kafka]='kafka* !(released|long_store)_kafka*'
-  [processes]='*processes* api_server* leases* released_kafka'
-  [stores]='store_*'
-  [store_faults]='long_store_*'
-  [store_pods]='pods_stores'
-  [released]='upgrade*'
-  [bridges]='long_bridges'
-  [chains]='fault_chains'
-  [kubernetes]='pods!(_outages|_stores|_upgrades)'
-  [upgrades]='pods_upgrades'
-  [nodes]='pods_outages'
-)
+# The path of a test file is STEP/NAME.rs or soak/STEP/NAME.rs. Names are unique.
+E2E_TESTS=e2e/tests/e2e
 
 # The test files that the step `store_clusters` repeats on each database.
 ON_EVERY_STORE=(
@@ -35,15 +20,14 @@ BUSY=(
 EXCLUSIVE=(processes_buffers processes_drain processes_outages processes_races leases)
 SLOW_TESTS=deploy/ci/slow-tests.txt
 
+test_paths() (cd $E2E_TESTS && printf '%s\n' */*.rs soak/*/*.rs | sed 's/\.rs$//')
+
 # test_files STEP: the names of its test files.
-test_files() {
-  local pattern file
-  for pattern in ${TESTS[$1]}; do
-    for file in e2e/tests/e2e/$pattern.rs; do
-      [ ! -e "$file" ] || basename "$file" .rs
-    done
-  done
-}
+test_files() { test_paths | awk -F/ -v step="$1" '$(NF - 1) == step { print $NF }'; }
+
+# step_of NAME, module_of NAME: the step and the Rust module of a test file.
+step_of() { test_paths | awk -F/ -v name="$1" '$NF == name { print $(NF - 1) }'; }
+module_of() { test_paths | awk -F/ -v name="$1" '$NF == name { gsub("/", "::"); print }'; }
 
 slow_prefixes() { sed '/^#/d; /^$/d' "$SLOW_TESTS"; }
 
@@ -64,7 +48,7 @@ e2e() {
     elif [[ " ${BUSY[*]} " == *" $name "* ]]; then busy+=("$name")
     else others+=("$name"); fi
   done
-  [ -n "${name:-}" ] || { echo "steps.sh: no test file matches ${TESTS[$1]}" >&2; return 1; }
+  [ -n "${name:-}" ] || { echo "steps.sh: the step $1 has no test file" >&2; return 1; }
   run_lanes "$lanes" "${busy[*]}" "${others[*]}" || status=1
   run_files "${exclusive[@]}" || status=1
   return $status
@@ -127,8 +111,8 @@ run_tests() {
     previous=$argument
   done
   # A filter would match anywhere in a name, so the tests are listed and then named exactly.
-  mapfile -t tests < <(e2e_binary --list "${@:2}" | sed -n "s/^\($name::.*\): test$/\1/p")
-  [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in e2e/tests/e2e/$name.rs" >&2; return 1; }
+  mapfile -t tests < <(e2e_binary --list "${@:2}" | sed -n "s/^\($(module_of "$name")::.*\): test$/\1/p")
+  [ ${#tests[@]} -gt 0 ] || { echo "steps.sh: found no test in $name.rs" >&2; return 1; }
   printf '\n--- %s\n' "$name"
   mapfile -t tests < <(printf '%s\n' "${tests[@]}" | selected_tests)
   [ ${#tests[@]} -gt 0 ] || { echo "'make test-all' runs the tests of this file"; return 0; }
@@ -144,12 +128,14 @@ run_files() {
 
 # A test file that no step runs would never fail.
 every_test_has_a_step() {
-  local file step names=''
-  for step in "${!TESTS[@]}"; do names+=" $(test_files "$step" | tr '\n' ' ')"; done
-  for file in e2e/tests/e2e/!(main).rs; do
-    [ -e "$file" ] || continue
-    file=$(basename "$file" .rs)
-    [[ " $names " == *" $file "* ]] || { echo "steps.sh: no step runs e2e/tests/e2e/$file.rs; name it in TESTS" >&2; return 1; }
+  local path step repeated outside
+  repeated=$(test_paths | sed 's|.*/||' | sort | uniq -d)
+  [ -z "$repeated" ] || { echo "steps.sh: two test files have the name $repeated" >&2; return 1; }
+  outside=$(find $E2E_TESTS -maxdepth 1 -name '*.rs' ! -name main.rs)
+  [ -z "$outside" ] || { echo "steps.sh: no step runs $outside; move it into the directory of a step" >&2; return 1; }
+  for path in $(test_paths); do
+    step=$(step_of "${path##*/}")
+    [[ $(declare -f "step_$step") == *"e2e $step"* ]] || { echo "steps.sh: no step runs $E2E_TESTS/$path.rs" >&2; return 1; }
   done
 }
 

@@ -6,14 +6,13 @@
 #   steps.sh ci                    what CI runs after `test`: the lints, and the tests on real services (root)
 #   steps.sh all                   `test` and `ci`, with the slow tests and the optimized build of `make run` (root)
 #   steps.sh soak                  the long forms (root)
-#   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/NAME.rs, with the services that they need; those stay for the next time
+#   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/*/NAME.rs, with the services that they need; those stay for the next time
 #   steps.sh reliability           the long fault schedules; prints the table of docs/performance.md#reliability
 #
 # A failed step does not hide the next ones, unless those need its result.
 # TIDEMILL_STEPS='unit kafka' runs only these, without background jobs.
 # The commands that need root first remove a local cluster that is running.
 set -euo pipefail
-shopt -s extglob
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cd "$repo"
 # shellcheck source=../local/versions.env
@@ -328,17 +327,12 @@ needs_kafka_image() {
 # run_file NAME [TEST...]: one test file, for whoever works on it.
 run_file() {
   local name=${1:-} step
-  for step in "${!TESTS[@]}"; do
-    if [ -n "$name" ] && grep -qxF -- "$name" <<< "$(test_files "$step")"; then
-      step_binaries
-      "needs_$step"
-      find_e2e_binary
-      run_tests "$name" "${@:2}"
-      return
-    fi
-  done
-  echo "steps.sh: there is no test file '$name'; there are: $(basename -as .rs e2e/tests/e2e/!(main).rs | xargs)" >&2
-  return 2
+  step=$(step_of "$name")
+  [ -n "$step" ] || { echo "steps.sh: there is no test file '$name'; there are: $(test_paths | sed 's|.*/||' | xargs)" >&2; return 2; }
+  step_binaries
+  "needs_$step"
+  find_e2e_binary
+  run_tests "$name" "${@:2}"
 }
 
 # Each schedule prints the header of the table and its row. They run one at a time, so that they do not share the CPU.

@@ -1,5 +1,6 @@
-//! Tests on real components. `deploy/ci/steps.sh` runs each module separately, with the services that it needs.
+//! Tests on real components. Each directory is a step of `deploy/ci/steps.sh`, which starts the services of that step.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::module_inception, reason = "a test file can have the name of its step")]
 
 #[path = "../../../broker/tests/fixture/client.rs"]
 mod client;
@@ -8,79 +9,123 @@ mod http;
 #[path = "../../../broker/tests/fixture/message.rs"]
 mod message;
 
-mod api_server_rules;
-mod archives;
-mod fault_chains;
-mod interop;
-mod interop_bridges;
-mod interop_console;
-mod interop_listeners;
-mod interop_terminal;
-mod kafka_administrators;
-mod kafka_appends;
-mod kafka_bridges;
-mod kafka_cluster;
-mod kafka_crash;
-mod kafka_index;
-mod kafka_losses;
-mod kafka_outages;
-mod kafka_reads;
-mod kafka_retained;
-mod kafka_security;
-mod kafka_state;
-mod kafka_topics;
-mod leases;
-mod log_kafka;
-mod long_bridges;
-mod long_store_faults;
-mod long_store_hbase;
-mod long_store_kafka;
-mod long_store_postgres;
-mod long_store_valkey;
-mod operator_kafka;
-mod pods;
-mod pods_access;
-mod pods_admin;
-mod pods_maintenance;
-mod pods_names;
-mod pods_outages;
-mod pods_rollouts;
-mod pods_samples;
-mod pods_secured;
-mod pods_stores;
-mod pods_upgrades;
-mod processes_admin;
-mod processes_bans;
-mod processes_bridge_inbound;
-mod processes_bridges;
-mod processes_buffers;
-mod processes_clock;
-mod processes_crash;
-mod processes_drain;
-mod processes_explain;
-mod processes_handover;
-mod processes_interop;
-mod processes_outages;
-mod processes_races;
-mod processes_reach;
-mod processes_routes;
-mod processes_streams;
-mod processes_tracing;
-mod released_kafka;
-mod rumqttd_differential;
-mod rumqttd_router;
-mod standalone;
-mod standalone_bench;
-mod standalone_cli;
-mod standalone_crash;
-mod standalone_dead_clients;
-mod standalone_full_disk;
-mod standalone_fuzz;
-mod standalone_sessions;
-mod standalone_stream_waits;
-mod store_brokers;
-mod store_hbase;
-mod store_postgres;
-mod store_valkey;
-mod three_processes;
-mod upgrade;
+mod standalone {
+    mod standalone_bench;
+    pub(crate) mod standalone_cli;
+    mod standalone_crash;
+    mod standalone_fuzz;
+    mod standalone_sessions;
+    mod standalone_stream_waits;
+}
+
+mod interop {
+    mod interop;
+    mod interop_bridges;
+    mod interop_console;
+    pub(crate) mod interop_listeners;
+    mod interop_terminal;
+    pub(crate) mod rumqttd_differential;
+    mod rumqttd_router;
+    mod standalone;
+    mod standalone_dead_clients;
+    mod standalone_full_disk;
+}
+
+mod archives {
+    mod archives;
+}
+
+mod kafka {
+    mod kafka_administrators;
+    mod kafka_appends;
+    pub(crate) mod kafka_bridges;
+    mod kafka_cluster;
+    mod kafka_crash;
+    mod kafka_index;
+    mod kafka_losses;
+    mod kafka_outages;
+    mod kafka_reads;
+    mod kafka_retained;
+    mod kafka_security;
+    mod kafka_state;
+    mod kafka_topics;
+    mod log_kafka;
+    mod operator_kafka;
+}
+
+mod processes {
+    mod api_server_rules;
+    mod leases;
+    mod processes_admin;
+    pub(crate) mod processes_bans;
+    mod processes_bridge_inbound;
+    mod processes_bridges;
+    pub(crate) mod processes_buffers;
+    pub(crate) mod processes_clock;
+    mod processes_crash;
+    mod processes_drain;
+    mod processes_explain;
+    mod processes_handover;
+    mod processes_interop;
+    mod processes_outages;
+    mod processes_races;
+    mod processes_reach;
+    mod processes_routes;
+    mod processes_streams;
+    mod processes_tracing;
+    mod released_kafka;
+    mod three_processes;
+}
+
+mod stores {
+    mod store_brokers;
+    pub(crate) mod store_hbase;
+    pub(crate) mod store_postgres;
+    pub(crate) mod store_valkey;
+}
+
+mod kubernetes {
+    mod pods;
+    mod pods_access;
+    mod pods_admin;
+    mod pods_maintenance;
+    mod pods_names;
+    pub(crate) mod pods_rollouts;
+    mod pods_samples;
+    mod pods_secured;
+}
+
+/// The steps that only `make soak` runs.
+mod soak {
+    mod bridges {
+        mod long_bridges;
+    }
+
+    mod chains {
+        mod fault_chains;
+    }
+
+    mod nodes {
+        mod pods_outages;
+    }
+
+    mod released {
+        mod upgrade;
+    }
+
+    mod store_faults {
+        mod long_store_faults;
+        mod long_store_hbase;
+        mod long_store_kafka;
+        mod long_store_postgres;
+        mod long_store_valkey;
+    }
+
+    mod store_pods {
+        mod pods_stores;
+    }
+
+    mod upgrades {
+        mod pods_upgrades;
+    }
+}

@@ -1,0 +1,124 @@
+//! Start offsets, the consumer group, and changes of the topic.
+
+use super::source::{Source, clean_subscriber, expect, kafka, next};
+use crate::kafka::kafka_bridges::fixture::{Fixture, numbers};
+use rdkafka::admin::AdminOptions;
+use tidemill_contract::admin::bridges::BridgeState;
+
+/// Runs the class of `kafka-consumer-groups.sh`.
+async fn consumer_groups(source: &Source, arguments: &[&str]) -> String {
+    let arguments = [&["--group", &source.topic.name], arguments].concat();
+    kafka()
+        .await
+        .tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", &arguments)
+        .await
+        .unwrap()
+}
+
+async fn wait_until_paused(fixture: &Fixture, lag: u64) {
+    fixture.wait_for("data", |status| status.state == BridgeState::Paused && status.backlog == lag).await;
+}
+
+#[tokio::test]
+async fn the_kafka_tool_shows_the_lag_and_its_reset_survives_a_restart() {
+    let mut source = Source::new(1).await;
+    source.write(0..1, &["1", "2"]).await;
+    let (mut fixture, mut client) = source.start().await;
+    source.write(0..1, &["3"]).await;
+    expect(&mut client, &["3"]).await;
+    fixture.set_bridges(source.set("paused", true));
+    wait_until_paused(&fixture, 0).await;
+    source.write(0..1, &["4", "5"]).await;
+    wait_until_paused(&fixture, 2).await;
+
+    let table = consumer_groups(&source, &["--describe"]).await;
+    let row = table.lines().find(|line| line.starts_with(&source.topic.name)).expect(&table);
+    assert_eq!(row.split_whitespace().collect::<Vec<_>>()[2..6], ["0", "3", "5", "2"], "{table}");
+    consumer_groups(&source, &["--reset-offsets", "--all-topics", "--to-offset", "1", "--execute"]).await;
+
+    fixture.broker.kill().await.unwrap();
+    fixture.broker.restart().await.unwrap();
+    wait_until_paused(&fixture, 2).await;
+    let mut client = clean_subscriber(&fixture.broker, "commands/#").await;
+    fixture.set_bridges(source.set("paused", false));
+    expect(&mut client, &["2", "3", "4", "5"]).await;
+    source.wait_for_group_offset(5).await;
+}
+
+#[tokio::test]
+async fn a_clean_restart_repeats_nothing_and_ignores_a_reset_without_a_pause() {
+    let source = Source::new(1).await;
+    let (mut fixture, mut client) = source.start().await;
+    source.write(0..1, &numbers(100)).await;
+    expect(&mut client, &numbers(100)).await;
+    fixture.broker.terminate().await.unwrap();
+    source.set_group_offset(0).await;
+    source.write(0..1, &["last"]).await;
+    fixture.broker.restart().await.unwrap();
+    source.wait_for_group_offset(101).await;
+    fixture.wait_for_metric("data", "received_total", |count| count == 1.0).await;
+}
+
+#[tokio::test]
+async fn a_new_route_prefers_group_offsets_and_a_restored_route_keeps_its_positions() {
+    let mut source = Source::new(2).await;
+    source.write(0..1, &["consumed"]).await;
+    source.write(0..2, &["old"]).await;
+    source.set_group_offset(1).await;
+    let fixture = Fixture::start(&[]).await;
+    let mut client = clean_subscriber(&fixture.broker, "commands/#").await;
+    fixture.set_bridges(source.set("start", "earliest"));
+    expect(&mut client, &["old", "old"]).await;
+
+    let other = Source::new(1).await;
+    fixture.set_bridges(other.bridges());
+    fixture
+        .wait_for("data", |status| status.tasks.iter().all(|task| task.name.ends_with(&other.topic.name)))
+        .await;
+    source.write(0..2, &["new"]).await;
+    fixture.set_bridges(source.set("group", "unused"));
+    expect(&mut client, &["new", "new"]).await;
+}
+
+#[tokio::test]
+async fn a_position_outside_the_partition_continues_at_the_nearest_offset() {
+    let mut source = Source::new(1).await;
+    source.write(0..1, &["1"]).await;
+    source.set_group_offset(100).await;
+    let (fixture, mut client) = source.start().await;
+    fixture.wait_for_metric("data", "offset_resets_total", |count| count == 1.0).await;
+    source.write(0..1, &["2"]).await;
+    expect(&mut client, &["2"]).await;
+
+    fixture.set_bridges(source.set("paused", true));
+    wait_until_paused(&fixture, 0).await;
+    source.write(0..1, &["3", "4", "5"]).await;
+    source.admin().delete_records(&source.offset(4), &AdminOptions::new()).await.unwrap();
+    fixture.set_bridges(source.set("paused", false));
+    expect(&mut client, &["5"]).await;
+    fixture.wait_for_metric("data", "offset_resets_total", |count| count == 2.0).await;
+    let reason = fixture.wait_until_running("data").await.last_error.unwrap().reason;
+    assert!(reason.contains("offset 2 is out of range; continuing at 4"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_recreated_topic_is_read_from_its_first_record() {
+    let mut source = Source::new(2).await;
+    let (_fixture, mut client) = source.start().await;
+    source.write(0..1, &["old", "old"]).await;
+    expect(&mut client, &["old", "old"]).await;
+
+    source
+        .admin()
+        .delete_topics(&[&source.topic.name], &AdminOptions::new())
+        .await
+        .unwrap()
+        .remove(0)
+        .unwrap();
+    source.topic.create(1).await;
+    source.reconnect();
+    source.write(0..1, &numbers(3)).await;
+    // The consumer can continue at the old offset until the bridge sees the new topic ID.
+    while next(&mut client).await.payload != "1" {}
+    expect(&mut client, &["2", "3"]).await;
+}

@@ -1,0 +1,150 @@
+//! Data that released brokers stored in Kafka, opened by this one. Needs Kafka and the Kubernetes API server.
+//! `broker/tests/data/released/README.md` says how the fixtures are made.
+
+mod fences;
+#[path = "../../../../broker/tests/process/released_data/find.rs"]
+mod find;
+#[path = "../../../../broker/tests/process/released_data/fixtures.rs"]
+mod fixtures;
+#[path = "../../../../broker/tests/process/released_data/scenario.rs"]
+mod scenario;
+#[path = "../../../../broker/tests/process/released_data/streams.rs"]
+mod streams;
+mod topics;
+#[path = "../../../../broker/tests/process/released_data/write.rs"]
+mod write;
+
+use scenario::Store;
+use std::net::SocketAddr;
+use std::path::Path;
+use tidemill_contract::config::Config;
+use tidemill_e2e::broker::Broker;
+use tidemill_e2e::environment::kafka;
+use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::processes::{Processes, unique};
+use tokio::process::Command;
+use write::Released;
+
+/// The file of a fixture that has the records of all topics.
+const RECORDS: &str = "records";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_that_the_first_release_kept_in_kafka_is_found() {
+    let fixture = tempfile::tempdir().unwrap();
+    std::fs::copy(fixtures::directory("").join("7b06457.kafka"), fixture.path().join(RECORDS)).unwrap();
+    let mut broker = restore(fixture.path()).await;
+
+    find::find_everything(address(broker.mqtt()), Store::KafkaLogAndState).await;
+
+    broker.terminate().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_that_a_released_broker_kept_in_kafka_is_found() {
+    if let Some((commit, binary)) = write::wanted() {
+        let (prefix, data) = (topic_prefix(), tempfile::tempdir().unwrap());
+        write::write(Released::start(command(&binary, &prefix), data.path()).await, Store::Kafka).await;
+        let records = topics::read(&prefix).await;
+        assert!(records.contains("\nindex ") && records.contains("\nretained "));
+        pack(tempfile::tempdir().unwrap().path(), &records, "kafka", &commit);
+    }
+
+    for fixture in fixtures::unpack_all("kafka") {
+        let mut broker = restore(fixture.path()).await;
+
+        find::find_everything(address(broker.mqtt()), Store::Kafka).await;
+
+        broker.terminate().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_streams_in_kafka_keep_their_messages_timestamps_tokens_and_consumers() {
+    if let Some((commit, binary)) = write::wanted() {
+        let (prefix, fixture) = (topic_prefix(), tempfile::tempdir().unwrap());
+        let broker = Released::start(command(&binary, &prefix), &fixture.path().join("data")).await;
+        streams::write(broker, fixture.path()).await;
+        pack(fixture.path(), &topics::read(&prefix).await, "kafka-streams", &commit);
+    }
+
+    for fixture in fixtures::unpack_all("kafka-streams") {
+        streams::prepare(fixture.path());
+        let mut broker = restore(fixture.path()).await;
+        let admin = address(broker.admin());
+        streams::find_everything(address(broker.mqtt()), admin, fixture.path()).await;
+        broker.kill().await.unwrap();
+
+        broker.restart().await.unwrap();
+        streams::find_messages(admin, fixture.path(), 1).await;
+        broker.terminate().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once() {
+    if let Some((commit, binary)) = write::wanted() {
+        pack(tempfile::tempdir().unwrap().path(), &fences::write(&binary).await, "kafka-fences", &commit);
+    }
+
+    for fixture in fixtures::unpack_all("kafka-fences") {
+        let name = unique("released-fences");
+        let records = std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap();
+        topics::restore(&format!("e2e.{name}"), &records).await;
+        let cluster = Processes::start(&name, 1).await.unwrap();
+        cluster.wait_for_owners().await.unwrap();
+
+        fences::find(address(cluster.brokers[0].mqtt())).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_without_peers() {
+    for fixture in fixtures::unpack_all("kafka-fences") {
+        let prefix = topic_prefix();
+        topics::restore(&prefix, &std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap()).await;
+        let kafka = Some(serde_json::from_value(fences::kafka_section(&prefix)).unwrap());
+        let config = Config { kafka, ..Config::default() };
+        let broker = Broker::start(fixture.path(), config, &[]).await.unwrap();
+
+        fences::find(address(broker.mqtt())).await;
+    }
+}
+
+/// A topic prefix that no other run uses.
+fn topic_prefix() -> String {
+    format!("e2e.{}.{}", unique("released"), std::time::UNIX_EPOCH.elapsed().unwrap().as_secs())
+}
+
+/// The `kafka` section of the config. It is JSON, because the released broker rejects keys that were added later.
+fn kafka_section(prefix: &str) -> serde_json::Value {
+    serde_json::json!({
+        "bootstrapServers": kafka().unwrap(),
+        "topicPrefix": prefix,
+        "replicationFactor": 1,
+        "minInSyncReplicas": 1,
+        "createTopics": true,
+    })
+}
+
+fn command(binary: &Path, prefix: &str) -> Command {
+    let mut command = Command::new(binary);
+    command.args(["--set", &format!("kafka={}", kafka_section(prefix))]);
+    command
+}
+
+fn pack(fixture: &Path, records: &str, scenario: &str, commit: &str) {
+    std::fs::write(fixture.join(RECORDS), records).unwrap();
+    fixtures::pack(fixture, scenario, commit);
+}
+
+/// Writes the records of an unpacked fixture to new topics, and starts today's broker on them.
+async fn restore(fixture: &Path) -> Broker {
+    let prefix = topic_prefix();
+    topics::restore(&prefix, &std::fs::read_to_string(fixture.join(RECORDS)).unwrap()).await;
+    let kafka = Some(serde_json::from_value(kafka_section(&prefix)).unwrap());
+    Broker::start(fixture, Config { kafka, ..Config::default() }, &[]).await.unwrap()
+}
+
+fn address(endpoint: &Endpoint) -> SocketAddr {
+    format!("{}:{}", endpoint.host, endpoint.port).parse().unwrap()
+}

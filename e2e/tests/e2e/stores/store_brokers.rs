@@ -1,0 +1,75 @@
+//! Broker processes on Valkey and PostgreSQL: a standalone broker, and one round of the crash harness.
+
+use crate::processes::processes_bans::{ban, expect_banned};
+use serde_json::{Value, json};
+use tidemill_e2e::bench::subject::{BrokerKind, Subject};
+use tidemill_e2e::crash::cluster::expect_no_violation_on;
+use tidemill_e2e::crash::plan::Loss;
+use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::stores::{Kind, Section, store_name};
+use tokio::sync::Mutex;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_broker_keeps_its_data_in_valkey() {
+    replace_a_standalone_broker(Kind::Valkey).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_broker_keeps_its_data_in_postgres() {
+    replace_a_standalone_broker(Kind::Postgres).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_on_valkey_keeps_its_guarantees_when_brokers_are_killed() {
+    crash_round(Kind::Valkey).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_on_postgres_keeps_its_guarantees_when_brokers_are_killed() {
+    crash_round(Kind::Postgres).await;
+}
+
+async fn crash_round(kind: Kind) {
+    // Two busy clusters on a small machine would miss the renewal of their short Leases.
+    static MACHINE: Mutex<()> = Mutex::const_new(());
+    let _turn = MACHINE.lock().await;
+    let section = kind.shared().await.unwrap().section(&store_name("crash"));
+    expect_no_violation_on(section.into(), 1, &[Loss::Replaced]).await.unwrap();
+}
+
+/// Both brokers are configured only with `--set`. They have different data directories.
+pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
+    let settings = settings(&kind.shared().await.unwrap().section(&store_name("standalone")));
+    let first = Subject::start(&BrokerKind::Tidemill, &settings).await.unwrap();
+    first.wait_until_ready().await.unwrap();
+    let (mut reader, _) = RawClient::connect(first.endpoint(), 4, "reader", false).await.unwrap();
+    assert_eq!(reader.subscribe("orders", 2).await.unwrap(), 2);
+    reader.disconnect().await.unwrap();
+    let (mut writer, _) = RawClient::connect(first.endpoint(), 4, "writer", true).await.unwrap();
+    writer.publish("orders", b"queued", 2, false).await.unwrap();
+    writer.publish("state", b"retained", 1, true).await.unwrap();
+    ban(first.admin().unwrap(), "banned").await;
+
+    drop(first);
+    let second = Subject::start(&BrokerKind::Tidemill, &settings).await.unwrap();
+    expect_banned(second.endpoint(), "banned").await;
+    second.wait_until_ready().await.unwrap();
+
+    let (mut reader, is_present) = RawClient::connect(second.endpoint(), 4, "reader", false).await.unwrap();
+    assert!(is_present);
+    assert_eq!(reader.next_delivery().await.unwrap().payload, b"queued");
+    assert_eq!(reader.subscribe("state", 1).await.unwrap(), 1);
+    assert_eq!(reader.next_delivery().await.unwrap().payload, b"retained");
+}
+
+fn settings(section: &Section) -> Vec<String> {
+    let (name, keys) = match section {
+        Section::Valkey(section) => ("valkey", json!(section)),
+        Section::Postgres(section) => ("postgres", json!(section)),
+        Section::Hbase(section) => ("hbase", json!(section)),
+    };
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let settings =
+        keys.as_object().unwrap().iter().map(|(key, value)| format!("{name}.{key}={}", text(value)));
+    settings.chain(["sessions.queue.ageSecs=3600".to_owned()]).collect()
+}
