@@ -3,6 +3,7 @@
 mod audit;
 mod bans;
 mod bridges;
+mod broker_parts;
 mod callers;
 mod clients;
 mod connections;
@@ -13,8 +14,9 @@ mod findings;
 pub mod groups;
 mod health;
 mod import;
-pub(crate) mod openapi;
+mod openapi;
 mod overview;
+mod owned_partitions;
 pub mod paging;
 pub mod partitions;
 mod publish;
@@ -27,14 +29,18 @@ pub mod sessions;
 mod settings;
 mod startup;
 mod streams;
-pub(crate) mod survey;
+mod survey;
 mod tail;
 mod tls;
 mod topics;
 mod traces;
 
+pub use broker_parts::BrokerParts;
 pub use callers::Tokens;
+pub use openapi::listener_document;
+pub use owned_partitions::OwnedPartitions;
 pub use startup::StartupPort;
+pub use survey::Survey;
 pub use tidemill_streams::http::moment;
 
 use axum::Json;
@@ -76,6 +82,8 @@ use tls::TlsListener;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+
+const LOG_TARGET: &str = "tidemill_broker::admin";
 
 /// The admin port cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -304,7 +312,7 @@ where
 {
     let Some((listener, routes)) = port else { return };
     if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<Remote>()).await {
-        tracing::error!(%error, "admin port failed");
+        tracing::error!(target: LOG_TARGET, %error, "admin port failed");
     }
 }
 
@@ -315,6 +323,7 @@ async fn bind_local(admin_port: u16) -> Option<TcpListener> {
         Ok(socket) => Some(socket),
         Err(error) => {
             tracing::warn!(
+                target: LOG_TARGET,
                 port = address.1,
                 %error,
                 "cannot bind the loopback port for /v1; /v1 is unavailable"

@@ -16,7 +16,6 @@ mod homes;
 mod live_settings;
 pub mod membership;
 mod membership_health;
-pub(crate) mod partitions;
 mod queues;
 mod running;
 pub mod storage;
@@ -27,8 +26,10 @@ pub use drain::Drainer;
 pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
-use crate::admin::openapi::listener_document;
-use crate::admin::{Admin, AdminError, AdminParts, ClusterSources, StartupPort, Tokens};
+use crate::admin::{
+    Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Survey, Tokens,
+    listener_document,
+};
 use crate::config_file::Environment;
 use futures::FutureExt;
 use std::io;
@@ -52,14 +53,12 @@ use tidemill_store_remote::adapter::CallError;
 use tidemill_streams::http::StreamApi;
 use tidemill_streams::service::Streams;
 
-use crate::admin::survey::Survey;
 use adapters::{BrokerContext, ClusterBridge};
 use database::Database;
 use futures::future::BoxFuture;
 use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
 use membership::{Joined, MembershipError};
-use partitions::OwnedPartitions;
 use queues::RouterDeadLetters;
 use std::sync::Arc;
 use std::time::Duration;
@@ -320,7 +319,7 @@ fn wire(
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     let awaited = database.clone().filter(|_| has_peers);
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
-    let survey = Survey::new(data_path, &owner, &node, view);
+    let survey = Survey::new(&data_path.into(), &owner, &node, view);
     tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),

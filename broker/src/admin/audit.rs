@@ -14,6 +14,8 @@ use std::sync::{Arc, OnceLock};
 use tidemill_diagnostics::documents::caller::{Caller, Role};
 use tidemill_server::metrics::Metrics;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::audit";
+
 /// The maximum length of a path or target in the log.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -86,7 +88,7 @@ pub(super) fn log_rejection(
     let kind = if author.is_some() { "admin_forbidden" } else { "admin_unauthenticated" };
     if let Some(left_out) = metrics.access().take_line(kind) {
         let (method, path) = (truncate(request.method().as_str()), truncate(request.uri().path()));
-        tracing::info!(author, %address, method, path, detail, left_out, "admin request rejected");
+        tracing::info!(target: LOG_TARGET, author, %address, method, path, detail, left_out, "admin request rejected");
     }
 }
 
@@ -109,6 +111,7 @@ impl Drop for Entry {
         };
         // The log formats escape string fields. The query is omitted, because a caller can put a secret into it.
         tracing::info!(
+            target: LOG_TARGET,
             author = self.author.as_str(),
             address = %self.address,
             operation = *id,

@@ -83,7 +83,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 impl AdminState {
     fn bans(&self) -> &Arc<Bans> {
-        self.brokers().local().data_path.gate.bans()
+        self.brokers().local().parts.gate.bans()
     }
 }
 
@@ -125,7 +125,7 @@ async fn create(
     if reason.len() > REASON_BYTES_MAX {
         return Err(Failure::invalid(format!("reason: expected at most {REASON_BYTES_MAX} bytes")));
     }
-    if kind == BanKind::User && !state.brokers().local().data_path.gate.has_users() {
+    if kind == BanKind::User && !state.brokers().local().parts.gate.has_users() {
         return Err(Failure::invalid(
             "the broker has no authentication source, so it ignores usernames; ban a client ID or an address",
         ));

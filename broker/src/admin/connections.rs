@@ -14,6 +14,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
+const LOG_TARGET: &str = "tidemill_broker::admin::connections";
+
 /// Connections at the same time; further ones are closed at once.
 const CONNECTIONS: AdmissionLimits = AdmissionLimits { total: 64, per_source: 16 };
 /// Connections that have called a stream are counted apart, so that receives which wait leave room for probes.
@@ -61,10 +63,10 @@ impl axum::serve::Listener for AdminListener {
                         };
                         return (AdminStream::new(socket, self.idle, seat), address);
                     }
-                    tracing::debug!(%address, "too many connections to the admin port");
+                    tracing::debug!(target: LOG_TARGET, %address, "too many connections to the admin port");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection on the admin port");
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection on the admin port");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }

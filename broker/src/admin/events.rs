@@ -109,9 +109,9 @@ impl Query for ReadEvents {
     type Answer = History;
 
     async fn answer(self, local: &Local) -> History {
-        let (registry, broker) = (&local.data_path.registry, local.data_path.own.id.to_string());
+        let (registry, broker) = (&local.parts.registry, local.parts.own.id.to_string());
         let client = registry.find(&self.client);
-        let recorded = local.data_path.metrics.diagnostics().events.read(&self.client);
+        let recorded = local.parts.metrics.diagnostics().events.read(&self.client);
         let entries = recorded.entries.iter();
         let mut events: Vec<_> = entries
             .map(|entry| TimedEvent {

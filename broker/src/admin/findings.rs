@@ -5,7 +5,7 @@ use super::clients::queries::run_scan;
 use super::query::{Answers, Local, Query};
 use super::route::Route;
 use super::survey::standing::build_lag;
-use crate::assembly::DataPath;
+use crate::admin::BrokerParts;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
@@ -41,9 +41,9 @@ impl Query for CollectFindings {
     type Answer = Report;
 
     async fn answer(self, local: &Local) -> Report {
-        let scan = run_scan(local, |data_path| Report {
-            activity: collect_activity(&data_path.metrics.diagnostics().events, unix_ms()),
-            observations: slow_subscribers(data_path).chain(unsubscribed_topics(data_path)).collect(),
+        let scan = run_scan(local, |parts| Report {
+            activity: collect_activity(&parts.metrics.diagnostics().events, unix_ms()),
+            observations: slow_subscribers(parts).chain(unsubscribed_topics(parts)).collect(),
         });
         let (mut report, backlogs) = tokio::join!(scan, backlogs(local));
         report.observations.extend(backlogs);
@@ -51,9 +51,9 @@ impl Query for CollectFindings {
     }
 }
 
-fn slow_subscribers(data_path: &DataPath) -> impl Iterator<Item = Observation> {
+fn slow_subscribers(parts: &BrokerParts) -> impl Iterator<Item = Observation> {
     let unsent = |backlog: &MailboxBacklog| (backlog.queued + backlog.unwritten) as u64;
-    let clients = data_path.registry.scan().map(|client| (client.mailbox.backlog(), client));
+    let clients = parts.registry.scan().map(|client| (client.mailbox.backlog(), client));
     let slow = clients.filter(|(backlog, _)| unsent(backlog) >= BACKLOG_MESSAGES_MIN);
     largest(slow, FINDINGS_MAX, |(backlog, _)| unsent(backlog)).into_iter().map(move |(backlog, client)| {
         let cause = if backlog.is_blocked {
@@ -91,8 +91,8 @@ async fn backlogs(local: &Local) -> Vec<Observation> {
         .collect()
 }
 
-fn unsubscribed_topics(data_path: &DataPath) -> impl Iterator<Item = Observation> {
-    let messages = &data_path.metrics.diagnostics().messages;
+fn unsubscribed_topics(parts: &BrokerParts) -> impl Iterator<Item = Observation> {
+    let messages = &parts.metrics.diagnostics().messages;
     let topics = messages.topics_without_receivers(unix_ms().saturating_sub(WINDOW_MS), FINDINGS_MAX);
     topics.into_iter().map(|topic| {
         let evidence = format!(

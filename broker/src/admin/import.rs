@@ -19,6 +19,8 @@ use tidemill_contract::input_file;
 use tidemill_import::snapshot::Snapshot;
 use tidemill_runtime::clock::unix_ms;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::import";
+
 /// The latest import of this process.
 #[derive(Default)]
 pub(super) struct Imports {
@@ -94,7 +96,7 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
     let status = show(State(Arc::clone(&state))).await;
     tokio::spawn(async move {
         let outcome = importer.run(snapshot).await.map_err(|error| format!("{error:#}"));
-        tracing::info!(error = outcome.as_ref().err(), counts = ?*importer.counts.lock(), "Mosquitto import finished");
+        tracing::info!(target: LOG_TARGET, error = outcome.as_ref().err(), counts = ?*importer.counts.lock(), "Mosquitto import finished");
         *state.imports.outcome.lock() = Some(outcome);
         drop(running);
     });

@@ -18,7 +18,7 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The document that `http` and `https` listeners serve.
-pub(crate) fn listener_document() -> &'static str {
+pub fn listener_document() -> &'static str {
     static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
         let description = "The streams API. It has the same users and permissions as MQTT.";
         format!(

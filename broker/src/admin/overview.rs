@@ -62,7 +62,7 @@ async fn show(State(state): State<Arc<AdminState>>) -> Json<Overview> {
     let cluster = state.parts.config.borrow().cluster.0.clone();
     Json(Overview {
         cluster,
-        broker: state.brokers().local().data_path.own.id.to_string(),
+        broker: state.brokers().local().parts.own.id.to_string(),
         partition_groups: state.parts.partitioning.group_count(),
         brokers,
         missing,

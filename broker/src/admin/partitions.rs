@@ -18,6 +18,8 @@ use tidemill_contract::admin::partitions::{RefusedPartition, RefusedPartitions};
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_streams::service::Streams;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::partitions";
+
 /// Why a loss is not accepted.
 ///
 /// Brokers send it to each other as JSON, so its names are part of the peer protocol.
@@ -186,7 +188,7 @@ pub(super) async fn accept(
     let of_streams = streams.accept_log_losses(partition).await.map_err(impossible)?;
     let accepted = if of_streams { LossAccepted::Begun } else { of_sessions };
     if accepted == LossAccepted::Begun {
-        tracing::warn!(partition = partition.0, "an administrator accepted the data loss in the partition");
+        tracing::warn!(target: LOG_TARGET, partition = partition.0, "an administrator accepted the data loss in the partition");
     }
     Ok(accepted)
 }

@@ -3,7 +3,7 @@
 use super::AdminState;
 use super::survey::documents::{Failure, Inquiry};
 use super::survey::{ask_peer, decode};
-use crate::assembly::DataPath;
+use crate::admin::BrokerParts;
 use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,7 +68,7 @@ pub(crate) trait Query: Clone + Serialize + DeserializeOwned + Send + Sync + 'st
 
 /// The parts of this broker that queries read.
 pub(crate) struct Local {
-    pub(crate) data_path: DataPath,
+    pub(crate) parts: BrokerParts,
     /// `None` if the broker is assembled with another implementation of owners.
     pub(crate) owner: Option<Arc<OwnerService>>,
     /// Set when the admin port is bound.
@@ -99,12 +99,12 @@ pub struct Brokers {
 impl Brokers {
     #[must_use]
     pub fn new(
-        data_path: &DataPath,
+        parts: impl Into<BrokerParts>,
         view: watch::Receiver<Arc<ClusterView>>,
         owner: Option<Arc<OwnerService>>,
         node: Option<Arc<ClusterNode>>,
     ) -> Self {
-        let local = Local { data_path: data_path.clone(), owner, admin: OnceLock::new() };
+        let local = Local { parts: parts.into(), owner, admin: OnceLock::new() };
         Self { local: Arc::new(local), view, node }
     }
 
@@ -118,7 +118,7 @@ impl Brokers {
 
     /// Includes this broker even if it has not joined.
     pub(crate) fn members(&self) -> BTreeSet<MemberId> {
-        self.view.borrow().members.keys().chain([&self.local.data_path.own.id]).cloned().collect()
+        self.view.borrow().members.keys().chain([&self.local.parts.own.id]).cloned().collect()
     }
 
     pub(crate) async fn ask<Q: Query>(
@@ -127,7 +127,7 @@ impl Brokers {
         query: &Q,
     ) -> Result<Q::Answer, MissingBroker> {
         let asking = async {
-            if *member == self.local.data_path.own.id {
+            if *member == self.local.parts.own.id {
                 return Ok(query.clone().answer(self.local()).await);
             }
             let node = self.node.as_ref().ok_or(Failure::Unreachable)?;

@@ -24,6 +24,8 @@ use tidemill_core::retained::Position;
 use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_server::router::Router;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::retained";
+
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
 /// How long a clear may wait for the store, whose disk may be full.
@@ -127,7 +129,7 @@ async fn clear(
     catch_up(router).await?;
     match tokio::time::timeout(CLEAR_DEADLINE, router.clear_retained(&topic)).await {
         Ok(Ok(true)) => {
-            tracing::info!(topic = topic.as_str(), "retained message cleared by an administrator");
+            tracing::info!(target: LOG_TARGET, topic = topic.as_str(), "retained message cleared by an administrator");
             Ok(StatusCode::NO_CONTENT)
         }
         Ok(Ok(false)) => Err(Refusal::NotFound(topic)),

@@ -12,6 +12,8 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::sessions::{Session, SessionPage, SessionSummary};
 
+const LOG_TARGET: &str = "tidemill_broker::admin::sessions";
+
 /// The persistent sessions of the cluster.
 pub trait SessionDirectory: Send + Sync + 'static {
     /// The sessions of `span`, by client id.
@@ -76,6 +78,6 @@ async fn end(
 ) -> Result<StatusCode, Refusal> {
     let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     state.parts.cluster.sessions.end(client_id.clone()).await?;
-    tracing::info!(client_id = &client_id[..], "session deleted by an administrator");
+    tracing::info!(target: LOG_TARGET, client_id = &client_id[..], "session deleted by an administrator");
     Ok(StatusCode::NO_CONTENT)
 }

@@ -19,7 +19,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn show(State(state): State<Arc<AdminState>>) -> Json<Value> {
     let mut document =
         serde_json::to_value(without_secrets(&state.parts.config.borrow())).unwrap_or_default();
-    crate::config_file::hide_variables(&mut document);
+    (state.brokers().local().parts.hide_variables)(&mut document);
     Json(document)
 }
 

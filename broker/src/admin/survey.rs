@@ -6,13 +6,13 @@ pub(super) mod documents;
 mod reporter;
 pub(super) mod standing;
 
+use crate::admin::BrokerParts;
 use crate::admin::groups::GroupDirectory;
 use crate::admin::paging::Span;
 use crate::admin::partitions::{AcceptLossError, ClusterPartitions, LossAccepted};
 use crate::admin::query::Brokers;
 use crate::admin::refusal::Refusal;
 use crate::admin::sessions::SessionDirectory;
-use crate::assembly::DataPath;
 use bytes::Bytes;
 use coverage::Gaps;
 use documents::{Failure, Inquiry, Report};
@@ -40,7 +40,7 @@ const REPORT_WAIT: Duration = Duration::from_secs(8);
 
 /// Sessions, groups and figures of all brokers. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Survey {
+pub struct Survey {
     own: MemberId,
     partitioning: Partitioning,
     view: watch::Receiver<Arc<ClusterView>>,
@@ -49,28 +49,29 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn new(
-        data_path: &DataPath,
+    pub fn new(
+        parts: &BrokerParts,
         owner: &Arc<OwnerService>,
         node: &Arc<ClusterNode>,
         view: watch::Receiver<Arc<ClusterView>>,
     ) -> Arc<Self> {
-        let brokers = Brokers::new(data_path, view.clone(), Some(Arc::clone(owner)), Some(Arc::clone(node)));
+        let brokers =
+            Brokers::new(parts.clone(), view.clone(), Some(Arc::clone(owner)), Some(Arc::clone(node)));
         Arc::new(Self {
-            own: data_path.own.id.clone(),
-            partitioning: data_path.partitioning,
+            own: parts.own.id.clone(),
+            partitioning: parts.partitioning,
             view,
             node: Arc::clone(node),
-            reporter: Arc::new(Reporter::new(data_path.clone(), Arc::clone(owner), brokers)),
+            reporter: Arc::new(Reporter::new(parts.clone(), Arc::clone(owner), brokers)),
         })
     }
 
-    pub(crate) fn brokers(&self) -> Brokers {
+    pub fn brokers(&self) -> Brokers {
         self.reporter.brokers.clone()
     }
 
     /// Answers the inquiries of peers until it is dropped.
-    pub(crate) async fn answer_peers(self: Arc<Self>) {
+    pub async fn answer_peers(self: Arc<Self>) {
         let reporter = Arc::clone(&self.reporter);
         let handler = move |inquiry: Bytes| {
             let reporter = Arc::clone(&reporter);

@@ -251,7 +251,7 @@ impl query::Query for ReadTail {
     async fn answer(self, local: &Local) -> Option<Chunk> {
         let buffer = recordings(local).tail(&self.id)?;
         buffer.extend(unix_ms() + LEASE_MS);
-        Some(buffer.read(self.position.as_slice(), self.limit, local.data_path.own.id.as_str()))
+        Some(buffer.read(self.position.as_slice(), self.limit, local.parts.own.id.as_str()))
     }
 }
 

@@ -18,6 +18,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::tls";
+
 /// Within this time a client must have shown its certificate.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 
@@ -54,7 +56,7 @@ impl Listener for TlsListener {
                 }
                 Some(Ok((shaken, address))) = self.handshakes.join_next() => match shaken {
                     Ok(stream) => return (stream, address),
-                    Err(error) => tracing::debug!(%address, %error, "TLS handshake with an admin API client failed"),
+                    Err(error) => tracing::debug!(target: LOG_TARGET, %address, %error, "TLS handshake with an admin API client failed"),
                 },
             }
         }

@@ -108,7 +108,7 @@ impl Query for RecentTopics {
     type Answer = Levels;
 
     async fn answer(self, local: &Local) -> Levels {
-        let metrics = local.data_path.metrics.clone();
+        let metrics = local.parts.metrics.clone();
         let scan = move || {
             let mut levels = Levels::new();
             for topic in metrics.diagnostics().messages.topics() {

@@ -1,7 +1,8 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
 use super::{Drainer, LiveConfig, StartError};
-use crate::admin::{ClusterSources, StartupPort};
+use crate::admin::{BrokerParts, ClusterSources, StartupPort};
+use crate::config_file::hide_variables;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
@@ -170,6 +171,13 @@ impl DataPath {
                 gate: Arc::clone(&self.gate),
             },
         )
+    }
+}
+
+impl From<&DataPath> for BrokerParts {
+    fn from(data_path: &DataPath) -> Self {
+        let DataPath { own, partitioning, router, registry, metrics, gate, streams, .. } = data_path.clone();
+        Self { own, partitioning, router, registry, metrics, gate, streams, hide_variables }
     }
 }
 

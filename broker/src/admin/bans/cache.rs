@@ -7,6 +7,8 @@ use std::time::Duration;
 use tidemill_server::access::bans::{Bans, StoredBan};
 use tokio::task::spawn_blocking;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::bans::cache";
+
 pub(super) const FILE_NAME: &str = "bans.json";
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The minimum time between two writes.
@@ -17,7 +19,7 @@ pub(super) async fn read(path: &Path) -> Vec<StoredBan> {
     let file = path.to_owned();
     match spawn_blocking(move || read_file(&file)).await.unwrap_or_else(|error| Err(error.into())) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "cannot read the ban cache");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot read the ban cache");
             Vec::new()
         }
         bans => bans.unwrap_or_default(),
@@ -34,7 +36,7 @@ pub(super) async fn maintain(bans: &Bans, path: &Path) {
         }
         let (file, snapshot) = (path.to_owned(), bans.snapshot());
         if let Ok(Err(error)) = spawn_blocking(move || write_file(&file, &snapshot.bans)).await {
-            tracing::warn!(path = %path.display(), %error, "cannot write the ban cache");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot write the ban cache");
         }
         tokio::time::sleep(WRITE_PAUSE).await;
     }

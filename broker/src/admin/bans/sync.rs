@@ -12,6 +12,8 @@ use tidemill_server::access::bans::BanSnapshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+const LOG_TARGET: &str = "tidemill_broker::admin::bans::sync";
+
 /// After this time without a response from the store, a broker queries its peers.
 const STORE_WAIT: Duration = Duration::from_millis(500);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -28,7 +30,7 @@ impl Query for CopyBans {
     type Answer = Option<BanSnapshot>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
-        let bans = local.data_path.gate.bans();
+        let bans = local.parts.gate.bans();
         (bans.version() > self.version).then(|| bans.snapshot())
     }
 }
@@ -102,6 +104,7 @@ async fn follow_outages(state: &AdminState, cache_path: &std::path::Path) {
             if has_asked_all && !bans.is_available() && is_store_unavailable() {
                 let cached = cache::read(cache_path).await;
                 tracing::warn!(
+                    target: LOG_TARGET,
                     cached = cached.len(),
                     "cannot load the bans from the store or from a peer; enforcing only the cached bans"
                 );
@@ -121,8 +124,7 @@ async fn close_banned(state: &AdminState) {
     if *enforced == generation {
         return;
     }
-    let (bans, registry) =
-        (Arc::clone(state.bans()), Arc::clone(&state.brokers().local().data_path.registry));
+    let (bans, registry) = (Arc::clone(state.bans()), Arc::clone(&state.brokers().local().parts.registry));
     let closing =
         spawn_blocking(move || registry.all().iter().for_each(|client| client.close_if_banned(&bans)));
     if closing.await.is_ok() {

@@ -1,9 +1,9 @@
 //! The part of `/v1/clients` that each broker answers from its own registry.
 
+use crate::admin::BrokerParts;
 use crate::admin::paging::Span;
 use crate::admin::query::{Local, Query};
 use crate::admin::survey::standing::{build_lag, version_name};
-use crate::assembly::DataPath;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -29,13 +29,13 @@ const WAIT: Duration = Duration::from_secs(1);
 /// Runs a scan of all connections on a blocking thread. Scans run one at a time, so they use at most one core.
 pub(in crate::admin) async fn run_scan<T: Send + 'static>(
     local: &Local,
-    scan: impl FnOnce(&DataPath) -> T + Send + 'static,
+    scan: impl FnOnce(&BrokerParts) -> T + Send + 'static,
 ) -> T {
     static SCANS: Semaphore = Semaphore::const_new(1);
-    let (permit, data_path) = (SCANS.acquire().await, local.data_path.clone());
+    let (permit, parts) = (SCANS.acquire().await, local.parts.clone());
     let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        scan(&data_path)
+        scan(&parts)
     });
     match task.await {
         Ok(result) => result,
@@ -79,12 +79,11 @@ impl Query for ListClients {
     type Answer = ClientPage;
 
     async fn answer(self, local: &Local) -> ClientPage {
-        run_scan(local, move |data_path| {
-            let is_selected = self.broker.as_ref().is_none_or(|name| *name == data_path.own.id.to_string());
+        run_scan(local, move |parts| {
+            let is_selected = self.broker.as_ref().is_none_or(|name| *name == parts.own.id.to_string());
             let (after, limit) =
                 (self.span.after.as_deref().unwrap_or(""), if is_selected { self.span.limit } else { 0 });
-            let listing =
-                data_path.registry.list(&self.span.prefix, after, limit, |client| self.matches(client));
+            let listing = parts.registry.list(&self.span.prefix, after, limit, |client| self.matches(client));
             let requests = listing.clients.iter().map(|client| &client.request);
             let fitting =
                 count_fitting(requests.map(|request| (&*request.client_id, request.user.as_deref())));
@@ -107,7 +106,7 @@ impl Query for ShowClient {
     type Answer = Option<(u64, Client)>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
-        let client = local.data_path.registry.find(&self.client_id)?;
+        let client = local.parts.registry.find(&self.client_id)?;
         let mut bytes = 0;
         let fits = |subscription: &ClientSubscription| {
             bytes += subscription.filter.len() + SUBSCRIPTION_FIELDS_BYTES;
@@ -141,7 +140,7 @@ impl Query for DisconnectClient {
     type Answer = bool;
 
     async fn answer(self, local: &Local) -> bool {
-        let Some(client) = local.data_path.registry.find(&self.client_id) else { return false };
+        let Some(client) = local.parts.registry.find(&self.client_id) else { return false };
         client.mailbox.close(CloseReason::Broker(ReasonCode::ADMINISTRATIVE_ACTION));
         // A connection that waits for the store closes after the response.
         let _ = timeout(WAIT, client.closed.wait()).await;

@@ -89,18 +89,18 @@ impl Query for ReadRecords {
     type Answer = Option<Records>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
-        let (path, topic) = (&local.data_path, TopicName::parse(self.topic).ok()?);
-        let (diagnostics, broker) = (path.metrics.diagnostics(), path.own.id.to_string());
+        let (parts, topic) = (&local.parts, TopicName::parse(self.topic).ok()?);
+        let (diagnostics, broker) = (parts.metrics.diagnostics(), parts.own.id.to_string());
         let publish = diagnostics.messages.last_publish(topic.as_str());
         let rejection = diagnostics.messages.last_rejection(topic.as_str());
-        let group = path.partitioning.group_of_client(&self.client);
+        let group = parts.partitioning.group_of_client(&self.client);
         let session = match &local.owner {
             Some(owner) if owner.started_groups().contains(&group) => {
                 owner.show_session(&self.client).await.ok()
             }
             Some(_) | None => None,
         };
-        let connection = path.registry.find(&self.client).map(|registered| Connection {
+        let connection = parts.registry.find(&self.client).map(|registered| Connection {
             since_ms: registered.accepted.time_ms,
             address: registered.origin.address.to_string(),
             is_blocked: registered.mailbox.is_blocked(),
@@ -120,7 +120,7 @@ impl Query for ReadRecords {
             publish: publish.record,
             rejection: rejection.record,
             publishes_since_ms: publishes_since_ms.max(rejections_since_ms),
-            retained: path.router.find_retained(&topic).map(|message| stored_publish(&message)),
+            retained: parts.router.find_retained(&topic).map(|message| stored_publish(&message)),
             events: events.collect(),
             events_since_ms: recorded.complete_since_ms,
             connections_since_ms: recorded.connections_complete_since_ms,
@@ -194,9 +194,9 @@ impl Query for ReadQueues {
 
 impl ReadQueues {
     async fn read(&self, local: &Local, shared: Option<SharedFilter>) -> Option<QueueReport> {
-        let (path, owner) = (&local.data_path, local.owner.as_ref()?);
+        let (parts, owner) = (&local.parts, local.owner.as_ref()?);
         let topic = TopicName::parse(self.topic.as_str()).ok()?;
-        let mut report = QueueReport { broker: path.own.id.to_string(), ..QueueReport::default() };
+        let mut report = QueueReport { broker: parts.own.id.to_string(), ..QueueReport::default() };
         let (kind, name, partition) = if let Some(shared) = shared {
             let name = group::queue_of(&shared).name.to_string();
             let query = SessionQuery { prefix: name.clone(), after: None, limit: 1 };
@@ -209,15 +209,15 @@ impl ReadQueues {
             };
             report.members = others.take(MEMBERS_MAX).scan(MEMBER_BYTES_MAX, within_limit).collect();
             report.group = Some(truncated(&name));
-            report.in_memory = path.router.last_in_group_backlog(&shared, &self.topic);
+            report.in_memory = parts.router.last_in_group_backlog(&shared, &self.topic);
             report.dropped_from_memory =
-                path.metrics.diagnostics().messages.last_group_drop(&name, &self.topic).record;
-            (QueueKind::SharedGroup, name, group::partition_of(&shared, path.partitioning))
+                parts.metrics.diagnostics().messages.last_group_drop(&name, &self.topic).record;
+            (QueueKind::SharedGroup, name, group::partition_of(&shared, parts.partitioning))
         } else {
             (
                 QueueKind::Session,
                 self.client.clone(),
-                path.partitioning.partition_of(QueueKind::Session, &self.client),
+                parts.partitioning.partition_of(QueueKind::Session, &self.client),
             )
         };
         report.durable = owner
@@ -261,18 +261,18 @@ impl Query for ReadDeliveries {
     type Answer = Vec<DeliveryReport>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
-        let path = &local.data_path;
+        let parts = &local.parts;
         let Ok(topic) = TopicName::parse(self.topic.as_str()) else { return Vec::new() };
-        let connection = path.registry.find(&self.client);
+        let connection = parts.registry.find(&self.client);
         let acknowledged = connection.as_ref().and_then(|one| one.mailbox.last_acknowledged(&self.topic));
         let lookup = match connection {
             Some(registered) => registered.mailbox.last_delivery(&self.topic),
-            None => path.metrics.diagnostics().messages.last_delivery(&self.client, &self.topic),
+            None => parts.metrics.diagnostics().messages.last_delivery(&self.client, &self.topic),
         };
         let mut reports =
-            vec![DeliveryReport { broker: path.own.id.to_string(), member: None, lookup, acknowledged }];
+            vec![DeliveryReport { broker: parts.own.id.to_string(), member: None, lookup, acknowledged }];
         for member in &self.members {
-            let Some(registered) = path.registry.find(member) else { continue };
+            let Some(registered) = parts.registry.find(member) else { continue };
             // With a second matching subscription, a delivery does not prove that the group selected this member.
             if registered
                 .list_subscriptions()
@@ -284,7 +284,7 @@ impl Query for ReadDeliveries {
                 let (member, lookup) =
                     (Some(truncated(member)), registered.mailbox.last_delivery(&self.topic));
                 reports.push(DeliveryReport {
-                    broker: path.own.id.to_string(),
+                    broker: parts.own.id.to_string(),
                     member,
                     lookup,
                     acknowledged: None,
@@ -307,7 +307,7 @@ impl Query for FindNearTopic {
     type Answer = Option<String>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
-        let metrics = local.data_path.metrics.clone();
+        let metrics = local.parts.metrics.clone();
         let scan = tokio::task::spawn_blocking(move || {
             let topics = metrics.diagnostics().messages.topics();
             let recent = topics.filter(|one| !one.is_truncated && one.last_ms >= self.since_ms);

@@ -2,11 +2,11 @@
 
 use super::documents::{Failure, Inquiry, Report};
 use super::standing::{build_group, build_session, build_summary};
+use crate::admin::BrokerParts;
+use crate::admin::owned_partitions::OwnedPartitions;
 use crate::admin::paging::Span;
 use crate::admin::partitions::{LossAccepted, accept};
 use crate::admin::query::Brokers;
-use crate::assembly::DataPath;
-use crate::assembly::partitions::OwnedPartitions;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 const REPORT_BYTES_MAX: usize = 8 << 20;
 
 pub(super) struct Reporter {
-    data_path: DataPath,
+    parts: BrokerParts,
     owner: Arc<OwnerService>,
     pub(super) brokers: Brokers,
     /// Computed once in each interval, however many peers ask.
@@ -36,8 +36,8 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(data_path: DataPath, owner: Arc<OwnerService>, brokers: Brokers) -> Self {
-        Self { data_path, owner, brokers, figures: Mutex::new(None) }
+    pub(super) fn new(parts: BrokerParts, owner: Arc<OwnerService>, brokers: Brokers) -> Self {
+        Self { parts, owner, brokers, figures: Mutex::new(None) }
     }
 
     pub(super) fn offer_figures(&self, figures: Figures) {
@@ -84,7 +84,7 @@ impl Reporter {
                 groups.iter().map(|group| json!(build_group(group))).collect()
             }
             Inquiry::AcceptLosses => {
-                let DataPath { partitioning, streams, .. } = &self.data_path;
+                let BrokerParts { partitioning, streams, .. } = &self.parts;
                 let (owned, groups) = (OwnedPartitions(Arc::clone(&self.owner)), self.owner.started_groups());
                 let own: Vec<_> =
                     groups.into_iter().flat_map(|group| partitioning.partitions_of(group)).collect();
@@ -98,7 +98,7 @@ impl Reporter {
     }
 
     async fn disconnect(&self, client_id: &str) {
-        if let Some(registered) = self.data_path.registry.find(client_id) {
+        if let Some(registered) = self.parts.registry.find(client_id) {
             registered.mailbox.close(CloseReason::Broker(ReasonCode::ADMINISTRATIVE_ACTION));
             drop(timeout(CLOSE_WAIT, registered.closed.wait()).await);
         }
@@ -110,7 +110,7 @@ impl Reporter {
         let Some((session, _)) = self.owner.show_session(client_id).await? else { return Ok(()) };
         let request = AttachRequest {
             client_id: session.client_id.clone(),
-            host: self.data_path.own.clone(),
+            host: self.parts.own.clone(),
             version: Version::V5,
             clean_start: true,
             lifetime: SessionLifetime::Clean,
@@ -118,7 +118,7 @@ impl Reporter {
             user: session.user,
             will: None,
         };
-        let group = self.data_path.partitioning.group_of_client(client_id);
+        let group = self.parts.partitioning.group_of_client(client_id);
         let grant = self.owner.call(group, request).await?;
         self.owner.tell(group, OwnerNotice::Detach(Detach::unbegun(session.client_id, grant.connection)));
         Ok(())

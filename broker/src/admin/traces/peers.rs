@@ -14,7 +14,7 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 const REPLICATE_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::admin) fn recordings(local: &Local) -> &Recordings {
-    &local.data_path.metrics.diagnostics().traces.recordings
+    &local.parts.metrics.diagnostics().traces.recordings
 }
 
 /// For identifiers that are not secret.
@@ -102,9 +102,6 @@ impl Query for ReadTrace {
 
     async fn answer(self, local: &Local) -> Self::Answer {
         let buffer = recordings(local).trace(&self.id)?;
-        Some((
-            buffer.definition.clone(),
-            buffer.read(&self.cursor, self.limit, local.data_path.own.id.as_str()),
-        ))
+        Some((buffer.definition.clone(), buffer.read(&self.cursor, self.limit, local.parts.own.id.as_str())))
     }
 }

@@ -10,7 +10,7 @@ use tidemill_core::partition::Partition;
 use tidemill_owner::refused::Acceptance;
 use tidemill_owner::service::OwnerService;
 
-pub(crate) struct OwnedPartitions(pub(crate) Arc<OwnerService>);
+pub struct OwnedPartitions(pub Arc<OwnerService>);
 
 impl PartitionDirectory for OwnedPartitions {
     fn refused(&self) -> BoxFuture<'static, RefusedPartitions> {
