@@ -26,13 +26,13 @@ pub use drain::Drainer;
 pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
-use crate::admin::{
-    Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Survey, Tokens,
-    listener_document,
-};
 use crate::config_file::Environment;
 use futures::FutureExt;
 use std::io;
+use tidemill_admin::{
+    Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Survey, Tokens,
+    listener_document,
+};
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
@@ -415,7 +415,7 @@ fn waiting_for(
     node: &ClusterNode,
     streams: Arc<Streams>,
     database: Option<Database>,
-) -> Arc<crate::admin::WaitingFor> {
+) -> Arc<tidemill_admin::WaitingFor> {
     let (has_all_routes, other_releases) =
         (node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
     let view = coordination.view();

@@ -2,10 +2,10 @@
 
 use crate::assembly;
 use crate::config_file::Environment;
-use crate::state_import::{ImportCounts, Importer};
 use anyhow::Context;
 use std::io::Write;
 use std::sync::Arc;
+use tidemill_admin::state_import::{ImportCounts, Importer};
 use tidemill_contract::config::{Acl, Admin, Auth, Config, Listener, Listeners, Permission};
 use tidemill_import::{Import, PendingState};
 

@@ -1,7 +1,6 @@
-//! Puts the broker together from the other crates, and provides its admin API and its subcommands.
+//! Puts the broker together from the other crates, and provides its subcommands.
 
 pub mod access_command;
-pub mod admin;
 pub mod assembly;
 pub mod bridge_command;
 pub mod config_file;
@@ -11,6 +10,5 @@ pub mod log_command;
 pub mod log_filter;
 pub mod memory;
 mod moved;
-mod state_import;
 
 pub use moved::*;

@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn every_current_target_is_a_module() {
         for (_, current) in MOVED {
-            let (name, module) = current.split_once("::").unwrap_or((current, "lib"));
+            let current = current.replace("tidemill_broker::admin", "tidemill_admin");
+            let (name, module) = current.split_once("::").unwrap_or((&current, "lib"));
             let key = format!("{} = {{ path = \"broker/", name.replace('_', "-"));
             let entry = include_str!("../../Cargo.toml").lines().find_map(|line| line.strip_prefix(&key));
             let directory = entry.and_then(|entry| entry.split('"').next());

@@ -1,5 +1,6 @@
-//! The paths that 0.1.0 had for items that are in other crates. New code imports from those crates.
+//! The paths that earlier releases had for items that are in other crates. New code imports from those crates.
 
+pub use tidemill_admin as admin;
 pub use tidemill_runtime::{admission, clock, format};
 pub use tidemill_server::{access, connection, listener, mailbox, metrics, registry, reload, sys, transport};
 #[cfg(feature = "test-util")]

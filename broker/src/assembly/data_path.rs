@@ -1,11 +1,11 @@
 //! The parts between a client's socket and the log, and what is built around them.
 
 use super::{Drainer, LiveConfig, StartError};
-use crate::admin::{BrokerParts, ClusterSources, StartupPort};
 use crate::config_file::hide_variables;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
+use tidemill_admin::{BrokerParts, ClusterSources, StartupPort};
 use tidemill_bridges::Bridges;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::{Forwarder, RouteExchange, Validity};

@@ -3,11 +3,11 @@
 use super::DataPath;
 use super::absent_owners::AbsentOwners;
 use super::membership_health::{Fencings, membership_issue};
-use crate::admin::moment::rfc_3339;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_admin::moment::rfc_3339;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::admin::trouble::{Affected as Named, Trouble as Told};

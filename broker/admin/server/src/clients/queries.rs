@@ -1,9 +1,9 @@
 //! The part of `/v1/clients` that each broker answers from its own registry.
 
-use crate::admin::BrokerParts;
-use crate::admin::paging::Span;
-use crate::admin::query::{Local, Query};
-use crate::admin::survey::standing::{build_lag, version_name};
+use crate::BrokerParts;
+use crate::paging::Span;
+use crate::query::{Local, Query};
+use crate::survey::standing::{build_lag, version_name};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -27,7 +27,7 @@ const SUBSCRIPTION_FIELDS_BYTES: usize = 100;
 const WAIT: Duration = Duration::from_secs(1);
 
 /// Runs a scan of all connections on a blocking thread. Scans run one at a time, so they use at most one core.
-pub(in crate::admin) async fn run_scan<T: Send + 'static>(
+pub(crate) async fn run_scan<T: Send + 'static>(
     local: &Local,
     scan: impl FnOnce(&BrokerParts) -> T + Send + 'static,
 ) -> T {
@@ -56,7 +56,7 @@ pub(super) fn count_fitting<'a>(clients: impl Iterator<Item = (&'a str, Option<&
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct ListClients {
+pub(crate) struct ListClients {
     pub(super) span: Span,
     pub(super) search: Option<String>,
     pub(super) user: Option<String>,
@@ -96,7 +96,7 @@ impl Query for ListClients {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct ShowClient {
+pub(crate) struct ShowClient {
     pub(super) client_id: String,
 }
 
@@ -130,7 +130,7 @@ impl Query for ShowClient {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct DisconnectClient {
+pub(crate) struct DisconnectClient {
     pub(super) client_id: String,
 }
 
@@ -149,7 +149,7 @@ impl Query for DisconnectClient {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct Backlogs {
+pub(crate) struct Backlogs {
     pub(super) client_ids: Vec<String>,
 }
 

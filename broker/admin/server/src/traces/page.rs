@@ -1,7 +1,7 @@
 //! Merges the entries of all brokers into a page. A cursor has one position for each broker's buffer.
 
 use super::peers::ReadTrace;
-use crate::admin::refusal::Refusal;
+use crate::refusal::Refusal;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tidemill_diagnostics::documents::MissingBroker;

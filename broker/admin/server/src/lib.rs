@@ -1,4 +1,6 @@
 //! The admin port: `/healthz`, `/readyz`, `/metrics`, and `/v1` on loopback, with a token or with a client certificate.
+//!
+//! Log filters select this crate as `tidemill_broker::admin`, so each module that logs sets its `LOG_TARGET`.
 
 mod audit;
 mod bans;
@@ -28,6 +30,7 @@ mod route;
 pub mod sessions;
 mod settings;
 mod startup;
+pub mod state_import;
 mod streams;
 mod survey;
 mod tail;

@@ -4,7 +4,7 @@ use super::evidence::{
     Connection, DeliveryReport, DurableQueue, Event, Evidence, Place, QueueReport, Records, Subscription,
 };
 use super::{near_miss, timeline};
-use crate::admin::query::{Brokers, Local, Query};
+use crate::query::{Brokers, Local, Query};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tidemill_core::attach::{StoredSubscription, group};

@@ -2,11 +2,11 @@
 
 use super::documents::{Failure, Inquiry, Report};
 use super::standing::{build_group, build_session, build_summary};
-use crate::admin::BrokerParts;
-use crate::admin::owned_partitions::OwnedPartitions;
-use crate::admin::paging::Span;
-use crate::admin::partitions::{LossAccepted, accept};
-use crate::admin::query::Brokers;
+use crate::BrokerParts;
+use crate::owned_partitions::OwnedPartitions;
+use crate::paging::Span;
+use crate::partitions::{LossAccepted, accept};
+use crate::query::Brokers;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;

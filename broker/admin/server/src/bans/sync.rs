@@ -1,9 +1,9 @@
 //! Closes banned connections, and copies the bans from other brokers while this broker cannot read the store.
 
 use super::cache;
-use crate::admin::AdminState;
-use crate::admin::query::{Local, Query};
-use crate::admin::readiness::is_storage_silent;
+use crate::AdminState;
+use crate::query::{Local, Query};
+use crate::readiness::is_storage_silent;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Requests the bans of a broker if they are newer than `version`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct CopyBans {
+pub(crate) struct CopyBans {
     version: Option<u64>,
 }
 
@@ -37,7 +37,7 @@ impl Query for CopyBans {
 
 /// Requests that a broker enforces at least `version`. The answer is whether it does.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct ApplyBans {
+pub(crate) struct ApplyBans {
     version: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn refresh(state: &AdminState) -> bool {
 }
 
 /// Runs until it is dropped.
-pub(in crate::admin) async fn maintain(state: &AdminState) {
+pub(crate) async fn maintain(state: &AdminState) {
     let enforcing = async {
         let mut changes = state.bans().subscribe();
         while changes.changed().await.is_ok() {

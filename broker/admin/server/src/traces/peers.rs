@@ -1,7 +1,7 @@
 //! The queries of traces, and the task that sends traces to brokers that join or were unreachable.
 
-use crate::admin::AdminState;
-use crate::admin::query::{Local, Query};
+use crate::AdminState;
+use crate::query::{Local, Query};
 use serde::{Deserialize, Serialize};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -13,17 +13,17 @@ use tidemill_runtime::tick::every;
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 const REPLICATE_EVERY: Duration = Duration::from_millis(250);
 
-pub(in crate::admin) fn recordings(local: &Local) -> &Recordings {
+pub(crate) fn recordings(local: &Local) -> &Recordings {
     &local.parts.metrics.diagnostics().traces.recordings
 }
 
 /// For identifiers that are not secret.
-pub(in crate::admin) fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(unix_us())
 }
 
 /// Applies the time limits of traces, and replicates them. Runs until it is dropped.
-pub(in crate::admin) async fn maintain(state: &AdminState) {
+pub(crate) async fn maintain(state: &AdminState) {
     tokio::join!(expire(state), replicate(state));
 }
 

@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 macro_rules! files {
-    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../../admin/console/", $name)))),*] };
+    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../../console/", $name)))),*] };
 }
 
 /// The name and the content of each file.

@@ -3,7 +3,7 @@
 use super::AdminState;
 use super::survey::documents::{Failure, Inquiry};
 use super::survey::{ask_peer, decode};
-use crate::admin::BrokerParts;
+use crate::BrokerParts;
 use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -1,13 +1,13 @@
 //! What brokers ask each other and what they report, as JSON. The names are part of the protocol between brokers.
 
-use crate::admin::paging::Span;
+use crate::paging::Span;
 use serde::{Deserialize, Serialize};
 use tidemill_core::attach::OwnerError;
 
 /// A question to one broker. Each names the content of its [`Report`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(in crate::admin) enum Inquiry {
+pub(crate) enum Inquiry {
     /// A list of `SessionSummary`.
     Sessions(Span),
     /// The `Session` of a client id, if it has one.
@@ -28,16 +28,16 @@ pub(in crate::admin) enum Inquiry {
 
 /// The answer to an inquiry. It travels as `Result<Report<T>, Failure>`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::admin) struct Report<T> {
+pub(crate) struct Report<T> {
     /// The partition groups that the broker had before and after it looked.
-    pub(in crate::admin) covers: Vec<u16>,
-    pub(in crate::admin) content: T,
+    pub(crate) covers: Vec<u16>,
+    pub(crate) content: T,
 }
 
 /// Why there is no report. The text follows the name of the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
-pub(in crate::admin) enum Failure {
+pub(crate) enum Failure {
     #[error("is unreachable")]
     Unreachable,
     #[error("did not respond in time")]

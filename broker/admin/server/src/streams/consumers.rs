@@ -1,9 +1,9 @@
 //! The operations that list, show and reset the consumers of a stream.
 
 use super::{Admin, CONSUMER, Names, STREAM, named, streams};
-use crate::admin::audit::Audit;
-use crate::admin::paging::{ListQuery, Span};
-use crate::admin::route::Route;
+use crate::audit::Audit;
+use crate::paging::{ListQuery, Span};
+use crate::route::Route;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, Request};
 use axum::http::{Method, StatusCode};

@@ -5,7 +5,7 @@ use super::clients::queries::run_scan;
 use super::query::{Answers, Local, Query};
 use super::route::Route;
 use super::survey::standing::build_lag;
-use crate::admin::BrokerParts;
+use crate::BrokerParts;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;

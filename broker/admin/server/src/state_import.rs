@@ -29,32 +29,36 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The entries that an import has stored so far.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ImportCounts {
+pub struct ImportCounts {
     /// The number of retained messages.
-    pub(crate) retained: u64,
+    pub retained: u64,
     /// The number of persistent sessions.
-    pub(crate) sessions: u64,
+    pub sessions: u64,
     /// The number of subscriptions.
-    pub(crate) subscriptions: u64,
+    pub subscriptions: u64,
     /// The number of queued messages, summed over all sessions.
-    pub(crate) queued: u64,
+    pub queued: u64,
     /// The number of entries that were not imported, by description.
-    pub(crate) omitted: BTreeMap<&'static str, u64>,
+    pub omitted: BTreeMap<&'static str, u64>,
 }
 
 /// One import into a broker that has no persistent sessions.
-pub(crate) struct Importer {
-    pub(crate) config: Arc<Config>,
-    pub(crate) own: Member,
-    pub(crate) partitioning: Partitioning,
-    pub(crate) router: Arc<Router>,
-    pub(crate) owner: Arc<dyn OwnerSide>,
-    pub(crate) counts: Mutex<ImportCounts>,
+pub struct Importer {
+    pub config: Arc<Config>,
+    pub own: Member,
+    pub partitioning: Partitioning,
+    pub router: Arc<Router>,
+    pub owner: Arc<dyn OwnerSide>,
+    pub counts: Mutex<ImportCounts>,
 }
 
 impl Importer {
     /// After an error, the entries that were already stored remain.
-    pub(crate) async fn run(&self, snapshot: Snapshot) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// If the broker cannot store a part of the snapshot.
+    pub async fn run(&self, snapshot: Snapshot) -> anyhow::Result<()> {
         self.counts.lock().omitted.clone_from(&snapshot.omitted);
         // Retained messages are first, so that the imported subscriptions do not receive them.
         for batch in snapshot.retained.chunks(BATCH) {

@@ -1,6 +1,6 @@
 //! Turns what an owner knows into documents of the admin API.
 
-use crate::admin::moment::rfc_3339;
+use crate::moment::rfc_3339;
 use std::collections::BTreeMap;
 use tidemill_contract::admin::groups::{Group, GroupMember, GroupQueue};
 use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSubscription, SessionSummary};
@@ -81,7 +81,7 @@ pub(super) fn build_group(group: &GroupStanding) -> Group {
     }
 }
 
-pub(in crate::admin) fn version_name(version: Version) -> &'static str {
+pub(crate) fn version_name(version: Version) -> &'static str {
     match version {
         Version::V3_1 => "3.1",
         Version::V3_1_1 => "3.1.1",
@@ -89,7 +89,7 @@ pub(in crate::admin) fn version_name(version: Version) -> &'static str {
     }
 }
 
-pub(in crate::admin) fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
+pub(crate) fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
     SessionLag {
         messages: queue.waiting.messages,
         bytes: queue.waiting.bytes,

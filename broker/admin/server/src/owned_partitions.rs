@@ -1,6 +1,6 @@
 //! The partitions that this broker owns, for the admin API.
 
-use crate::admin::partitions::{AcceptLossError, LossAccepted, PartitionDirectory};
+use crate::partitions::{AcceptLossError, LossAccepted, PartitionDirectory};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::Arc;
