@@ -13,6 +13,7 @@ use tidemill_contract::network::socket_address;
 use tidemill_contract::yaml::{parse_config, parse_value};
 use tidemill_contract::{input_file, names};
 use tidemill_kafka::ClientSettings;
+use tidemill_runtime::platform::host_name;
 
 /// Most levels of a `--set` key.
 const KEY_LEVELS_MAX: usize = 16;
@@ -354,11 +355,6 @@ fn without_secret(setting: &str) -> String {
         return setting.to_owned();
     }
     format!("{}=(hidden)", setting.split(['=', ':', ' ']).next().unwrap_or_default())
-}
-
-fn host_name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    Some(name.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]

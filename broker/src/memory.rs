@@ -6,7 +6,6 @@
 /// touched byte makes 2 MiB resident. Its feature `no_thp` would not help on systems that give them without being asked.
 pub fn avoid_huge_pages() {
     if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
-        // A sandbox may refuse the call, which costs only memory.
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
+        tidemill_runtime::platform::disable_huge_pages();
     }
 }

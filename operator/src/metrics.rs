@@ -2,7 +2,6 @@
 
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
-    process_collector::ProcessCollector,
 };
 
 /// How a reconcile pass ended; a label of the metrics.
@@ -78,7 +77,8 @@ impl Metrics {
         registry.register(Box::new(ready.clone()))?;
         registry.register(Box::new(certificate_expiry.clone()))?;
         registry.register(Box::new(watch_errors.clone()))?;
-        registry.register(Box::new(ProcessCollector::for_self()))?;
+        #[cfg(target_os = "linux")]
+        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
         Ok(Self { registry, passes, pass_seconds, ready, certificate_expiry, watch_errors })
     }
 

@@ -1,19 +1,15 @@
 //! Watches the memory of the process.
 
-use std::fs::read_to_string;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::platform::{memory_limit_bytes, resident_bytes};
 use tidemill_server::connection::Services;
 use tokio::sync::watch;
 
 const EVERY: Duration = Duration::from_millis(500);
-/// Where a container sees its limit, with cgroups of version 2 and 1.
-const LIMIT_FILES: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-/// Version 1 writes a huge number for no limit.
-const LIMIT_BYTES_MAX: u64 = 1 << 50;
 
 /// Tells connections and status whether the process is above its watermark, until it is dropped.
 pub(super) async fn watch(
@@ -23,7 +19,10 @@ pub(super) async fn watch(
 ) {
     loop {
         let configured = config.borrow_and_update().limits.memory_bytes;
-        let mark = configured.or_else(|| Some(container_bytes()? / 10 * 9));
+        if configured.is_some() && resident_bytes().is_none() {
+            tracing::warn!("limits.memoryBytes has no effect: this system does not report the memory usage");
+        }
+        let mark = configured.or_else(|| Some(memory_limit_bytes()? / 10 * 9));
         tokio::select! {
             () = compare(&services, &troubles, mark) => {}
             Ok(()) = config.changed() => {}
@@ -40,7 +39,7 @@ async fn compare(services: &Services, troubles: &Troubles, mark: Option<u64>) {
     let mut every = tidemill_runtime::tick::every(EVERY);
     loop {
         every.tick().await;
-        let is_short = own_bytes().is_some_and(|bytes| bytes > mark);
+        let is_short = resident_bytes().is_some_and(|bytes| bytes > mark);
         services.short_of_memory.store(is_short, Ordering::Relaxed);
         if is_short {
             let reason = format!(
@@ -53,16 +52,4 @@ async fn compare(services: &Services, troubles: &Troubles, mark: Option<u64>) {
             troubles.end(Affected::Memory);
         }
     }
-}
-
-fn container_bytes() -> Option<u64> {
-    let limit = LIMIT_FILES.iter().find_map(|file| read_to_string(file).ok())?;
-    limit.trim().parse().ok().filter(|bytes| *bytes < LIMIT_BYTES_MAX)
-}
-
-/// Resident memory without the pages of files, which the system can take back.
-fn own_bytes() -> Option<u64> {
-    let sizes = read_to_string("/proc/self/statm").ok()?;
-    let pages = |field| sizes.split(' ').nth(field)?.parse::<u64>().ok();
-    Some(pages(1)?.saturating_sub(pages(2)?) * rustix::param::page_size() as u64)
 }

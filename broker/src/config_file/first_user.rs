@@ -3,22 +3,22 @@
 use super::references::variable;
 use ring::rand::{SystemRandom, generate};
 use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::AsRawFd;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use tidemill_access::{hash, password_file, text};
 use tidemill_contract::input_file;
+use tidemill_runtime::platform::memory_file;
 
 /// It is created once, so that a reloaded config has the same path.
-static FILE: LazyLock<Result<Option<File>, String>> = LazyLock::new(create);
+static FILE: LazyLock<Result<Option<(File, PathBuf)>, String>> = LazyLock::new(create);
 
 /// `None` if the variables are not set.
 pub(super) fn password_file() -> Result<Option<PathBuf>, String> {
-    Ok(FILE.as_ref()?.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()))
+    Ok(FILE.as_ref()?.as_ref().map(|(_, path)| path.clone()))
 }
 
-fn create() -> Result<Option<File>, String> {
+fn create() -> Result<Option<(File, PathBuf)>, String> {
     let (user, password) = match (
         variable("TIDEMILL_USER")?,
         variable("TIDEMILL_PASSWORD")?,
@@ -44,7 +44,8 @@ fn create() -> Result<Option<File>, String> {
     }
     let salt = generate(&SystemRandom::new()).map_err(|_| "cannot generate a random salt")?;
     let hash = hash::hash_chosen(password.as_bytes(), &salt.expose());
-    let file = memory_file().and_then(|mut file| writeln!(file, "{user}:{hash}").map(|()| Some(file)));
+    let file = memory_file("first-user")
+        .and_then(|(mut file, path)| writeln!(file, "{user}:{hash}").map(|()| Some((file, path))));
     file.map_err(|error| format!("cannot create TIDEMILL_USER: {error}; use auth.passwordFiles"))
 }
 
@@ -56,14 +57,4 @@ fn read_password(path: &Path) -> Result<String, String> {
         return Err("expected the password in line 1, and no other text".to_owned());
     }
     Ok(password.to_owned())
-}
-
-#[cfg(target_os = "linux")]
-fn memory_file() -> io::Result<File> {
-    Ok(rustix::fs::memfd_create("first-user", rustix::fs::MemfdFlags::CLOEXEC)?.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn memory_file() -> io::Result<File> {
-    Err(io::ErrorKind::Unsupported.into())
 }

@@ -24,10 +24,7 @@ impl Background {
     pub fn start(name: &str, threads_max: usize) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let step_back = || {
-            // Only Linux has a priority for each thread.
-            if cfg!(target_os = "linux")
-                && let Err(error) = rustix::process::nice(NICENESS)
-            {
+            if let Err(error) = crate::platform::lower_thread_priority(NICENESS) {
                 tracing::debug!(%error, "cannot lower the thread priority");
             }
         };

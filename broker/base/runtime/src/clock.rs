@@ -3,7 +3,8 @@
 //! A cluster agrees on its time. A single broker reads the system clock at its start and then adds elapsed time, so a step
 //! of the system clock expires nothing.
 
-use rustix::time::{ClockId, clock_gettime};
+use crate::platform::BOOT_CLOCK;
+use rustix::time::clock_gettime;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -78,7 +79,7 @@ pub fn set_origin_ms(origin_ms: Option<i64>) {
 /// The clock of leases: monotonic, and it runs while the machine sleeps (`CLOCK_BOOTTIME`).
 #[must_use]
 pub fn boot_time_nanos() -> u64 {
-    let time = clock_gettime(ClockId::Boottime);
+    let time = clock_gettime(BOOT_CLOCK);
     let secs = u64::try_from(time.tv_sec).unwrap_or(0);
     secs.saturating_mul(1_000_000_000).saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0))
 }
@@ -89,7 +90,7 @@ fn since(origin_ms: &AtomicI64) -> Option<u64> {
 }
 
 fn since_boot_ms() -> i64 {
-    let since_boot = clock_gettime(ClockId::Boottime);
+    let since_boot = clock_gettime(BOOT_CLOCK);
     since_boot.tv_sec * 1_000 + since_boot.tv_nsec / 1_000_000
 }
 

@@ -1,14 +1,16 @@
-//! Random numbers that are not secrets.
+//! Random numbers from the operating system.
 
-/// A random number from the operating system.
+use std::hash::{BuildHasher, RandomState};
+
+/// Unpredictable bytes, or `None` if the system's generator fails.
+#[must_use]
+pub fn random_bytes<const N: usize>() -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).ok().map(|()| bytes)
+}
+
+/// A random number that is not a secret.
 #[must_use]
 pub fn random_u64() -> u64 {
-    let mut bytes = [0; 8];
-    let mut filled = 0;
-    while filled < bytes.len() {
-        // The call is interrupted at most before the pool is first seeded, right after boot.
-        filled +=
-            rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty()).unwrap_or(0);
-    }
-    u64::from_le_bytes(bytes)
+    random_bytes().map_or_else(|| RandomState::new().hash_one(()), u64::from_le_bytes)
 }

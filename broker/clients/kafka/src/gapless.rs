@@ -13,7 +13,6 @@ use rdkafka::message::{Header, OwnedHeaders, Timestamp};
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
-use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub const UNCONFIRMED_RECORDS_MAX: usize = 5;
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// How late the kernel may end that wait. The client library rounds it down to milliseconds and spins for the rest, unless it
 /// wakes late. A report wakes the thread at once.
-const POLL_SLACK_NANOS: Option<NonZeroU64> = NonZeroU64::new(10_000_000);
+const POLL_SLACK_NANOS: u64 = 10_000_000;
 
 /// Learns what becomes of the records of a [`GaplessProducer`], on a thread of that producer. `id` is what
 /// [`GaplessProducer::send`] got.
@@ -104,7 +103,7 @@ impl<R: RecordReports> GaplessProducer<R> {
         std::thread::Builder::new()
             .name("kafka-reports".to_owned())
             .spawn(move || {
-                let _ = rustix::thread::set_current_timer_slack(POLL_SLACK_NANOS);
+                tidemill_runtime::platform::set_timer_slack(POLL_SLACK_NANOS);
                 poll_until_ending(&polled, &is_ending);
                 drop(polled);
                 has_ended.store(true, Ordering::Release);

@@ -353,10 +353,5 @@ pub(super) fn now_ms() -> u64 {
 
 /// A salt that no publisher can know.
 pub(super) fn new_salt() -> u32 {
-    let mut salt = [0; 4];
-    // Without randomness the salt is weak, which only matters to a torn write under attack.
-    if rustix::rand::getrandom(&mut salt, rustix::rand::GetRandomFlags::empty()).is_err() {
-        salt = now_ms().to_le_bytes()[..4].try_into().expect("a u64 has 4 bytes");
-    }
-    u32::from_le_bytes(salt)
+    tidemill_runtime::random::random_u64() as u32
 }

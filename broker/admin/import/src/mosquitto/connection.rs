@@ -49,7 +49,7 @@ fn client_id(block: &mut Block, hostname: Option<&str>) -> Result<String, Import
             block.note(
                 "clientId contains the name of this host; set --hostname if Mosquitto runs on another host",
             );
-            std::fs::read_to_string("/proc/sys/kernel/hostname").map_err(|_| {
+            tidemill_runtime::platform::host_name().ok_or_else(|| {
                 block.start.error("the default client ID contains the hostname; set --hostname")
             })?
         }

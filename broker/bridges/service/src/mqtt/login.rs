@@ -106,8 +106,7 @@ impl<'a> Login<'a> {
         let connect = TcpStream::connect((address.host, address.port));
         let stream = step("the TCP connection", connect).await?.map_err(Failure::Connect)?;
         stream.set_nodelay(true)?;
-        // Some sandboxes do not support this option.
-        drop(socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
+        tidemill_runtime::platform::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX);
         let codec = ClientCodec::new(self.version(), self.packet_bytes_max);
         let Some(tls) = &self.tls else { return Ok(Socket::new(stream, codec)) };
         let name = ServerName::try_from(address.host.to_owned()).map_err(|_| invalid())?;

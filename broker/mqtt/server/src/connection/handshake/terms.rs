@@ -48,9 +48,7 @@ pub(super) fn client_id(connect: &Connect) -> Result<ByteString, ReasonCode> {
     if !connect.version.is_v5() && !connect.clean_start {
         return Err(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID);
     }
-    let mut random = [0_u8; 16];
-    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
-        .map_err(|_| ReasonCode::SERVER_UNAVAILABLE)?;
+    let random = tidemill_runtime::random::random_bytes().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
     Ok(format!("auto-{:032x}", u128::from_le_bytes(random)).into())
 }
 
