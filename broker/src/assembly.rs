@@ -8,6 +8,7 @@ mod counts;
 mod data_path;
 mod database;
 mod descriptors;
+#[cfg(feature = "kafka")]
 mod direct_path;
 mod drain;
 mod gap_closer;
@@ -27,6 +28,7 @@ pub use live_settings::{ConfigSource, LiveConfig};
 pub use running::Running;
 
 use crate::config_file::Environment;
+use crate::features::{self, MissingFeature};
 use futures::FutureExt;
 use std::io;
 use tidemill_admin::{
@@ -107,6 +109,8 @@ pub enum StartError {
     #[error("config is not valid")]
     Config(#[from] ConfigError),
     #[error(transparent)]
+    Feature(#[from] MissingFeature),
+    #[error(transparent)]
     Bind(#[from] BindError),
     /// Certificates, users or rules cannot be used.
     #[error(transparent)]
@@ -136,6 +140,7 @@ const SHARED_SWEEP_EVERY: Duration = Duration::from_secs(1);
 ///
 /// [`AssemblyError`] says what to change; nothing is left running.
 pub async fn start(config: &Config, environment: &Environment) -> Result<Running, AssemblyError> {
+    features::check(config).map_err(StartError::from)?;
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let directory = DataDirectory::lock(&config.data.directory)?;
     let startup_port = StartupPort::open(config).await.map_err(StartError::from)?;
@@ -190,6 +195,7 @@ pub async fn start_with(
     foundation: Foundation,
     wire: impl FnOnce(&DataPath) -> Result<Wiring, StartError>,
 ) -> Result<Running, StartError> {
+    features::check(config)?;
     config.check()?;
     let (logs, retained) = (Arc::clone(&foundation.logs), foundation.retained.clone());
     let data_path = DataPath::new(config, foundation)?;
@@ -269,7 +275,7 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, direct } = storage;
+    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, .. } = storage;
     let registry = data_path.metrics.registry();
     logs.register_metrics(registry)?;
 
@@ -279,7 +285,12 @@ fn wire(
     match &database {
         _ if !has_peers => node.exchange().set_standalone(),
         Some(database) => database.exchange_hints(&node, &mut tasks),
-        None => tasks.extend(direct.map(|path| direct_path::run(path, node.clone(), data_path.partitioning))),
+        None => {
+            #[cfg(feature = "kafka")]
+            tasks.extend(
+                storage.direct.map(|path| direct_path::run(path, node.clone(), data_path.partitioning)),
+            );
+        }
     }
     let view = coordination.view();
     let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));

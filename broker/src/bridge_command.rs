@@ -1,14 +1,16 @@
 //! `tidemill-broker check-bridge`: shows how a bridge maps a message. It never sends the message.
 
+#[cfg(feature = "kafka")]
+mod kafka;
+
 use crate::config_file::{self, Environment, Overrides};
 use anyhow::{Context, anyhow, bail};
 use std::io::Write;
 use std::path::PathBuf;
-use tidemill_bridges::{Layout, Target, TargetError, check_mqtt_files, check_mqtt_login};
+use tidemill_bridges::{check_mqtt_files, check_mqtt_login};
 use tidemill_contract::bridges::{Bridge, SampleMessage, SampleRecord};
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_contract::yaml::parse_catalog;
-use tidemill_kafka::ClientSettings;
 use tidemill_mapping::{Mapping, Outcome, Trial};
 use tidemill_server::reload::read_text;
 
@@ -61,9 +63,20 @@ impl CheckBridge {
         let outcome = outcome.context("the message becomes a dead letter")?;
         print_outcome(&outcome, &mapping, output)?;
         if self.connect {
-            let topic = if self.inbound { &self.topic } else { outcome.topic(&mapping) };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            writeln!(output, "{}", runtime.block_on(check_target(&config, bridge, topic, &outcome))?)?;
+            if let Some(mqtt) = &bridge.mqtt {
+                runtime.block_on(Box::pin(check_mqtt_login(mqtt))).map_err(anyhow::Error::msg)?;
+                writeln!(output, "login: accepted by {}", mqtt.url)?;
+            }
+            #[cfg(feature = "kafka")]
+            if bridge.mqtt.is_none() {
+                let topic = if self.inbound { &self.topic } else { outcome.topic(&mapping) };
+                writeln!(
+                    output,
+                    "{}",
+                    runtime.block_on(kafka::check_topic(&config, bridge, topic, &outcome))?
+                )?;
+            }
         }
         Ok(())
     }
@@ -126,40 +139,6 @@ fn print_outcome(outcome: &Outcome, mapping: &Mapping, output: &mut impl Write) 
         }
     };
     outcome.headers().iter().try_for_each(|(name, value)| writeln!(output, "{label}: {name:?} = {value:?}"))
-}
-
-/// Connects to the target, and returns the line to print.
-async fn check_target(
-    config: &Config,
-    bridge: &Bridge,
-    topic: &str,
-    outcome: &Outcome,
-) -> anyhow::Result<String> {
-    if let Some(mqtt) = &bridge.mqtt {
-        Box::pin(check_mqtt_login(mqtt)).await.map_err(anyhow::Error::msg)?;
-        return Ok(format!("login: accepted by {}", mqtt.url));
-    }
-    let kafka = bridge.connection(config.kafka.as_ref()).context("the bridge has no Kafka address")?;
-    let (partitions, remark) = match (describe(&kafka, topic).await, bridge.create_topics) {
-        (Ok(layout), _) => {
-            if let Outcome::Record(record) = outcome
-                && let Some(reason) = layout.rejection(record, record.bytes())
-            {
-                bail!("the message becomes a dead letter: {reason}");
-            }
-            (layout.partitions, "")
-        }
-        (Err(TargetError::Missing(_)), Some(create)) => {
-            (create.partitions, " (the topic does not exist; the broker will try to create it)")
-        }
-        (Err(error), _) => return Err(error.into()),
-    };
-    Ok(match outcome {
-        Outcome::Record(record) => {
-            format!("partition: {} of {partitions}{remark}", record.partition(partitions))
-        }
-        Outcome::Message(_) => format!("partitions: {partitions}{remark}"),
-    })
 }
 
 /// Warns about each direct bridge that writes to a Kafka cluster other than the broker's own.
@@ -236,16 +215,10 @@ pub fn check_clients(config: &Config) -> anyhow::Result<()> {
         if let Some(mqtt) = &bridge.mqtt {
             check_mqtt_files(mqtt).map_err(|reason| anyhow!("bridges[{}]: {reason}", bridge.name))?;
         }
-        let Some(kafka) = bridge.connection(config.kafka.as_ref()) else { continue };
-        let (client, name) = (ClientSettings::new(&kafka, None), &bridge.name);
-        client.check_further().map_err(|reason| anyhow!("bridges[{name}].kafka.client: {reason}"))?;
-        client.security.read_changes().with_context(|| format!("bridges[{name}]"))?;
+        #[cfg(feature = "kafka")]
+        kafka::check_client(config, bridge)?;
     }
     Ok(())
-}
-
-async fn describe(kafka: &Kafka, topic: &str) -> Result<Layout, TargetError> {
-    Target::connect(&ClientSettings::new(kafka, None)).await?.describe(topic).await
 }
 
 fn parse_property(text: &str) -> Result<(String, String), &'static str> {

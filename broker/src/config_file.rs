@@ -5,6 +5,7 @@ mod references;
 
 pub(crate) use references::hide_variables;
 
+use crate::features::{self, MissingFeature};
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,6 @@ use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protoc
 use tidemill_contract::network::socket_address;
 use tidemill_contract::yaml::{parse_config, parse_value};
 use tidemill_contract::{input_file, names};
-use tidemill_kafka::ClientSettings;
 use tidemill_runtime::platform::host_name;
 
 /// Most levels of a `--set` key.
@@ -51,6 +51,8 @@ pub enum ConfigFileError {
     /// Keys contradict each other.
     #[error(transparent)]
     Check(#[from] ConfigError),
+    #[error(transparent)]
+    Feature(#[from] MissingFeature),
 }
 
 /// Flags of the command line that change the config.
@@ -201,9 +203,11 @@ fn build(
     for setting in &overrides.settings {
         config = apply_setting(&config, setting)?;
     }
+    features::check(&config)?;
     config.check()?;
+    #[cfg(feature = "kafka")]
     if let Some(kafka) = &config.kafka {
-        ClientSettings::new(kafka, None)
+        tidemill_kafka::ClientSettings::new(kafka, None)
             .check_further()
             .map_err(|reason| ConfigFileError::KafkaClient { reason })?;
     }

@@ -4,6 +4,7 @@ pub mod access_command;
 pub mod assembly;
 pub mod bridge_command;
 pub mod config_file;
+pub mod features;
 pub mod import_command;
 pub mod kafka_command;
 pub mod log_command;

@@ -16,6 +16,7 @@ pub mod app {
 pub mod cluster {
     pub use tidemill_cluster::*;
     pub use tidemill_cluster_api::*;
+    #[cfg(feature = "kubernetes")]
     pub use tidemill_leases as lease;
     pub use tidemill_runtime::clock::boot_time_nanos;
 }
@@ -23,6 +24,7 @@ pub mod cluster {
 pub mod log {
     pub use tidemill_runtime::health;
     pub use tidemill_store::*;
+    #[cfg(feature = "kafka")]
     pub use tidemill_store_kafka as kafka;
 
     pub mod embedded {

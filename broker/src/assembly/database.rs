@@ -15,11 +15,8 @@ use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::config::{Config, Store};
 use tidemill_core::partition::Partitioning;
 use tidemill_runtime::data_directory::DataDirectory;
-use tidemill_store_hbase::HbaseAdapter;
-use tidemill_store_postgres::PostgresAdapter;
 use tidemill_store_remote::adapter::Adapter;
 use tidemill_store_remote::{Hint, RemoteStore, Settings};
-use tidemill_store_valkey::ValkeyAdapter;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -40,12 +37,7 @@ impl Database {
     ) -> Option<Self> {
         let (section, namespace, cluster) = (config.store(), config.store_namespace(), &config.cluster.0);
         let name = section.name(namespace, cluster)?;
-        let adapter: Arc<dyn Adapter> = match section {
-            Store::Valkey(valkey) => Arc::new(ValkeyAdapter::new(valkey, &name)),
-            Store::Postgres(postgres) => Arc::new(PostgresAdapter::new(postgres, &name)),
-            Store::Hbase(hbase) => Arc::new(HbaseAdapter::new(hbase, &name)),
-            Store::Embedded(_) | Store::Kafka(_) => return None,
-        };
+        let adapter = adapter(section, &name)?;
         tracing::info!(
             store = section.kind(),
             name,
@@ -118,6 +110,22 @@ impl Database {
             }
         }
     }
+}
+
+#[cfg(feature = "databases")]
+fn adapter(section: Store<'_>, name: &str) -> Option<Arc<dyn Adapter>> {
+    Some(match section {
+        Store::Valkey(valkey) => Arc::new(tidemill_store_valkey::ValkeyAdapter::new(valkey, name)),
+        Store::Postgres(postgres) => Arc::new(tidemill_store_postgres::PostgresAdapter::new(postgres, name)),
+        Store::Hbase(hbase) => Arc::new(tidemill_store_hbase::HbaseAdapter::new(hbase, name)),
+        Store::Embedded(_) | Store::Kafka(_) => return None,
+    })
+}
+
+#[cfg(not(feature = "databases"))]
+fn adapter(section: Store<'_>, _: &str) -> Option<Arc<dyn Adapter>> {
+    assert!(!section.is_database(), "features::check rejects a database");
+    None
 }
 
 /// Whether the store lets a starting broker become ready. A wrong config must halt a rollout, but an outage must not.

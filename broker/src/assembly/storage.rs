@@ -1,14 +1,16 @@
 //! Opens the logs and the state: embedded, in Kafka or in a database.
 
+#[cfg(feature = "kafka")]
+pub(crate) mod kafka;
+
 use super::database::Database;
 use crate::config_file::Environment;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::config::{self, Config, Coordination, Embedded, Kafka};
-use tidemill_contract::names::{Topics, default_topic_prefix, qualified_cluster};
+use tidemill_contract::config::{self, Config, Coordination, Embedded};
+use tidemill_contract::names::qualified_cluster;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partitioning, PartitioningError};
-use tidemill_kafka::{TopicCreation, TopicsError};
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_runtime::format::FormatGate;
 use tidemill_store::Log;
@@ -16,7 +18,6 @@ use tidemill_store::logs::{LogId, Logs, OpenLogError};
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::State;
 use tidemill_store_embedded::{Durability, EmbeddedStorage, OpenStorageError};
-use tidemill_store_kafka::{DirectPath, KafkaSettings, KafkaStorage};
 
 const _: () = assert!(
     matches!(StorageFormat::LATEST, StorageFormat::V2),
@@ -30,7 +31,8 @@ pub enum StorageError {
     Embedded(#[from] OpenStorageError),
     /// Kafka's topics do not fit the config.
     #[error(transparent)]
-    Topics(#[from] TopicsError),
+    #[cfg(feature = "kafka")]
+    Topics(#[from] tidemill_kafka::TopicsError),
     /// The storage works, but the cluster's log in it cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenLogError),
@@ -48,15 +50,17 @@ pub struct Storage {
     pub(super) retained: RetainedStorage,
     /// Locks the data directory, also with Kafka, so that a second broker on this machine does not fence this one by
     /// accident.
+    #[cfg(feature = "kafka")]
     pub(super) directory: DataDirectory,
     pub(super) format: FormatGate,
     /// The prefix of the cluster's names in Kafka: topics, and the consumer groups and transactional IDs of bridges.
     pub(super) topic_prefix: Option<String>,
     pub(super) database: Option<Database>,
-    pub(super) direct: Option<Arc<DirectPath>>,
+    pub(super) direct: Option<Arc<tidemill_store_kafka::DirectPath>>,
 }
 
 /// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
+#[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only Kafka uses the environment"))]
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
@@ -77,21 +81,10 @@ pub(super) async fn open(
     if config.allow_rollback {
         format.set_waiting_for(vec!["allowRollback is set".to_owned()]);
     }
+    #[cfg(feature = "kafka")]
     if let Some(kafka) = &config.kafka {
         format.raise(wanted);
-        let storage = connect(config, kafka, environment, format.clone()).await?;
-        let retained = RetainedStorage::Shared(storage.retained());
-        let topic_prefix = Some(topic_prefix(config, kafka, environment));
-        if config.coordination == Coordination::Local {
-            storage.set_only_writer();
-        }
-        let direct = Some(storage.direct_path());
-        return Ok(Storage {
-            format,
-            topic_prefix,
-            direct,
-            ..Storage::new(storage, retained, directory).await?
-        });
+        return kafka::open(config, kafka, environment, format, directory).await;
     }
     let embedded = config.embedded.clone().unwrap_or_default();
     let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
@@ -124,6 +117,7 @@ impl Storage {
             format,
             topic_prefix: None,
             database: None,
+            #[cfg(feature = "kafka")]
             direct: None,
         })
     }
@@ -148,52 +142,5 @@ fn durability(embedded: &Embedded) -> Durability {
             );
             Durability::None
         }
-    }
-}
-
-async fn connect(
-    config: &Config,
-    kafka: &Kafka,
-    environment: &Environment,
-    format: FormatGate,
-) -> Result<Arc<KafkaStorage>, StorageError> {
-    let topics = Topics::new(topic_prefix(config, kafka, environment));
-    let member = config.member.as_deref();
-    let settings = KafkaSettings::new(kafka, member, topics, config.maximum_packet_bytes())?;
-    let settings = KafkaSettings { format, ..settings };
-    if kafka.replication_factor == 1 {
-        tracing::warn!(
-            "kafka.replicationFactor is 1: acknowledged data does not survive the loss of a Kafka broker"
-        );
-    }
-    if kafka.sends_secrets_openly() {
-        tracing::warn!("kafka.sasl: the password or token is sent over an unencrypted connection");
-    }
-    tracing::info!(bootstrap_servers = kafka.bootstrap_servers, "connecting to Kafka");
-    let creation = if kafka.create_topics { TopicCreation::Create } else { TopicCreation::Check };
-    match KafkaStorage::connect(settings.clone(), creation).await {
-        Err(error @ TopicsError::Unavailable { .. }) => {
-            // Fails if the clients cannot be made, because a password cannot be read, say. Then nothing is served.
-            let storage = KafkaStorage::start(settings, creation)?;
-            tracing::warn!(
-                %error,
-                "starting without Kafka: operations that need storage block until it is available; other \
-                 traffic is served"
-            );
-            Ok(storage)
-        }
-        connected => Ok(connected?),
-    }
-}
-
-/// `<namespace>.<cluster>` in Kubernetes, `<cluster>` without it.
-pub(crate) fn topic_prefix(config: &Config, kafka: &Kafka, environment: &Environment) -> String {
-    let namespace = config.membership.namespace.as_ref().or(environment.namespace.as_ref());
-    match (&kafka.topic_prefix, namespace) {
-        (Some(prefix), _) => prefix.clone(),
-        (None, Some(namespace)) if config.coordination == Coordination::Kubernetes => {
-            default_topic_prefix(namespace, &config.cluster.0)
-        }
-        (None, _) => config.cluster.0.clone(),
     }
 }

@@ -6,23 +6,33 @@
 //! The owners of partition groups run all other parts. `sender` passes buffered messages to outlets, to transactions or
 //! to the `mqtt` connection. `inbound` reads Kafka topics. `ingress` publishes the inbound messages.
 
+#![cfg_attr(not(feature = "kafka"), allow(dead_code, reason = "only Kafka bridges use some shared items"))]
+
 mod blocking;
 mod bridge;
 mod dead_letter;
 mod host;
+#[cfg(feature = "kafka")]
 mod inbound;
 mod ingress;
+mod layout;
 mod monitor;
 mod mqtt;
 mod outlet;
 mod pending;
 mod sender;
 mod service;
+#[cfg(feature = "kafka")]
 mod supervisor;
+#[cfg(feature = "kafka")]
 mod target;
 mod task;
+#[cfg(not(feature = "kafka"))]
+mod without_kafka;
 
 pub use host::Host;
+pub use layout::{Layout, TargetError};
 pub use mqtt::{check_mqtt_files, check_mqtt_login};
 pub use service::Bridges;
-pub use target::{Layout, Target, TargetError};
+#[cfg(feature = "kafka")]
+pub use target::Target;

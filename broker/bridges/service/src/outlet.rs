@@ -4,8 +4,10 @@ mod backlog;
 
 pub(crate) use backlog::SizedRecord;
 
+use crate::layout::Layout;
 use crate::pending::Pending;
-use crate::target::Layout;
+#[cfg(not(feature = "kafka"))]
+use crate::without_kafka::TopicWriter;
 use backlog::{Backlog, Entry};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::{BridgeState, BridgeTopic};
 use tidemill_core::partition::Partition;
 use tidemill_store::congestion::Congestion;
+#[cfg(feature = "kafka")]
 use tidemill_store_kafka::TopicWriter;
 
 /// The time in which a replaced producer may finish its records. Later records can be written twice.

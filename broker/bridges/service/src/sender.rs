@@ -1,7 +1,9 @@
 //! Sends one partition of a buffer to the target, while this broker owns the partition.
 
 mod at_least_once;
+#[cfg(feature = "kafka")]
 mod exactly_once;
+#[cfg(feature = "kafka")]
 mod transaction_size;
 
 use crate::bridge::{Bridge, BridgeMap, Plan};
@@ -86,8 +88,9 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
         let sending = async {
             match (&definition.mqtt, &definition.exactly_once) {
                 (Some(settings), _) => Box::pin(mqtt::run(&session, settings)).await,
+                #[cfg(feature = "kafka")]
                 (None, Some(settings)) => Box::pin(exactly_once::run(&session, settings)).await,
-                (None, None) => window.get_or_insert_default().run(&session).await,
+                (None, _) => window.get_or_insert_default().run(&session).await,
             }
         };
         tokio::select! {

@@ -6,7 +6,9 @@ use crate::host::Host;
 use crate::monitor::BridgeMetrics;
 use crate::outlet::{Mode, Outlet};
 use crate::pending::BridgeContext;
-use crate::{inbound, sender, supervisor};
+use crate::sender;
+#[cfg(feature = "kafka")]
+use crate::{inbound, supervisor};
 use futures::future::join_all;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -88,6 +90,9 @@ impl Bridges {
     ) -> (BufferSender, impl Future<Output = ()> + use<>) {
         let (host, bridges) =
             (Arc::clone(self.host.get_or_init(|| Arc::new(host))), self.bridges.subscribe());
+        #[cfg(not(feature = "kafka"))]
+        let reading = async move { drop(homes) };
+        #[cfg(feature = "kafka")]
         let reading = inbound::run(Arc::clone(&host), bridges.clone(), homes);
         (
             Box::new(move |partition| Box::pin(sender::run(Arc::clone(&host), bridges.clone(), partition))),
@@ -129,6 +134,7 @@ impl Bridges {
         };
         self.replace_plan(bridge, Some(Arc::new(plan)));
         if previous.is_none() {
+            #[cfg(feature = "kafka")]
             tokio::spawn(supervisor::run(
                 Arc::clone(&bridge.context),
                 bridge.plan.subscribe(),

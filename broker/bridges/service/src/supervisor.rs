@@ -1,9 +1,10 @@
 //! The task of one bridge. It replaces producers when topics, connection settings or credential files change.
 
 use crate::bridge::Plan;
+use crate::layout::{Layout, TargetError};
 use crate::outlet::{Mode, Outlet};
 use crate::pending::BridgeContext;
-use crate::target::{Layout, Target, TargetError};
+use crate::target::Target;
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;

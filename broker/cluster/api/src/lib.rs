@@ -18,6 +18,7 @@ use tidemill_core::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::membership::hold::status::HoldStatus;
 use tidemill_core::membership::log_reach::LogReach;
+use tidemill_core::membership::timings::{Mode, Timings};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::record::Record;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
@@ -255,6 +256,13 @@ pub struct GateClosed {
 /// How long the gate of a durable route takes at most if it begins now: the duration of a lease, which may depend on
 /// the number of members, + 5 s.
 pub type DurableGate = Arc<dyn Fn(&ClusterView) -> Duration + Send + Sync>;
+
+/// The longest wait of a durable SUBACK for the confirmation of all members: the lease duration + 5 s. Any member
+/// may use the longer lease of [`Mode::Disconnect`].
+#[must_use]
+pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
+    timings.unwrap_or_else(|| Timings::of(Mode::Disconnect, member_count)).duration + Duration::from_secs(5)
+}
 
 /// Tells peers about routes and waits until they have them. A SUBACK waits for that; the wait is called its gate.
 pub trait RouteExchange: Send + Sync + 'static {

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+pub use tidemill_cluster_api::durable_gate;
 use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, Validity};
 use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tidemill_contract::config::{CoordinationLoss, Membership as MembershipSettings};
@@ -109,13 +110,6 @@ pub fn timings_of(settings: &MembershipSettings) -> Option<Timings> {
         duration: or(settings.lease_duration_secs, defaults.duration),
         hold_limit: hold_limit_of(settings),
     })
-}
-
-/// The longest wait of a durable SUBACK for the confirmation of all members: the lease duration + 5 s. Any member
-/// may use the longer lease of [`Mode::Disconnect`].
-#[must_use]
-pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
-    timings.unwrap_or_else(|| Timings::of(Mode::Disconnect, member_count)).duration + Duration::from_secs(5)
 }
 
 /// What the broker has asked for since the driver last looked.

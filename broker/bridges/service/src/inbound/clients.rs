@@ -2,8 +2,9 @@
 
 use super::route::{Definition, Route};
 use crate::blocking::{self, Blocking};
+use crate::layout::{Layout, TargetError};
 use crate::supervisor::{client_settings, update_credentials};
-use crate::target::{Layout, Target, TargetError};
+use crate::target::Target;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! The stored value of a slot.
 
-use crate::target::Layout;
+use crate::layout::Layout;
 use tidemill_core::stream::field::fields;
 use tidemill_kafka::Offsets;
 

@@ -4,7 +4,7 @@ use super::group::Group;
 use super::positions::Positions;
 use super::reader::Reader;
 use super::readers::Readers;
-use crate::target::Layout;
+use crate::layout::Layout;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_core::stream::field::Field;

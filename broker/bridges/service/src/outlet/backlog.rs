@@ -6,9 +6,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_kafka::ExternalRecord;
 use tidemill_mapping::KafkaRecord;
-use tidemill_runtime::clock::to_calendar_ms;
 use tidemill_server::mailbox::monotonic_us;
 use tidemill_store::AppendError;
 use tidemill_store::congestion::Congestion;
@@ -82,7 +80,8 @@ impl Backlog {
     }
 }
 
-impl ExternalRecord for SizedRecord {
+#[cfg(feature = "kafka")]
+impl tidemill_kafka::ExternalRecord for SizedRecord {
     fn key(&self) -> Option<&[u8]> {
         self.record.key.as_deref().map(str::as_bytes)
     }
@@ -92,7 +91,7 @@ impl ExternalRecord for SizedRecord {
     }
 
     fn timestamp_ms(&self) -> i64 {
-        to_calendar_ms(self.record.message.publish_time_ms).cast_signed()
+        tidemill_runtime::clock::to_calendar_ms(self.record.message.publish_time_ms).cast_signed()
     }
 
     fn for_each_header(&self, visit: &mut dyn FnMut(&str, &[u8])) {
