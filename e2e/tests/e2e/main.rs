@@ -78,7 +78,7 @@ mod processes {
 }
 
 mod stores {
-    mod store_brokers;
+    pub(crate) mod store_brokers;
     pub(crate) mod store_hbase;
     pub(crate) mod store_postgres;
     pub(crate) mod store_valkey;
