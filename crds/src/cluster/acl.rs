@@ -3,6 +3,7 @@
 use super::file::FileSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidemill_contract::config::{AclMode, Permission};
 
 /// Client authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
@@ -114,25 +115,4 @@ pub enum Action {
     Receive,
     /// Publish and subscribe.
     All,
-}
-
-/// Decision if no rule matches: `allow` or `deny`. Default: `deny`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum Permission {
-    /// Everything else is allowed.
-    Allow,
-    /// Everything else is denied.
-    Deny,
-}
-
-/// `enforce` applies the ACL. `report` is a dry run: brokers allow every action, and log and count those that the ACL
-/// would deny. Default: `enforce`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum AclMode {
-    /// Denied actions fail.
-    Enforce,
-    /// Denied actions are only logged and counted.
-    Report,
 }

@@ -6,6 +6,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidemill_contract::config::{AuthSource, HttpEncoding, TokenPlace};
 
 /// Client authentication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
@@ -39,22 +40,6 @@ pub struct Auth {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 5))]
     pub order: Vec<AuthSource>,
-}
-
-/// An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum AuthSource {
-    /// `passwordFiles`, then `MqttUser` resources.
-    PasswordFiles,
-    /// `mosquitto.passwordFile`.
-    Mosquitto,
-    /// `jwt`.
-    Jwt,
-    /// `http.login`.
-    Http,
-    /// `ldap`.
-    Ldap,
 }
 
 /// Mosquitto password and ACL files.
@@ -116,16 +101,6 @@ pub struct Jwt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub acl_claim: Option<String>,
-}
-
-/// CONNECT field that contains the token: `password` or `username`. Default: `password`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum TokenPlace {
-    /// The password.
-    Password,
-    /// The user name.
-    Username,
 }
 
 /// HTTP service for authentication and authorization.
@@ -193,16 +168,6 @@ pub enum HttpMethod {
     Post,
     /// The fields are the query.
     Get,
-}
-
-/// Encoding of a POST body: `json` or `form`. Default: `json`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum HttpEncoding {
-    /// `application/json`.
-    Json,
-    /// `application/x-www-form-urlencoded`.
-    Form,
 }
 
 /// A string, or a list or map of values.

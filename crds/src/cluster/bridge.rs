@@ -1,6 +1,6 @@
 //! `spec.bridges`: the keys of the config file, with Secrets in place of files.
 
-use super::kafka::access::{ClientSetting, Compression, KafkaSasl, KafkaTls};
+use super::kafka::access::{ClientSetting, KafkaSasl, KafkaTls};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -8,6 +8,7 @@ use tidemill_contract::bridges::{
     Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute, ROUTES_MAX,
     SPAN_PATTERN,
 };
+use tidemill_contract::config::Compression;
 use tidemill_contract::span::Span;
 
 /// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.

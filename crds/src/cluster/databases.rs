@@ -3,8 +3,8 @@
 use super::file::OBJECT_NAME;
 use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE, default_partitions};
 use kube::KubeSchema;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidemill_contract::config::{HbaseDurability, ValkeyDurability};
 
 const ADDRESS: &str = r"^[^,\s/@]+:[0-9]+$";
 const ADDRESSES: &str = r"^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$";
@@ -90,20 +90,6 @@ pub struct Sentinel {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
-}
-
-/// When a write is acknowledged. With `fsync`, the primary and all online replicas have synced it to disk. With
-/// `replicas`, all online replicas have it in memory. With `server`, the primary has responded. Default: `fsync`.
-// The definition describes an optional enum by the comment of its type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ValkeyDurability {
-    /// Confirmed with `WAIT` and `WAITAOF`.
-    Fsync,
-    /// Confirmed with `WAIT`.
-    Replicas,
-    /// Confirmed by the response.
-    Server,
 }
 
 /// PostgreSQL as the store for messages and state.
@@ -200,18 +186,6 @@ pub struct Hbase {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
-}
-
-/// When a write is acknowledged. With `replicas`, the HDFS data nodes have it in memory. With `fsync`, they have synced
-/// it to disk. Default: `replicas`.
-// The definition describes an optional enum by the comment of its type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum HbaseDurability {
-    /// `SYNC_WAL`.
-    Replicas,
-    /// `FSYNC_WAL`.
-    Fsync,
 }
 
 /// TLS for connections to a database.

@@ -2,11 +2,12 @@
 
 pub(crate) mod access;
 
-use access::{ClientSetting, Compression, KafkaSasl, KafkaTls};
+use access::{ClientSetting, KafkaSasl, KafkaTls};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidemill_contract::config::{Compression, Durability};
 
 pub(super) const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
 /// Writing the default value explicitly, or removing it again, is no change.
@@ -126,21 +127,6 @@ pub struct Embedded {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60_000))]
     pub sync_interval_ms: Option<u32>,
-}
-
-/// When the broker syncs messages to disk. With `fsync`, a power failure loses no acknowledged message. With
-/// `interval`, it can lose the messages since the last sync. With `none`, it can lose the messages that the operating
-/// system has not written to disk. Default: `fsync`.
-// The definition describes an optional enum by the comment of its type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Durability {
-    /// A message is acknowledged after a sync.
-    Fsync,
-    /// A message is acknowledged after the write. A sync follows every `syncIntervalMs`.
-    Interval,
-    /// A message is acknowledged after the write. The operating system decides when it reaches the disk.
-    None,
 }
 
 fn default_replication_factor() -> i16 {

@@ -6,6 +6,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidemill_contract::config::{CertificateName, ClientCertificates, Protocol, TlsLibrary};
 
 /// A client listener. Its Service is named `<cluster>-<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -28,7 +29,7 @@ pub struct Listener {
     /// Protocol of the listener. `mqtt` is MQTT over TCP, `ws` is MQTT over WebSocket, and `http` is the streams API.
     /// `mqtts`, `wss` and `https` add TLS. Default: `mqtt`.
     #[serde(default)]
-    pub protocol: ListenerProtocol,
+    pub protocol: Protocol,
     /// Container port, 1024 or higher. The Service uses the same port unless `service.port` is set. The ports 7883
     /// (peers), 8080 and 8081 (admin) are reserved. Required.
     #[schemars(range(min = 1024, max = 65535))]
@@ -77,7 +78,7 @@ impl Listener {
     pub fn default_mqtt() -> Self {
         Self {
             name: "mqtt".to_owned(),
-            protocol: ListenerProtocol::Mqtt,
+            protocol: Protocol::Mqtt,
             port: 1883,
             service: ListenerService::default(),
             tls: None,
@@ -90,25 +91,6 @@ impl Listener {
             tcp_keep_alive_secs: None,
         }
     }
-}
-
-/// Protocol of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
-#[serde(rename_all = "lowercase")]
-pub enum ListenerProtocol {
-    /// MQTT over TCP.
-    #[default]
-    Mqtt,
-    /// MQTT over TLS.
-    Mqtts,
-    /// MQTT over WebSocket.
-    Ws,
-    /// MQTT over WebSocket over TLS.
-    Wss,
-    /// Streams over HTTP.
-    Http,
-    /// Streams over HTTP over TLS.
-    Https,
 }
 
 /// TLS settings of a listener.
@@ -138,40 +120,6 @@ pub struct ListenerTls {
     /// TLS implementation of the listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub library: Option<TlsLibrary>,
-}
-
-/// TLS implementation of the listener: `rustls`, `openssl` or `opensslLegacy`. `openssl` also accepts CBC cipher
-/// suites, P-521 and 1024-bit RSA keys. `opensslLegacy` adds TLS 1.0, TLS 1.1 and SHA-1. Default: `rustls`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum TlsLibrary {
-    /// TLS 1.2 and 1.3 with current algorithms only.
-    Rustls,
-    /// Also CBC cipher suites, RSA key exchange, P-521 and 1024-bit RSA keys.
-    Openssl,
-    /// Also TLS 1.0, TLS 1.1 and SHA-1 signatures.
-    OpensslLegacy,
-}
-
-/// Whether clients must present a certificate: `required` or `optional`. Requires `caFile`. Default: `required`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum ClientCertificates {
-    /// The handshake fails without a certificate.
-    Required,
-    /// A client without a certificate authenticates as on any other listener.
-    Optional,
-}
-
-/// Part of the client certificate to use as the username: `commonName` or `subject`. A client with a certificate then
-/// needs no password. Requires `caFile`. Default: none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum CertificateName {
-    /// `pump-7`.
-    CommonName,
-    /// `CN=pump-7,O=Plant`.
-    Subject,
 }
 
 /// The Service of a listener.

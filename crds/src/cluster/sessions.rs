@@ -3,6 +3,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidemill_contract::config::QueuePolicy;
 
 /// Persistent sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
@@ -71,17 +72,4 @@ pub struct SessionQueue {
             .message("deadLetterTopic must not exceed 1024 bytes")
     )]
     pub dead_letter_topic: Option<String>,
-}
-
-/// Overflow policy of a full queue. `dropOldest` drops the oldest message. `dropNewest` drops the new message.
-/// `deadLetter` moves the oldest message to `deadLetterTopic`. Default: `dropOldest`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum QueuePolicy {
-    /// The oldest message is dropped.
-    DropOldest,
-    /// The new message is dropped.
-    DropNewest,
-    /// The oldest message is published to another topic.
-    DeadLetter,
 }

@@ -3,6 +3,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidemill_contract::config::CoordinationLoss;
 
 /// A string value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -141,16 +142,6 @@ pub struct Membership {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 30, max = 3600))]
     pub hold_limit_secs: Option<u16>,
-}
-
-/// What a broker does when it cannot renew its Lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum CoordinationLoss {
-    /// It keeps serving while more than half of the brokers confirm its membership.
-    Hold,
-    /// It disconnects its clients and exits.
-    Disconnect,
 }
 
 /// The data volume of each broker.

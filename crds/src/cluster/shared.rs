@@ -1,8 +1,8 @@
 //! How shared subscriptions distribute messages to their members.
 
 use kube::KubeSchema;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidemill_contract::config::SharedStrategy;
 
 /// Shared subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
@@ -32,23 +32,4 @@ pub struct SharedGroup {
     /// Strategy of the matching shared subscriptions, with the same values as `sharedSubscriptions.strategy`.
     /// Required.
     pub strategy: SharedStrategy,
-}
-
-/// Strategy that selects the subscriber for each message: `random`, `roundRobin`, `sticky`, `leastInFlight`,
-/// `hashPublisher` or `hashTopic`. Default: `roundRobin`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum SharedStrategy {
-    /// A random member.
-    Random,
-    /// The members in turn.
-    RoundRobin,
-    /// The same member until it leaves, then the next one.
-    Sticky,
-    /// The member with the fewest messages in flight or queued.
-    LeastInFlight,
-    /// The same member for all messages of a publisher.
-    HashPublisher,
-    /// The same member for all messages of a topic.
-    HashTopic,
 }

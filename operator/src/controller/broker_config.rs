@@ -11,9 +11,9 @@ pub(crate) mod databases;
 pub(crate) mod diagnostics;
 pub(crate) mod hash;
 pub(crate) mod kafka;
-mod settings;
 pub(crate) mod streams;
 
+use access::alike;
 use serde_json::Value;
 use std::path::PathBuf;
 use tidemill_contract::config::{self, Config, Coordination, Kafka, Membership, PeerTls, Peers};
@@ -64,17 +64,20 @@ pub(crate) fn broker_config(
         });
     }
     if let Some(embedded) = &spec.embedded {
-        config.embedded = Some(settings::embedded(embedded));
+        config.embedded = Some(config::Embedded {
+            partition_groups: Some(groups_of(embedded.partition_groups, embedded.partitions)),
+            ..alike(embedded)
+        });
     }
     if coordination == Coordination::Kubernetes {
         config.membership = membership(namespace, spec);
         config.peers = Some(peers());
-        config.drain = settings::drain(spec);
+        config.drain = spec.drain.map(alike).unwrap_or_default();
     }
-    config.sessions = settings::sessions(spec);
-    config.shared_subscriptions = settings::shared_subscriptions(spec);
-    config.mqtt = settings::mqtt(spec);
-    config.limits = settings::limits(spec);
+    config.sessions = spec.sessions.as_ref().map(alike).unwrap_or_default();
+    config.shared_subscriptions = spec.shared_subscriptions.as_ref().map(alike).unwrap_or_default();
+    config.mqtt = spec.mqtt.as_ref().map(alike).unwrap_or_default();
+    config.limits = spec.limits.as_ref().map(alike).unwrap_or_default();
     config.threads = spec.threads;
     config
 }
@@ -92,10 +95,7 @@ fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {
         renew_interval_secs: wanted.renew_interval_secs,
         stop_after_secs: wanted.stop_after_secs,
         strict_identity: wanted.strict_identity.unwrap_or_default(),
-        on_coordination_loss: wanted.on_coordination_loss.map(|loss| match loss {
-            tidemill_crds::CoordinationLoss::Hold => config::CoordinationLoss::Hold,
-            tidemill_crds::CoordinationLoss::Disconnect => config::CoordinationLoss::Disconnect,
-        }),
+        on_coordination_loss: wanted.on_coordination_loss,
         hold_limit_secs: wanted.hold_limit_secs,
     }
 }

@@ -12,7 +12,6 @@ mod pods;
 mod storage_format;
 mod store;
 
-use crate::controller::broker_config::access::alike;
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
 use crate::controller::names::user_secret;
@@ -226,7 +225,7 @@ fn endpoints(cluster: &ValidatedCluster, services: &[Service]) -> Vec<Endpoint> 
             .and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref())
             .into_iter()
             .flatten();
-        let scheme: String = alike(listener.protocol);
+        let scheme = listener.protocol.as_str();
         let number = listener.service.port.unwrap_or(listener.port);
         let path = listener.path.as_deref().unwrap_or_default();
         Endpoint {

@@ -5,6 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidemill_contract::config::SaslMechanism;
 
 /// TLS for connections to Kafka. Brokers reload changed Secrets without a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
@@ -86,43 +87,6 @@ pub struct KafkaSasl {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SaslExtension(#[schemars(length(min = 1, max = 1024))] pub String);
-
-/// SASL mechanism for connections to Kafka.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum SaslMechanism {
-    /// Sends the password in clear text. Use it with `tls`.
-    #[serde(rename = "PLAIN")]
-    Plain,
-    /// Challenge-response authentication with SHA-256.
-    #[serde(rename = "SCRAM-SHA-256")]
-    ScramSha256,
-    /// Challenge-response authentication with SHA-512.
-    #[serde(rename = "SCRAM-SHA-512")]
-    ScramSha512,
-    /// Tokens from an OAuth 2.0 server.
-    #[serde(rename = "OAUTHBEARER")]
-    OAuthBearer,
-    /// IAM access control of Amazon MSK.
-    #[serde(rename = "AWS_MSK_IAM")]
-    AwsMskIam,
-}
-
-/// Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`.
-// The definition describes an optional enum by the comment of its type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Compression {
-    /// No compression.
-    None,
-    /// Small, and slow to write.
-    Gzip,
-    /// Fast.
-    Snappy,
-    /// Fast.
-    Lz4,
-    /// Small.
-    Zstd,
-}
 
 /// Value of a librdkafka property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{
-    Acl, Auth, AuthHttp, Jwt, Ldap, Listener, ListenerTls, Listeners, Mosquitto, Permission,
+    Acl, Auth, AuthHttp, Jwt, Ldap, Listener, ListenerTls, Listeners, Mosquitto, Permission, TlsLibrary,
 };
 use tidemill_contract::network::{Network, NetworkError};
 use tidemill_crds::{FileSource, MqttClusterSpec};
@@ -108,16 +108,16 @@ fn listener(wanted: &tidemill_crds::Listener, mounts: &mut Mounts) -> Result<Lis
         certificate_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.crt"),
         key_file: mounts.add_key(Source::Secret(tls.secret_name.clone()), "tls.key"),
         ca_file: mounts.add_optional(tls.ca_file.as_ref()),
-        library: alike(tls.library),
+        library: tls.library,
         crl_file: mounts.add_optional(tls.crl_file.as_ref()),
-        client_certificates: tls.client_certificates.map(alike),
-        user_name: tls.user_name.map(alike),
-        ticket_key_file: matches!(tls.library, None | Some(tidemill_crds::TlsLibrary::Rustls))
+        client_certificates: tls.client_certificates,
+        user_name: tls.user_name,
+        ticket_key_file: matches!(tls.library, None | Some(TlsLibrary::Rustls))
             .then(|| mounts.add_own(TICKET_KEY)),
     });
     Ok(Listener {
         name: wanted.name.clone(),
-        protocol: alike(wanted.protocol),
+        protocol: wanted.protocol,
         address: format!("0.0.0.0:{}", wanted.port),
         tls,
         path: wanted.path.clone(),
@@ -150,7 +150,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             keys_file: mounts.add_optional(jwt.keys_file.as_ref()),
             secret_file: mounts.add_optional(jwt.secret_file.as_ref()),
             secret_base64: jwt.secret_base64.unwrap_or_default(),
-            from: jwt.from.map(alike).unwrap_or_default(),
+            from: jwt.from.unwrap_or_default(),
             claims: alike(jwt.claims),
             user_claim: jwt.user_claim,
             trust_user_name: jwt.trust_user_name.unwrap_or_default(),
@@ -181,7 +181,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             timeout_secs: ldap.timeout_secs,
             connections: ldap.connections,
         }),
-        order: alike(wanted.order),
+        order: wanted.order,
     };
     auth.password_files.extend(spec.takes_users().then(|| mounts.add_own(PASSWORDS)));
     // Brokers would otherwise go by the order in which the keys are printed.
@@ -196,7 +196,7 @@ fn acl(spec: &MqttClusterSpec, auth: &Auth, mounts: &mut Mounts) -> Acl {
     let mut files = vec![mounts.add_own(CLUSTER_RULES)];
     files.extend(wanted.files.iter().map(|file| mounts.add(file)));
     files.extend(spec.takes_users().then(|| mounts.add_own(USER_RULES)));
-    Acl { files, otherwise: wanted.otherwise.map(alike), mode: wanted.mode.map(alike).unwrap_or_default() }
+    Acl { files, otherwise: wanted.otherwise, mode: wanted.mode.unwrap_or_default() }
 }
 
 /// Without `spec.acl`, the file with the rules of `MqttUser` resources must change nothing for other clients.

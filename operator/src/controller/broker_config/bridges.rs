@@ -98,7 +98,7 @@ fn convert_kafka(target: tidemill_crds::BridgeKafka, bridge: &str, setup: &mut B
         tls: target.tls.map(|_| kafka::tls(&paths)),
         sasl: target.sasl.map(|sasl| kafka::sasl(&sasl, &paths)),
         rack: target.rack,
-        compression: target.compression.map(kafka::compression),
+        compression: target.compression,
         client: target.client.into_iter().map(|(name, value)| (name, value.0)).collect(),
     }
 }

@@ -1,7 +1,7 @@
 //! The sections `valkey`, `postgres` and `hbase` of the config file. They contain only the paths of credentials, so a
 //! changed Secret restarts no broker. Names and numbers are always written, so that a later default cannot change them.
 
-use super::access::{Mounts, Source, alike};
+use super::access::{Mounts, Source};
 use super::groups_of;
 use std::path::PathBuf;
 use tidemill_contract::config::{Config, Hbase, Postgres, Sentinel, StoreTls, Valkey};
@@ -34,7 +34,7 @@ fn valkey(wanted: tidemill_crds::Valkey, default_prefix: &str, mounts: &mut Moun
         username: wanted.username,
         password_file: mount(secret, PASSWORD, mounts),
         prefix: Some(wanted.prefix.unwrap_or_else(|| default_prefix.to_owned())),
-        durability: wanted.durability.map(alike).unwrap_or_default(),
+        durability: wanted.durability.unwrap_or_default(),
         min_replicas: wanted.min_replicas,
         tls: wanted.tls.map(|wanted| tls(&wanted, mounts)),
         partitions: Some(wanted.partitions),
@@ -74,7 +74,7 @@ fn hbase(wanted: tidemill_crds::Hbase, default_table: String, mounts: &mut Mount
         bootstrap_servers: wanted.bootstrap_servers,
         user: wanted.user,
         table: Some(wanted.table.unwrap_or(default_table)),
-        durability: wanted.durability.map(alike).unwrap_or_default(),
+        durability: wanted.durability.unwrap_or_default(),
         create_table: wanted.create_table,
         tls: wanted.tls.map(|wanted| tls(&wanted, mounts)),
         partitions: Some(wanted.partitions),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use tidemill_contract::config::{self, Compression, KafkaSasl, KafkaTls, SaslMechanism};
+use tidemill_contract::config::{self, KafkaSasl, KafkaTls, SaslMechanism};
 use tidemill_crds::Kafka;
 
 /// Mount path of the keys of all Secrets.
@@ -47,11 +47,9 @@ pub(super) fn secret_files_of<'a>(
     }
     if let Some(sasl) = sasl {
         let key = match sasl.mechanism {
-            tidemill_crds::SaslMechanism::OAuthBearer => CLIENT_SECRET,
-            tidemill_crds::SaslMechanism::AwsMskIam => AWS_CREDENTIALS,
-            tidemill_crds::SaslMechanism::Plain
-            | tidemill_crds::SaslMechanism::ScramSha256
-            | tidemill_crds::SaslMechanism::ScramSha512 => PASSWORD,
+            SaslMechanism::OAuthBearer => CLIENT_SECRET,
+            SaslMechanism::AwsMskIam => AWS_CREDENTIALS,
+            SaslMechanism::Plain | SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => PASSWORD,
         };
         add(sasl.secret_name.as_ref(), key, key);
         add(sasl.ca_secret_name.as_ref(), CA, TOKEN_CA);
@@ -72,7 +70,7 @@ pub(super) fn access(kafka: &Kafka) -> config::Kafka {
         tls: kafka.tls.as_ref().map(|_| tls(&paths)),
         sasl: kafka.sasl.as_ref().map(|wanted| sasl(wanted, &paths)),
         rack: kafka.rack.clone().filter(|_| !needs_zone(kafka)),
-        compression: kafka.compression.map_or_else(Compression::default, compression),
+        compression: kafka.compression.unwrap_or_default(),
         client: kafka.client.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
         ..config::Kafka::at(&kafka.bootstrap_servers)
     }
@@ -91,15 +89,8 @@ pub(super) fn tls(paths: &Paths) -> KafkaTls {
 }
 
 pub(super) fn sasl(sasl: &tidemill_crds::KafkaSasl, paths: &Paths) -> KafkaSasl {
-    let mechanism = match sasl.mechanism {
-        tidemill_crds::SaslMechanism::Plain => SaslMechanism::Plain,
-        tidemill_crds::SaslMechanism::ScramSha256 => SaslMechanism::ScramSha256,
-        tidemill_crds::SaslMechanism::ScramSha512 => SaslMechanism::ScramSha512,
-        tidemill_crds::SaslMechanism::OAuthBearer => SaslMechanism::OAuthBearer,
-        tidemill_crds::SaslMechanism::AwsMskIam => SaslMechanism::AwsMskIam,
-    };
     KafkaSasl {
-        mechanism,
+        mechanism: sasl.mechanism,
         username: sasl
             .username
             .clone()
@@ -114,15 +105,5 @@ pub(super) fn sasl(sasl: &tidemill_crds::KafkaSasl, paths: &Paths) -> KafkaSasl 
         extensions: sasl.extensions.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
         region: sasl.region.clone(),
         credentials_file: paths.get(AWS_CREDENTIALS).cloned(),
-    }
-}
-
-pub(super) fn compression(wanted: tidemill_crds::Compression) -> Compression {
-    match wanted {
-        tidemill_crds::Compression::None => Compression::None,
-        tidemill_crds::Compression::Gzip => Compression::Gzip,
-        tidemill_crds::Compression::Snappy => Compression::Snappy,
-        tidemill_crds::Compression::Lz4 => Compression::Lz4,
-        tidemill_crds::Compression::Zstd => Compression::Zstd,
     }
 }

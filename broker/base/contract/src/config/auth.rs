@@ -5,6 +5,7 @@ mod spelling;
 use super::Listener;
 use super::sections::{is_default, plain_bool};
 use crate::rules::one_or_more;
+use schemars::JsonSchema;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -38,8 +39,8 @@ pub struct Auth {
     pub order: Vec<AuthSource>,
 }
 
-/// A key of [`Auth`] that users come from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuthSource {
     /// `auth.passwordFiles`.
@@ -186,8 +187,8 @@ pub struct Jwt {
     pub acl_claim: Option<String>,
 }
 
-/// A field of CONNECT.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// CONNECT field that contains the token: `password` or `username`. Default: `password`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum TokenPlace {
     /// The password.
@@ -254,8 +255,8 @@ pub enum HttpMethod {
     Get,
 }
 
-/// Form of a body.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Encoding of a POST body: `json` or `form`. Default: `json`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum HttpEncoding {
     /// `application/json`.
@@ -336,8 +337,8 @@ pub struct Acl {
     pub mode: AclMode,
 }
 
-/// Yes or no.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Decision if no rule matches: `allow` or `deny`. Default: `deny`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Permission {
     /// Yes.
@@ -346,13 +347,14 @@ pub enum Permission {
     Deny,
 }
 
-/// Whether rules refuse.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// `enforce` applies the ACL. `report` is a dry run: brokers allow every action, and log and count those that the ACL
+/// would deny. Default: `enforce`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AclMode {
-    /// They do.
+    /// Denied actions fail.
     #[default]
     Enforce,
-    /// What they would refuse is counted, logged and allowed.
+    /// Denied actions are only logged and counted.
     Report,
 }

@@ -6,6 +6,7 @@ mod check;
 
 use super::drain::some_plain_bool;
 use crate::bridges::not_null;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -77,8 +78,9 @@ pub struct Sentinel {
     pub password_file: Option<PathBuf>,
 }
 
-/// What confirms a write to Valkey.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// When a write is acknowledged. With `fsync`, the primary and all online replicas have synced it to disk. With
+/// `replicas`, all online replicas have it in memory. With `server`, the primary has responded. Default: `fsync`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ValkeyDurability {
     /// The primary and all online replicas have synced it to disk.
@@ -164,8 +166,9 @@ pub struct Hbase {
     pub partition_groups: Option<u16>,
 }
 
-/// What confirms a write to HBase.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// When a write is acknowledged. With `replicas`, the HDFS data nodes have it in memory. With `fsync`, they have synced
+/// it to disk. Default: `replicas`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HbaseDurability {
     /// The data nodes have the write-ahead log entry in memory (`SYNC_WAL`).

@@ -4,6 +4,7 @@ mod client;
 
 use super::check::{ConfigError, conflict, is_host_and_port};
 use super::{default_partitions, plain_bool};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -108,19 +109,19 @@ pub struct KafkaSasl {
     pub credentials_file: Option<PathBuf>,
 }
 
-/// How a client proves who it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// SASL mechanism for connections to Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SaslMechanism {
-    /// Sends the password as it is: only with `tls`.
+    /// Sends the password in clear text. Use it with `tls`.
     #[serde(rename = "PLAIN")]
     Plain,
-    /// Proves the password without sending it.
+    /// Challenge-response authentication with SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
-    /// The same with a longer hash.
+    /// Challenge-response authentication with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
-    /// Tokens of an OAuth 2.0 server, for client credentials.
+    /// Tokens from an OAuth 2.0 server.
     #[serde(rename = "OAUTHBEARER")]
     OAuthBearer,
     /// IAM access control of Amazon MSK.
@@ -128,8 +129,8 @@ pub enum SaslMechanism {
     AwsMskIam,
 }
 
-/// Compression of what a producer sends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Compression of the records that brokers produce: `none`, `gzip`, `snappy`, `lz4` or `zstd`. Default: `none`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
     /// Costs no time.

@@ -3,6 +3,7 @@
 use super::sections::{is_default, plain_bool};
 use crate::network::{Network, socket_address};
 use crate::ports;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -81,7 +82,7 @@ impl Listener {
 }
 
 /// Protocol of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Protocol {
     /// MQTT over TCP.
@@ -178,8 +179,9 @@ pub struct ListenerTls {
     pub library: Option<TlsLibrary>,
 }
 
-/// The TLS implementation of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// TLS implementation of the listener: `rustls`, `openssl` or `opensslLegacy`. `openssl` also accepts CBC cipher
+/// suites, P-521 and 1024-bit RSA keys. `opensslLegacy` adds TLS 1.0, TLS 1.1 and SHA-1. Default: `rustls`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum TlsLibrary {
     /// TLS 1.2 and 1.3 with current algorithms only.
@@ -190,18 +192,19 @@ pub enum TlsLibrary {
     OpensslLegacy,
 }
 
-/// Whether a client must show a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether clients must present a certificate: `required` or `optional`. Requires `caFile`. Default: `required`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum ClientCertificates {
-    /// The handshake fails without one.
+    /// The handshake fails without a certificate.
     Required,
-    /// A client without one logs in as on any other listener.
+    /// A client without a certificate authenticates as on any other listener.
     Optional,
 }
 
-/// A name in a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Part of the client certificate to use as the username: `commonName` or `subject`. A client with a certificate then
+/// needs no password. Requires `caFile`. Default: none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum CertificateName {
     /// `pump-7`.

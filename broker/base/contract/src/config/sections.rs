@@ -1,5 +1,6 @@
 //! The sections of the config file.
 
+use schemars::JsonSchema;
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -123,8 +124,10 @@ impl Embedded {
     pub const SYNC_INTERVAL_MS: u32 = 100;
 }
 
-/// When a message counts as stored. A crash of the broker alone loses nothing in any case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// When the broker syncs messages to disk. With `fsync`, a power failure loses no acknowledged message. With
+/// `interval`, it can lose the messages since the last sync. With `none`, it can lose the messages that the operating
+/// system has not written to disk. Default: `fsync`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
     /// After a sync. A power failure loses nothing that was acknowledged.
@@ -176,8 +179,8 @@ pub struct Membership {
     pub hold_limit_secs: Option<u16>,
 }
 
-/// What a broker does when it cannot renew its lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// What a broker does when it cannot renew its Lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum CoordinationLoss {
     /// It keeps serving while more than half of the brokers confirm its membership.

@@ -1,6 +1,7 @@
 //! The section `sessions` of the config file.
 
 use super::check::{ConfigError, range};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Persistent sessions.
@@ -68,8 +69,9 @@ impl Default for SessionQueue {
     }
 }
 
-/// Which message leaves a full queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Overflow policy of a full queue. `dropOldest` drops the oldest message. `dropNewest` drops the new message.
+/// `deadLetter` moves the oldest message to `deadLetterTopic`. Default: `dropOldest`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum QueuePolicy {
     /// The oldest message is dropped.

@@ -24,7 +24,8 @@ pub struct SharedGroup {
     pub strategy: SharedStrategy,
 }
 
-/// Which member gets a message.
+/// Strategy that selects the subscriber for each message: `random`, `roundRobin`, `sticky`, `leastInFlight`,
+/// `hashPublisher` or `hashTopic`. Default: `roundRobin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
