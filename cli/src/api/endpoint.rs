@@ -1,4 +1,7 @@
 //! HTTP/1.1 requests to one address, with or without TLS.
+//!
+//! reqwest is not suitable. It resolves the path segments `.` and `..` even if they are percent-encoded, and both are
+//! valid client IDs.
 
 use crate::context::read_file;
 use crate::error::{Error, Exit, Result};
@@ -7,12 +10,13 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use tidemill_tls::{ClientTls, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -99,24 +103,13 @@ pub(crate) fn tls_config(
     certificate: Option<&Path>,
     key: Option<&Path>,
 ) -> Result<Arc<ClientConfig>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca {
-        Some(path) => read_pem("--ca-file", path, "certificate")?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(anyhow::Error::from)?
-        .with_root_certificates(roots);
-    let config = match (certificate, key) {
-        (None, None) => builder.with_no_client_auth(),
-        (Some(certificate), Some(key)) => {
-            let chain: Vec<CertificateDer> = read_pem("--cert-file", certificate, "certificate")?;
-            let mut keys: Vec<PrivateKeyDer> = read_pem("--key-file", key, "unencrypted private key")?;
-            builder
-                .with_client_auth_cert(chain, keys.remove(0))
-                .map_err(|error| Error::file("--key-file", key, error))?
-        }
+    let cas = ca.map(|path| read_pem("--ca-file", path, "certificate")).transpose()?;
+    let identity = match (certificate, key) {
+        (None, None) => None,
+        (Some(certificate), Some(key)) => Some((
+            read_pem("--cert-file", certificate, "certificate")?,
+            read_pem("--key-file", key, "unencrypted private key")?.remove(0),
+        )),
         _ => {
             return Err(Error::new(
                 Exit::Usage,
@@ -124,7 +117,19 @@ pub(crate) fn tls_config(
             ));
         }
     };
-    Ok(Arc::new(config))
+    ClientTls { cas, identity, is_plaintext: false }.build().map(Arc::new).map_err(|error| match error {
+        TlsError::EmptyTrustStore => empty_trust_store(ca),
+        TlsError::Identity(cause) => Error::file("--key-file", key.unwrap_or(Path::new("")), cause),
+    })
+}
+
+/// Has the same exit code as any other failure to verify the server.
+fn empty_trust_store(ca: Option<&Path>) -> Error {
+    let message = match ca {
+        Some(path) => format!("--ca-file {} contains no valid CA certificate", path.display()),
+        None => "no system CA certificates were found".to_owned(),
+    };
+    Error::new(Exit::Denied, message).remedy("Pass the CA of the broker with --ca-file.")
 }
 
 /// Returns at least one item.

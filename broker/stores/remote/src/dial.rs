@@ -1,21 +1,21 @@
 //! TCP and TLS connections to a database. Files are read for each connection, so that a rotation needs no restart.
 
 use crate::adapter::CallError;
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, ServerName};
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use tidemill_contract::config::StoreTls;
 use tidemill_contract::input_file;
+use tidemill_tls::{ClientTls, TlsError, system_cas};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
-    LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(system_cas);
 
 /// A socket with or without TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -100,22 +100,29 @@ impl Dialer {
 
     fn client_config(&self, tls: &StoreTls) -> Result<ClientConfig, CallError> {
         let key = |name: &str| format!("{}.tls.{name}", self.section);
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &tls.ca_file {
+        let cas = match &tls.ca_file {
             Some(file) => read_pem(&key("caFile"), file, "certificate")?,
             None => SYSTEM_AUTHORITIES.clone(),
-        });
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions")
-            .with_root_certificates(roots);
-        let Some((chain_file, key_file)) = tls.certificate_file.as_ref().zip(tls.key_file.as_ref()) else {
-            return Ok(builder.with_no_client_auth());
         };
-        let chain = read_pem(&key("certificateFile"), chain_file, "certificate")?;
-        let mut keys: Vec<PrivateKeyDer> = read_pem(&key("keyFile"), key_file, "unencrypted private key")?;
-        builder.with_client_auth_cert(chain, keys.swap_remove(0)).map_err(|error| {
-            unusable(&key("keyFile"), key_file, format!("cannot be used with the certificate: {error}"))
+        let identity = match (&tls.certificate_file, &tls.key_file) {
+            (Some(chain_file), Some(key_file)) => Some((
+                read_pem(&key("certificateFile"), chain_file, "certificate")?,
+                read_pem(&key("keyFile"), key_file, "unencrypted private key")?.swap_remove(0),
+            )),
+            _ => None,
+        };
+        let config = ClientTls { cas: Some(cas), identity, is_plaintext: false }.build();
+        config.map_err(|error| match (error, &tls.ca_file) {
+            (TlsError::EmptyTrustStore, Some(file)) => {
+                unusable(&key("caFile"), file, "contains no valid CA certificate")
+            }
+            (TlsError::EmptyTrustStore, None) => {
+                CallError::Unusable(format!("no system CA certificates were found; set {}", key("caFile")))
+            }
+            (TlsError::Identity(cause), _) => {
+                let file = tls.key_file.clone().unwrap_or_default();
+                unusable(&key("keyFile"), &file, format!("cannot be used with the certificate: {cause}"))
+            }
         })
     }
 }
@@ -162,6 +169,18 @@ fn unusable(key: &str, file: &Path, reason: impl Display) -> CallError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_trust_store_is_rejected_before_connecting() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
+        let tls = StoreTls { ca_file: Some(file.path().into()), certificate_file: None, key_file: None };
+
+        assert_eq!(
+            Dialer::new("valkey", Some(tls)).check_files().unwrap_err().to_string(),
+            format!("valkey.tls.caFile: {} contains no valid CA certificate", file.path().display())
+        );
+    }
 
     #[test]
     fn an_untidy_secret_is_read_and_an_invalid_one_is_not_shown() {

@@ -5,8 +5,8 @@ use super::incoming::RECEIVE_MAXIMUM;
 use super::socket::Socket;
 use crate::blocking;
 use bytes::Bytes;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use tidemill_core::topic::TopicName;
 use tidemill_runtime::random::random_u64;
 use tidemill_server::reload::read_secret;
 use tidemill_server::transport::pem;
+use tidemill_tls::{ClientTls, TlsError};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -211,24 +212,18 @@ fn read_password(path: &Path) -> Result<Bytes, String> {
 }
 
 fn tls_config(files: &MqttTls) -> Result<ClientConfig, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match &files.ca_file {
-        Some(path) => pem::certificates(path).map_err(at("tls.caFile"))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    if roots.is_empty() {
-        return Err("mqtt.tls.caFile: no valid CA certificate was found".to_owned());
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(at("tls"))?
-        .with_root_certificates(roots);
-    let (Some(chain), Some(key)) = (&files.certificate_file, &files.key_file) else {
-        return Ok(builder.with_no_client_auth());
+    let cas = files.ca_file.as_deref().map(pem::certificates).transpose().map_err(at("tls.caFile"))?;
+    let identity = match (&files.certificate_file, &files.key_file) {
+        (Some(chain), Some(key)) => Some((
+            pem::certificates(chain).map_err(at("tls.certificateFile"))?,
+            pem::key(key).map_err(at("tls.keyFile"))?,
+        )),
+        _ => None,
     };
-    let chain = pem::certificates(chain).map_err(at("tls.certificateFile"))?;
-    let key = pem::key(key).map_err(at("tls.keyFile"))?;
-    builder.with_client_auth_cert(chain, key).map_err(at("tls.certificateFile"))
+    ClientTls { cas, identity, is_plaintext: false }.build().map_err(|error| match error {
+        TlsError::EmptyTrustStore => "mqtt.tls.caFile: no valid CA certificate was found".to_owned(),
+        TlsError::Identity(cause) => at("tls.certificateFile")(cause),
+    })
 }
 
 /// Adds the config key to an error.

@@ -7,12 +7,12 @@ use http_body_util::{BodyExt, Limited};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde::Deserialize;
 use std::fmt;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_contract::error_chain::with_causes;
+use tidemill_tls::ClientTls;
 
 /// Time limit of a request, with its connection.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -115,19 +115,9 @@ fn build_request(client: &Client, source: &TokenSource) -> RequestBuilder {
 }
 
 fn tls(source: &TokenSource) -> Result<ClientConfig, String> {
-    let trusted = match &source.authorities {
-        Some(authorities) => authorities.to_der(),
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(trusted);
-    if added == 0 && source.endpoint.starts_with("https:") {
-        return Err("no system CA certificates were found; set kafka.sasl.caFile".to_owned());
-    }
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
+    let cas = source.authorities.as_ref().map(|authorities| authorities.to_der());
+    let tls = ClientTls { cas, identity: None, is_plaintext: !source.endpoint.starts_with("https:") };
+    tls.build().map_err(|_| "no system CA certificates were found; set kafka.sasl.caFile".to_owned())
 }
 
 fn read_answer(status: StatusCode, body: &[u8]) -> Result<Token, String> {

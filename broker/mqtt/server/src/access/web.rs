@@ -8,12 +8,13 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, Method, Request, Url};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_access::call::Call;
 use tidemill_contract::error_chain::causes;
+use tidemill_tls::ClientTls;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -114,15 +115,9 @@ async fn exchange(client: &Client, request: Request) -> Result<Response, Box<dyn
 
 /// Trusts `ca_file`, or else the system's CAs. They are also loaded without `has_tls`, for a redirect to HTTPS.
 pub(super) fn client_tls(ca_file: Option<&Path>, has_tls: bool) -> Result<ClientConfig, FileError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca_file {
-        Some(path) => pem::certificates(path)?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    if has_tls && roots.is_empty() {
-        return Err(FileError::new("a CA file is required", "no trusted CA certificates were found"));
-    }
-    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    let cas = ca_file.map(pem::certificates).transpose()?;
+    let tls = ClientTls { cas, identity: None, is_plaintext: !has_tls };
+    tls.build().map_err(|error| FileError::new("a CA file is required", error))
 }
 
 pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
