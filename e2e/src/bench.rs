@@ -3,6 +3,7 @@
 
 pub mod backlog;
 pub mod boot;
+pub mod broker_kind;
 pub mod cluster;
 pub mod competitors;
 pub mod doors;
@@ -18,13 +19,12 @@ pub mod on_kafka;
 pub mod pair;
 pub mod pairs;
 mod pipeline;
-pub mod process;
 mod rate_search;
 pub mod route;
 pub mod scale;
 pub mod stores;
 pub mod streams;
-pub mod subject;
 pub mod table;
 pub mod takeover;
+mod threads;
 pub mod trie;

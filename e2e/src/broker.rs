@@ -165,7 +165,7 @@ impl Broker {
     ///
     /// When the process has ended.
     pub fn cpu_micros(&self) -> Result<f64> {
-        crate::bench::process::cpu_micros(self.child.id().context("the broker has ended")?)
+        crate::usage::cpu_micros(self.child.id().context("the broker has ended")?)
     }
 
     /// Resident memory in bytes.
@@ -174,11 +174,16 @@ impl Broker {
     ///
     /// When the process has ended.
     pub fn resident_bytes(&self) -> Result<f64> {
-        crate::bench::process::resident_bytes(self.child.id().context("the broker has ended")?)
+        crate::usage::resident_bytes(self.child.id().context("the broker has ended")?)
     }
 
-    pub(crate) fn peak_bytes(&self) -> Result<f64> {
-        crate::bench::process::peak_bytes(self.child.id().context("the broker has ended")?)
+    /// Peak resident memory in bytes.
+    ///
+    /// # Errors
+    ///
+    /// When the process has exited.
+    pub fn peak_bytes(&self) -> Result<f64> {
+        crate::usage::peak_bytes(self.child.id().context("the broker has ended")?)
     }
 
     /// The value of a counter or gauge without labels.

@@ -1,4 +1,7 @@
 //! A client's connection on a raw socket. It answers nothing by itself.
+//!
+//! A method fails when the connection is closed, the broker rejects the request, or a read exceeds [`PATIENCE`].
+#![allow(clippy::missing_errors_doc, reason = "the module comment lists the errors")]
 
 use crate::mosquitto::Endpoint;
 use crate::wire::{Input, PINGREQ, RawPacket, kind, put_connect, put_login, put_subscribe};
@@ -9,34 +12,34 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 /// A broker that is silent for this long has lost something.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Hello<'a> {
+pub struct Hello<'a> {
     /// Protocol level: 4 or 5.
-    pub(crate) level: u8,
-    pub(crate) client_id: &'a str,
+    pub level: u8,
+    pub client_id: &'a str,
     /// Clean session; in 5.0 clean start.
-    pub(crate) clean: bool,
+    pub clean: bool,
     /// Properties of a 5.0 CONNECT, encoded.
-    pub(crate) properties: &'a [u8],
+    pub properties: &'a [u8],
 }
 
-pub(crate) struct Connection {
-    pub(crate) stream: TcpStream,
-    pub(crate) input: Input,
-    pub(crate) output: BytesMut,
+pub struct Connection {
+    pub stream: TcpStream,
+    pub input: Input,
+    pub output: BytesMut,
 }
 
 impl Connection {
     /// Connects with MQTT 3.1.1 and reads the CONNACK.
-    pub(crate) async fn open(endpoint: &Endpoint, client_id: &str, clean: bool) -> Result<Self> {
+    pub async fn open(endpoint: &Endpoint, client_id: &str, clean: bool) -> Result<Self> {
         let hello = Hello { level: 4, client_id, clean, properties: &[] };
         Self::open_as(endpoint, hello).await.map(|(connection, _)| connection)
     }
 
     /// Connects and reads the CONNACK. Also returns its session-present flag.
-    pub(crate) async fn open_as(endpoint: &Endpoint, hello: Hello<'_>) -> Result<(Self, bool)> {
+    pub async fn open_as(endpoint: &Endpoint, hello: Hello<'_>) -> Result<(Self, bool)> {
         let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.set_nodelay(true)?;
         let mut connection = Self::over(stream);
@@ -51,7 +54,7 @@ impl Connection {
     }
 
     /// Connects with MQTT 3.1.1, a clean session and no keep alive, and reads the CONNACK.
-    pub(crate) async fn open_idle(endpoint: &Endpoint, client_id: &str) -> Result<Self> {
+    pub async fn open_idle(endpoint: &Endpoint, client_id: &str) -> Result<Self> {
         let mut connection = Self::over(TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?);
         connection.stream.set_nodelay(true)?;
         put_login(&mut connection.output, 4, client_id, None);
@@ -61,12 +64,12 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(crate) fn over(stream: TcpStream) -> Self {
+    pub fn over(stream: TcpStream) -> Self {
         Self { stream, input: Input::default(), output: BytesMut::new() }
     }
 
     /// Subscribes to all of `filters` at `qos` and reads the SUBACK. Only for MQTT 3.1.1.
-    pub(crate) async fn subscribe(&mut self, filters: &[&str], qos: u8) -> Result<()> {
+    pub async fn subscribe(&mut self, filters: &[&str], qos: u8) -> Result<()> {
         let entries: Vec<_> = filters.iter().map(|filter| (*filter, qos)).collect();
         put_subscribe(&mut self.output, false, 1, &entries);
         let answer = self.exchange().await?;
@@ -81,12 +84,12 @@ impl Connection {
     }
 
     /// Writes what is queued and reads the next packet.
-    pub(crate) async fn exchange(&mut self) -> Result<RawPacket> {
+    pub async fn exchange(&mut self) -> Result<RawPacket> {
         self.flush().await?;
         self.next_packet().await
     }
 
-    pub(crate) async fn next_packet(&mut self) -> Result<RawPacket> {
+    pub async fn next_packet(&mut self) -> Result<RawPacket> {
         loop {
             if let Some(packet) = self.input.next_packet() {
                 return Ok(packet);
@@ -98,7 +101,7 @@ impl Connection {
 
     /// Sends PINGREQ and waits for PINGRESP: the broker has then read everything before it. Returns how many packets
     /// came in between.
-    pub(crate) async fn round_trip(&mut self) -> Result<u32> {
+    pub async fn round_trip(&mut self) -> Result<u32> {
         self.output.put_slice(&PINGREQ);
         self.flush().await?;
         let mut others = 0;
@@ -109,7 +112,7 @@ impl Connection {
     }
 
     /// Writes what is queued.
-    pub(crate) async fn flush(&mut self) -> Result<()> {
+    pub async fn flush(&mut self) -> Result<()> {
         while !self.output.is_empty() {
             self.stream.write_buf(&mut self.output).await?;
         }

@@ -1,6 +1,6 @@
 //! Many idle clients behind one address. Each reconnects at once when it is disconnected.
 
-use crate::bench::pairs::Latencies;
+use crate::latencies::Latencies;
 use crate::mosquitto::Endpoint;
 use crate::raw_client::RawClient;
 use crate::wait::until;
@@ -44,7 +44,7 @@ impl Crowd {
     ///
     /// When a client cannot connect.
     pub async fn connect(endpoint: &Endpoint, clients: usize) -> Result<Self> {
-        crate::bench::process::raise_descriptor_limit()?;
+        crate::usage::raise_descriptor_limit()?;
         let mut crowd = Self { tasks: JoinSet::new(), tally: Arc::default() };
         let connect = async |number| Ok::<_, anyhow::Error>((number, open(endpoint, number).await?));
         let mut connected = std::pin::pin!(stream::iter(0..clients).map(connect).buffer_unordered(50));

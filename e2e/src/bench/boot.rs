@@ -1,9 +1,9 @@
 //! Restarts a killed broker that stores many messages for absent sessions.
 
 use super::backlog::{CONCURRENT, Plan, fill, leave_sessions, session_id};
-use super::subject::Subject;
 use crate::connection::Connection;
 use crate::mosquitto::Endpoint;
+use crate::subject::Subject;
 use crate::wire::kind;
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};

@@ -2,9 +2,10 @@
 
 use super::backlog::{CONCURRENT, Plan, Reader, fill, leave_sessions, session_id};
 use super::pair;
-use super::pairs::{self, Latencies};
-use super::subject::Subject;
+use super::pairs;
 use crate::connection::Connection;
+use crate::latencies::Latencies;
+use crate::subject::Subject;
 use anyhow::Result;
 use std::time::{Duration, Instant};
 

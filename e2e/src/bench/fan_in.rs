@@ -1,9 +1,9 @@
 //! Many publishers, one persistent session that is online.
 
 use super::backlog::{Plan, Reader, topic_name};
-use super::pairs::Latencies;
-use super::subject::Subject;
 use crate::connection::Connection;
+use crate::latencies::Latencies;
+use crate::subject::Subject;
 use anyhow::Result;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The Kafka cluster of a benchmark, and the cost of a load on it.
 
 use super::pairs::Outcome;
-use super::process::{Threads, Usage};
+use super::threads::{Threads, Usage};
 use crate::kafka::{KafkaCluster, Reach, Settings};
 use anyhow::Result;
 

@@ -1,14 +1,11 @@
 //! Many live routes in a cluster, and many changes of them.
 
-use super::many::{FILTERS_PER_CLIENT, FILTERS_PER_SUBSCRIBE, filter};
 use super::pair::spread;
-use super::pairs::Latencies;
 use super::table::Figure;
-use crate::connection::Connection;
-use crate::mosquitto::Endpoint;
+use crate::filters::Subscribers;
+use crate::latencies::Latencies;
 use crate::processes::Processes;
 use crate::raw_client::RawClient;
-use crate::wire::Arrival;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::jiff::Timestamp;
@@ -17,47 +14,6 @@ use std::time::{Duration, Instant};
 /// Clients that change routes. Each waits for its answers, so it takes many to keep the rate.
 const CHANGERS: u32 = 500;
 const UNCONFIRMED: &str = "tidemill_live_gate_timeouts_total";
-
-/// Clean sessions of one broker that have many different filters.
-pub struct Subscribers(Vec<Connection>);
-
-impl Subscribers {
-    /// Subscribes to `count` filters.
-    ///
-    /// # Errors
-    ///
-    /// When the broker rejects a client or a filter.
-    pub async fn subscribe(endpoint: &Endpoint, count: u32) -> Result<Self> {
-        let mut clients = Vec::new();
-        for first in (0..count).step_by(FILTERS_PER_CLIENT as usize) {
-            let mut client = Connection::open_idle(endpoint, &format!("bench-r{first}")).await?;
-            let filters: Vec<_> = (first..count.min(first + FILTERS_PER_CLIENT)).map(filter).collect();
-            let filters: Vec<_> = filters.iter().map(String::as_str).collect();
-            for part in filters.chunks(FILTERS_PER_SUBSCRIBE) {
-                client.subscribe(part, 0).await?;
-            }
-            clients.push(client);
-        }
-        Ok(Self(clients))
-    }
-
-    /// Publishes one message for each client at `endpoint`.
-    ///
-    /// # Errors
-    ///
-    /// When a client was disconnected or does not receive its message.
-    pub async fn receive_from(&mut self, endpoint: &Endpoint) -> Result<()> {
-        let (mut publisher, _) = RawClient::connect(endpoint, 4, "bench-rp", true).await?;
-        for (client, number) in self.0.iter_mut().zip(0..) {
-            // The second filter of each client has no wildcard.
-            let topic = filter(number * FILTERS_PER_CLIENT + 1);
-            publisher.publish(&topic, b"x", 0, false).await?;
-            let arrival = client.next_packet().await.context("a message by a route of the snapshot")?;
-            ensure!(Arrival::parse(arrival, false)?.topic == topic, "a message to another topic");
-        }
-        Ok(())
-    }
-}
 
 /// Clients of broker 0 subscribe to `count` filters. Broker 1 learns them as they come, broker 2 when it starts again.
 pub(super) async fn snapshot(cluster: &mut Processes, count: u32) -> Result<Vec<Figure>> {

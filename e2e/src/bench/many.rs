@@ -1,15 +1,13 @@
 //! A million subscriptions, and a million retained messages.
 
-use super::subject::Subject;
 use crate::connection::Connection;
+use crate::filters::{FILTERS_PER_CLIENT, FILTERS_PER_SUBSCRIBE, filter, topic};
+use crate::subject::Subject;
 use crate::wire::{Publish, put_publish};
 use anyhow::{Result, ensure};
 use bytes::BufMut;
 use std::time::{Duration, Instant};
 
-/// Subscriptions of one client: the broker's default limit.
-pub(super) const FILTERS_PER_CLIENT: u32 = 10_000;
-pub(super) const FILTERS_PER_SUBSCRIBE: usize = 500;
 /// PUBLISH packets between two round trips.
 const BATCH: u32 = 500;
 const RETAINED_PAYLOAD_BYTES: usize = 16;
@@ -61,22 +59,6 @@ pub async fn subscriptions(subject: &Subject, count: u32, publishes: u32) -> Res
     let new_topic_micros = timed(&|number| format!("{}/none", topic(number * 5 % count))).await?;
     let same_topic_micros = timed(&|_| format!("{}/none", topic(0))).await?;
     Ok(SubscriptionCost { bytes_beyond_filter: bytes, new_topic_micros, same_topic_micros })
-}
-
-/// Filter `number`: 100 sites with 10,000 devices each.
-#[must_use]
-pub fn filter(number: u32) -> String {
-    if number.is_multiple_of(10) {
-        format!("site/{}/+/{}/temperature", number / 10_000, number % 10_000)
-    } else {
-        format!("{}/temperature", topic(number))
-    }
-}
-
-/// The topic of device `number`, whose measurements are below it.
-#[must_use]
-pub fn topic(number: u32) -> String {
-    format!("site/{}/device/{}", number / 10_000, number % 10_000)
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,7 @@
 //! Sessions whose clients are away.
 
 use super::backlog::{CONCURRENT, leave_sessions};
-use super::subject::Subject;
+use crate::subject::Subject;
 use anyhow::Result;
 use std::time::Duration;
 

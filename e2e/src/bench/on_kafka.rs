@@ -1,17 +1,18 @@
 //! The benchmarks of persistent sessions on Kafka, with one broker or three.
 
+use super::broker_kind::BrokerKind;
 use super::kafka::{Kafka, Sample};
 use super::pair::{self, Pace, Plan};
 use super::pairs::{self, PAIRS};
 use super::pipeline::{self, PARTITIONS};
-use super::process::Threads;
-use super::subject::{BrokerKind, Subject};
 use super::table::{Column, Figure, LIBRDKAFKA, Measurement, TIDEMILL, rotation};
+use super::threads::Threads;
 use super::{rate_search, takeover};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
+use crate::subject::Subject;
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
@@ -341,7 +342,7 @@ async fn standalone(kind: &BrokerKind, kafka: &Kafka, partitions: u16, groups: u
         format!("kafka.minInSyncReplicas={}", kafka.min_in_sync_replicas()),
         "kafka.createTopics=true".to_owned(),
     ];
-    let subject = Subject::start(kind, &settings).await?;
+    let subject = kind.start(&settings).await?;
     subject.wait_until_ready().await?;
     Ok(subject)
 }

@@ -1,7 +1,8 @@
 //! Many pairs at the same time, and what they cost the broker.
 
 use super::pair::{self, Pace, Plan, Tally};
-use super::subject::Subject;
+use crate::latencies::Latencies;
+use crate::subject::Subject;
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -18,26 +19,6 @@ pub struct Outcome {
     pub latencies: Latencies,
     /// From publisher to PUBACK or PUBCOMP.
     pub acks: Latencies,
-}
-
-/// Latencies in µs, sorted.
-#[derive(Debug, Default)]
-pub struct Latencies(Vec<u32>);
-
-impl Latencies {
-    /// Takes latencies in any order.
-    #[must_use]
-    pub fn new(mut micros: Vec<u32>) -> Self {
-        micros.sort_unstable();
-        Self(micros)
-    }
-
-    /// The latency that `percent` of the messages did not exceed.
-    #[must_use]
-    pub fn micros(&self, percent: usize) -> f64 {
-        let last = self.0.len().saturating_sub(1);
-        self.0.get(last * percent / 100).copied().map_or(f64::NAN, f64::from)
-    }
 }
 
 /// The pace of each pair if all pairs together send `per_second` messages.

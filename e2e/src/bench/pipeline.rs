@@ -2,9 +2,11 @@
 
 use super::kafka::{Kafka, Sample};
 use super::pair::{Pace, WARM_UP_MICROS};
-use super::pairs::{Latencies, Outcome};
-use super::process::{Threads, own_cpu_micros};
+use super::pairs::Outcome;
+use super::threads::Threads;
+use crate::latencies::Latencies;
 use crate::processes::unique;
+use crate::usage::own_cpu_micros;
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};

@@ -1,6 +1,6 @@
 //! The topic look-up for a publisher that uses the same topics again and again, without a broker.
 
-use super::many::{filter, topic};
+use crate::filters::{filter, topic};
 use anyhow::{Context, Result, ensure};
 use std::hint::black_box;
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 
 pub mod load;
 
-use super::pairs::Latencies;
 use super::table::Figure;
 use crate::broker::Broker;
+use crate::latencies::Latencies;
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
 use crate::raw_client::RawClient;

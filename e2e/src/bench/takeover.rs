@@ -2,8 +2,8 @@
 
 use super::backlog::{Plan, fill, leave_sessions, session_id, topic_name};
 use super::boot::{REST, first_connection};
-use super::subject::Subject;
 use crate::connection::Connection;
+use crate::subject::Subject;
 use crate::wire::{Arrival, put_ack};
 use anyhow::{Context, Result, ensure};
 use std::time::Instant;

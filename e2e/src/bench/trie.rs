@@ -1,6 +1,6 @@
 //! Topic matching as in the router, without a broker.
 
-use super::many::{filter, topic};
+use crate::filters::{filter, topic};
 use anyhow::Result;
 use std::hash::RandomState;
 use std::hint::black_box;

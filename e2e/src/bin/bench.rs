@@ -17,10 +17,11 @@ use bench::{bridge, pages, scripts, standalone, targets};
 use clap::Parser;
 use std::path::PathBuf;
 use std::time::Duration;
+use tidemill_e2e::bench::broker_kind::BrokerKind;
 use tidemill_e2e::bench::kafka::Kafka;
-use tidemill_e2e::bench::subject::BrokerKind;
 use tidemill_e2e::bench::table::{Column, TIDEMILL};
-use tidemill_e2e::bench::{cluster, doors, on_kafka, process, scale, stores, streams};
+use tidemill_e2e::bench::{cluster, doors, on_kafka, scale, stores, streams};
+use tidemill_e2e::usage;
 
 /// The broker's allocator, so that the rows without a broker are comparable.
 #[global_allocator]
@@ -149,7 +150,7 @@ async fn main() -> Result<()> {
         arguments.seconds.is_none_or(|seconds| (0.5..=600.0).contains(&seconds)),
         "--seconds is between 0.5 and 600"
     );
-    process::raise_descriptor_limit()?;
+    usage::raise_descriptor_limit()?;
     match arguments.command {
         Some(Command::ScaleLoad(plan)) => return scale::load::serve(plan).await,
         Some(Command::Render { data, pages }) => {

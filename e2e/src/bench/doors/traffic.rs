@@ -3,10 +3,10 @@
 use super::client::{Client, Transport};
 use super::on_threads;
 use crate::bench::pairs::PAIRS;
-use crate::bench::process::cpu_micros;
 use crate::bench::table::Figure;
 use crate::broker::free_port;
 use crate::site::{HOST, Site};
+use crate::usage::cpu_micros;
 use crate::wire::{Publish, put_publish};
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, BytesMut};

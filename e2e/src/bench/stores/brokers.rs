@@ -2,9 +2,10 @@
 
 use super::{RECORD_BYTES, partitioning};
 use crate::bench::pair::{self, Pace, Plan};
-use crate::bench::pairs::{self, Latencies, PAIRS};
+use crate::bench::pairs::{self, PAIRS};
 use crate::bench::table::Figure;
 use crate::broker::{Broker, get};
+use crate::latencies::Latencies;
 use crate::processes::{Processes, Surroundings, unique};
 use crate::stores::{BareClient, Database, store_name};
 use anyhow::{Context, Result, ensure};

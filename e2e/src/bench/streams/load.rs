@@ -1,7 +1,7 @@
 //! The messages of all rows: four senders, each of which waits for one batch before it sends the next.
 
-use crate::bench::pairs::Latencies;
 use crate::bench::table::Figure;
+use crate::latencies::Latencies;
 use crate::random::Numbers;
 use crate::streams::{Received, StreamClient};
 use anyhow::{Context, Result, ensure};

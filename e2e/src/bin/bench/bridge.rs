@@ -17,9 +17,9 @@ use anyhow::{Context, Result};
 use buffer::Guarantee;
 use std::time::Duration;
 use tidemill_e2e::bench::pair::Pace;
-use tidemill_e2e::bench::pairs::Latencies;
 use tidemill_e2e::bench::table::{Column, Figure, LIBRDKAFKA, MOSQUITTO, TIDEMILL, order};
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
+use tidemill_e2e::latencies::Latencies;
 
 const PUBLISHERS: u32 = 1_000;
 const BRIDGED_TOPIC: &str = "bench/bridged";

@@ -3,11 +3,13 @@
 use crate::Arguments;
 use anyhow::{Result, bail, ensure};
 use std::time::{Duration, Instant};
+use tidemill_e2e::bench::broker_kind::BrokerKind;
 use tidemill_e2e::bench::competitors::Competitor;
 use tidemill_e2e::bench::pair::{Pace, Plan};
-use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::bench::table::{Column, Figure, TIDEMILL, rotation};
-use tidemill_e2e::bench::{boot, drain, fan_in, fan_out, idle, many, offline, pairs, process, route, trie};
+use tidemill_e2e::bench::{boot, drain, fan_in, fan_out, idle, many, offline, pairs, route, trie};
+use tidemill_e2e::subject::Subject;
+use tidemill_e2e::usage;
 
 const SESSIONS_AWAY: u32 = 100_000;
 const IDLE_CONNECTIONS: u32 = 5_000;
@@ -124,7 +126,7 @@ pub(crate) async fn measure(row: &Row, arguments: &Arguments) -> Result<Vec<Colu
 }
 
 async fn start_and_run(load: &Load, kind: &BrokerKind, arguments: &Arguments) -> Result<Vec<Figure>> {
-    let mut subject = Subject::start(kind, &[]).await?;
+    let mut subject = kind.start(&[]).await?;
     let limits = enforce_limits(subject.pid()?, COMPETITOR_TIMEOUT + 2 * arguments.duration(2));
     tokio::select! {
         figures = run(load, &mut subject, arguments) => figures,
@@ -137,7 +139,7 @@ async fn enforce_limits(pid: u32, timeout: Duration) -> Result<()> {
     let started = Instant::now();
     while started.elapsed() < timeout {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let Ok(bytes) = process::resident_bytes(pid) else { bail!("the broker exited") };
+        let Ok(bytes) = usage::resident_bytes(pid) else { bail!("the broker exited") };
         ensure!(bytes / MIB < COMPETITOR_MIB_MAX, "the broker used more than {COMPETITOR_MIB_MAX} MiB");
     }
     bail!("the run did not finish within {} s", timeout.as_secs())
@@ -188,7 +190,7 @@ async fn run(load: &Load, subject: &mut Subject, arguments: &Arguments) -> Resul
         Load::Sustained => {
             let mut figures =
                 saturated(subject, plan(subject, 2, true, Pace::Window(20), arguments.duration(30))).await?;
-            figures.push(Figure::new(PEAK_MEMORY, process::peak_bytes(subject.pid()?)? / MIB));
+            figures.push(Figure::new(PEAK_MEMORY, usage::peak_bytes(subject.pid()?)? / MIB));
             Ok(figures)
         }
     }

@@ -100,7 +100,7 @@ async fn publish(endpoints: &[Endpoint], publisher: usize, devices: usize, stop:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_moves_all_clients_at_the_set_rate_without_a_will_a_loss_or_a_repeat() {
-    tidemill_e2e::bench::process::raise_descriptor_limit().unwrap();
+    tidemill_e2e::usage::raise_descriptor_limit().unwrap();
     let (devices, rate) = if is_soak() { (5_000, 500) } else { (300, 100) };
     let drain = Drain { connections_per_second: Some(rate), ..Drain::default() };
     let mut cluster = start("drain", surroundings().await, drain).await;

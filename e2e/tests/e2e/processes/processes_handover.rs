@@ -60,7 +60,7 @@ struct Scene {
 
 impl Scene {
     async fn start(offline: usize, connected: usize) -> Self {
-        tidemill_e2e::bench::process::raise_descriptor_limit().unwrap();
+        tidemill_e2e::usage::raise_descriptor_limit().unwrap();
         let name = unique("handover");
         let surroundings = Surroundings::selected(2).await.unwrap();
         // Rebalancing would close clients of the host.

@@ -3,9 +3,9 @@
 use anyhow::{Result, bail, ensure};
 use std::cell::Cell;
 use std::time::Duration;
-use tidemill_e2e::bench::live_routes::Subscribers;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::is_soak;
+use tidemill_e2e::filters::Subscribers;
 use tidemill_e2e::processes::{Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 

@@ -4,12 +4,12 @@
 use futures::{StreamExt, stream};
 use serde_json::json;
 use std::time::Instant;
-use tidemill_e2e::bench::process::{raise_descriptor_limit, written_bytes};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
+use tidemill_e2e::usage::{raise_descriptor_limit, written_bytes};
 use tidemill_e2e::wait::until;
 use tidemill_e2e::wire::Will;
 use tokio::sync::mpsc;

@@ -2,11 +2,11 @@
 
 use crate::processes::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
-use tidemill_e2e::bench::subject::{BrokerKind, Subject};
 use tidemill_e2e::crash::cluster::expect_no_violation_on;
 use tidemill_e2e::crash::plan::Loss;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, Section, store_name};
+use tidemill_e2e::subject::Subject;
 use tokio::sync::Mutex;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +40,7 @@ async fn crash_round(kind: Kind) {
 /// Both brokers are configured only with `--set`. They have different data directories.
 pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
     let settings = settings(&kind.shared().await.unwrap().section(&store_name("standalone")));
-    let first = Subject::start(&BrokerKind::Tidemill, &settings).await.unwrap();
+    let first = Subject::start(&settings).await.unwrap();
     first.wait_until_ready().await.unwrap();
     let (mut reader, _) = RawClient::connect(first.endpoint(), 4, "reader", false).await.unwrap();
     assert_eq!(reader.subscribe("orders", 2).await.unwrap(), 2);
@@ -51,7 +51,7 @@ pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
     ban(first.admin().unwrap(), "banned").await;
 
     drop(first);
-    let second = Subject::start(&BrokerKind::Tidemill, &settings).await.unwrap();
+    let second = Subject::start(&settings).await.unwrap();
     expect_banned(second.endpoint(), "banned").await;
     second.wait_until_ready().await.unwrap();
 

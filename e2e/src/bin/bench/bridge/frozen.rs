@@ -9,9 +9,10 @@ use anyhow::Result;
 use std::cell::Cell;
 use std::time::Duration;
 use tidemill_e2e::bench::pair::{self, Plan};
-use tidemill_e2e::bench::pairs::{Latencies, PAIRS, pace};
+use tidemill_e2e::bench::pairs::{PAIRS, pace};
 use tidemill_e2e::bench::table::Figure;
 use tidemill_e2e::kafka::KafkaCluster;
+use tidemill_e2e::latencies::Latencies;
 use tidemill_e2e::wait::until;
 use tokio::task::JoinSet;
 

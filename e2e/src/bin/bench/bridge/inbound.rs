@@ -13,8 +13,8 @@ use super::{
 use anyhow::Result;
 use serde_json::json;
 use std::time::Duration;
-use tidemill_e2e::bench::process::own_cpu_micros;
 use tidemill_e2e::bench::table::Figure;
+use tidemill_e2e::usage::own_cpu_micros;
 use tokio::task::block_in_place;
 
 /// Each key has its own MQTT topic and subscriber.

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use tidemill_contract::config::Kafka;
 use tidemill_e2e::bench::pair::Pace;
-use tidemill_e2e::bench::process::own_cpu_micros;
+use tidemill_e2e::usage::own_cpu_micros;
 use tidemill_kafka::{ClientSettings, ExternalRecord, GaplessProducer, KafkaError, RecordReports};
 
 /// Makes librdkafka choose the partition from the key.

@@ -8,7 +8,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidemill_e2e::bench::process::raise_descriptor_limit;
+use tidemill_e2e::usage::raise_descriptor_limit;
 use tidemill_e2e::wait::until;
 
 const PUBLISHERS: usize = 1_000;

@@ -1,39 +1,16 @@
-//! A broker under load.
+//! A broker process that is configured by its command line.
 
-use super::competitors::Competitor;
-use super::process::{cpu_micros, resident_bytes, written_bytes};
-use super::table::{OTHER_BUILD, TIDEMILL};
 use crate::broker::{free_port, get, metric};
 use crate::environment::binary;
 use crate::mosquitto::Endpoint;
+use crate::usage::{cpu_micros, resident_bytes, written_bytes};
 use crate::wait::until;
 use anyhow::{Context, Result};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BrokerKind {
-    /// This build, standalone, with its embedded log.
-    Tidemill,
-    Competitor(Competitor),
-    /// Another build of Tidemill, run in the same way.
-    OtherBuild(PathBuf),
-}
-
-impl BrokerKind {
-    /// The heading of its column.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Tidemill => TIDEMILL,
-            Self::Competitor(competitor) => competitor.name(),
-            Self::OtherBuild(_) => OTHER_BUILD,
-        }
-    }
-}
 
 /// A new broker process with limits that no benchmark reaches. It is killed when dropped.
 pub struct Subject {
@@ -52,22 +29,39 @@ impl Subject {
     /// # Errors
     ///
     /// When it does not within 30 s.
-    pub async fn start(kind: &BrokerKind, settings: &[String]) -> Result<Self> {
+    pub async fn start(settings: &[String]) -> Result<Self> {
+        Self::start_program(&binary("tidemill-broker")?, settings).await
+    }
+
+    /// Like [`Self::start`], with another build of Tidemill.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub async fn start_program(program: &Path, settings: &[String]) -> Result<Self> {
+        let admin = Endpoint::new("127.0.0.1", free_port()?);
+        Self::start_command(Some(admin.clone()), |directory, port| {
+            let mut command = tidemill(program, directory, port, &admin);
+            command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+            Ok(command)
+        })
+        .await
+    }
+
+    /// Starts any MQTT broker. `command` receives an empty directory and the MQTT port.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub async fn start_command(
+        admin: Option<Endpoint>,
+        command: impl FnOnce(&Path, u16) -> Result<Command>,
+    ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let port = free_port()?;
-        let build = |program: &Path| {
-            let admin = Endpoint::new("127.0.0.1", free_port()?);
-            let mut command = tidemill(program, folder.path(), port, &admin);
-            command.args(settings.iter().flat_map(|setting| ["--set", setting]));
-            anyhow::Ok((command, Some(admin)))
-        };
-        let (mut command, admin) = match kind {
-            BrokerKind::Tidemill => build(&binary("tidemill-broker")?)?,
-            BrokerKind::OtherBuild(program) => build(program)?,
-            BrokerKind::Competitor(competitor) => (competitor.command(folder.path(), port)?, None),
-        };
+        let mut command = command(folder.path(), port)?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let child = command.spawn().with_context(|| format!("start {}", kind.name()))?;
+        let child = command.spawn().context("spawn the broker")?;
         let endpoint = Endpoint::new("127.0.0.1", port);
         until("the broker", Duration::from_secs(30), || async {
             for endpoint in [Some(&endpoint), admin.as_ref()].into_iter().flatten() {
