@@ -43,7 +43,7 @@ check: ## Check formatting, lints and dependency rules, and run the unit tests; 
 	@deploy/ci/steps.sh check
 
 unit: ## Run the unit tests whose name contains T; P=core selects the crate tidemill-core
-	cargo test --locked $(if $(P),-p tidemill-$(P),--workspace --exclude tidemill-e2e) -- $(T)
+	cargo test --locked $(if $(P),-p tidemill-$(P),--workspace --exclude tidemill-e2e --exclude tidemill-bench) -- $(T)
 
 e2e: ## Run the test file T.rs of e2e/tests/e2e and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)

@@ -6,7 +6,6 @@
 
 pub mod audit;
 pub mod balancer;
-pub mod bench;
 pub mod broker;
 pub mod certificates;
 pub mod connection;
