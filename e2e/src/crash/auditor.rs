@@ -307,5 +307,4 @@ fn index(sequence: u64) -> usize {
 }
 
 #[cfg(test)]
-#[path = "auditor/tests.rs"]
 mod tests;

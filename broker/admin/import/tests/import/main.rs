@@ -1,15 +1,10 @@
 //! Imports files and asks the broker's own readers what the result means.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "import/emqx.rs"]
 mod emqx;
-#[path = "import/mosquitto.rs"]
 mod mosquitto;
-#[path = "import/mosquitto_config.rs"]
 mod mosquitto_config;
-#[path = "import/mosquitto_database.rs"]
 mod mosquitto_database;
-#[path = "import/others.rs"]
 mod others;
 
 use clap::Parser;
@@ -23,7 +18,7 @@ use tidemill_access::rules::RuleSet;
 use tidemill_contract::config::Config;
 use tidemill_import::Import;
 
-const USERS: &str = include_str!("files/users.csv");
+const USERS: &str = include_str!("../files/users.csv");
 
 #[derive(Parser)]
 struct CommandLine {
