@@ -27,7 +27,7 @@ pub mod stores;
 pub mod streams;
 pub mod subject;
 pub mod usage;
-pub mod wait;
 pub mod watched;
 
 pub use tidemill_load::wire;
+pub use tidemill_testkit::wait;

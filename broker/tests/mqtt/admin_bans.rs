@@ -3,7 +3,6 @@
 use crate::client::{Client, connect, publish, will};
 use crate::http::{request, request_with};
 use crate::worlds::cluster::{Cluster, name_in};
-use crate::worlds::network::Wire;
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -15,6 +14,7 @@ use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_store::{Log, ReadEvent};
+use tidemill_testkit::network::Wire;
 
 in_both_worlds!(
     a_ban_closes_and_rejects_a_client_until_it_is_deleted,

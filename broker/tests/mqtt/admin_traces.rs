@@ -6,11 +6,11 @@ pub(crate) mod tail;
 use crate::client::{Client, connect, publish};
 use crate::http::{request, request_with};
 use crate::worlds::cluster::Cluster;
-use crate::worlds::network::Wire;
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
 use tidemill_broker::assembly::Running;
 use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_testkit::network::Wire;
 
 in_both_worlds!(
     a_filter_trace_has_each_step_of_a_durable_message,

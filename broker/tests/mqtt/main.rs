@@ -1,19 +1,10 @@
 //! Tests of MQTT and of the admin API, with one broker or three in the test process.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "../fixture/broker.rs"]
+use tidemill_testkit::{client, http, message};
+
 mod broker;
-#[path = "../fixture/client.rs"]
-mod client;
-#[path = "../fixture/http.rs"]
-mod http;
-#[path = "../fixture/message.rs"]
-mod message;
-#[path = "../fixture/process.rs"]
-mod process;
-#[path = "../fixture/standalone.rs"]
 mod standalone;
-#[path = "../fixture/worlds.rs"]
 mod worlds;
 
 mod admin_bans;

@@ -2,11 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(clippy::module_inception, reason = "a test file can have the name of its step")]
 
-#[path = "../../../broker/tests/fixture/client.rs"]
+use tidemill_testkit::http;
+
+// `released_data` adds methods to `Client`, so the type must belong to this crate.
+#[allow(dead_code, unreachable_pub, reason = "a module of the test kit")]
+#[path = "../../testkit/src/client.rs"]
 mod client;
-#[path = "../../../broker/tests/fixture/http.rs"]
-mod http;
-#[path = "../../../broker/tests/fixture/message.rs"]
+#[allow(dead_code, unreachable_pub, reason = "a module of the test kit")]
+#[path = "../../testkit/src/message.rs"]
 mod message;
 
 mod standalone {

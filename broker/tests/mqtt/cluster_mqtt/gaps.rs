@@ -1,7 +1,7 @@
 //! Clean sessions when messages of another broker may have been lost.
 
 use super::*;
-use crate::worlds::network::Wire;
+use tidemill_testkit::network::Wire;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {

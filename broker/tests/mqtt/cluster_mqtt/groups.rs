@@ -4,10 +4,10 @@ use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_end};
 use crate::client::Client;
 use crate::worlds::cluster::{Cluster, name_in};
-use crate::worlds::network::Wire;
 use crate::worlds::{counted, settle_pings};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::QueueKind;
+use tidemill_testkit::network::Wire;
 
 /// A group for the topic `t` whose queue is in this partition group.
 fn group_in(group: u16) -> String {

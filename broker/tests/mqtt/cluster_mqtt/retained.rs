@@ -4,7 +4,6 @@ use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
 use crate::client::{self, Client, will};
 use crate::worlds::cluster::Cluster;
-use crate::worlds::network::Wire;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Will};
 use tidemill_core::partition::Partition;
@@ -12,6 +11,7 @@ use tidemill_core::record::{Origin, Record};
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::{Log, ReadEvent, Sequence};
+use tidemill_testkit::network::Wire;
 
 /// What a new subscriber at this broker gets.
 async fn value_at(cluster: &Cluster, node: usize) -> String {

@@ -1,6 +1,5 @@
 //! What clients publish at QoS 2.
 
-use super::{BOTH, PUBACK, PUBCOMP, PUBREC, delivered};
 use crate::broker::Broker;
 use crate::client::{Client, connect, will};
 use crate::worlds::{World, in_both_worlds};
@@ -9,6 +8,7 @@ use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, QoS, ReasonCode, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::topic::TopicFilter;
+use tidemill_testkit::qos2::{BOTH, PUBACK, PUBCOMP, PUBREC, PUBREL, delivered};
 
 async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
     // MQTT-4.3.3
@@ -22,7 +22,7 @@ async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
 
         assert_eq!(subscriber.receive_message().await, delivered(2, 1, "once"));
         subscriber.ack(AckKind::PubRec, 1).await;
-        assert_eq!(subscriber.receive_ack().await, (super::PUBREL, 1, 0));
+        assert_eq!(subscriber.receive_ack().await, (PUBREL, 1, 0));
         subscriber.ack(AckKind::PubComp, 1).await;
         assert_eq!(subscriber.ping().await, []);
     }

@@ -1,11 +1,11 @@
 //! What clients are sent at QoS 2.
 
-use super::{BOTH, DISCONNECT, Delivered, PUBREL, delivered, exactly_once};
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
 use crate::worlds::{World, in_both_worlds};
 use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, ReasonCode, Version};
+use tidemill_testkit::qos2::{BOTH, DISCONNECT, Delivered, PUBREL, delivered, exactly_once};
 
 async fn subscriber(broker: &World, version: Version, receive_maximum: u16) -> Client {
     let mut connect = connect(version, "subscriber");

@@ -1,6 +1,5 @@
 //! What continues after a reconnect, and under which packet ids.
 
-use super::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again, exactly_once};
 use crate::broker::Broker;
 use crate::client::{Client, Received, connect};
 use crate::standalone::Standalone;
@@ -16,6 +15,7 @@ use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 use tidemill_core::topic::TopicFilter;
 use tidemill_server::mailbox::{CloseReason, LiveDelivery, WriteBatch};
 use tidemill_store::AppendError;
+use tidemill_testkit::qos2::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again, exactly_once};
 
 fn persistent(version: Version, client_id: &str) -> Connect {
     let session_expiry_secs = version.is_v5().then_some(60);

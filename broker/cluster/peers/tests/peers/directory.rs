@@ -1,6 +1,5 @@
 //! Hosts and owners on different brokers.
 
-use super::network::Wire;
 use super::node::{TestNode, give_group, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use tidemill_core::packet::{PacketId, QoS, ReasonCode, RetainHandling, Subscript
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, QueueKind};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::topic::SubscriptionTarget;
+use tidemill_testkit::network::Wire;
 
 /// The only group.
 const GROUP: PartitionGroup = PartitionGroup(0);

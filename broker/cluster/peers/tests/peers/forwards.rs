@@ -1,6 +1,5 @@
 //! Messages to other brokers: acknowledged once accepted, never lost silently, and never delaying control frames.
 
-use super::network::Wire;
 use super::node::{TestNode, added, filter, live, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::Partition;
 use tidemill_core::time::BootTime;
+use tidemill_testkit::network::Wire;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

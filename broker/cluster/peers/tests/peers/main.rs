@@ -3,8 +3,8 @@
 
 mod directory;
 mod forwards;
+mod identity;
 mod many_routes;
-mod network;
 mod node;
 mod requests;
 mod routes;

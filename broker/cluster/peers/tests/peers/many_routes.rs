@@ -1,7 +1,6 @@
 //! Routes that take longer to apply than a link may be silent. Each test runs all nodes on one thread, so work that is
 //! not divided into slices stops everything else.
 
-use super::network::Authority;
 use super::node::{TestNode, acquaint, added, filter, live, member};
 use super::surroundings::Seen;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;
 use tidemill_core::topic::TopicFilter;
+use tidemill_testkit::network::Authority;
 
 const LONG: Duration = Duration::from_secs(50);
 const ROUTES: usize = 30_000;

@@ -1,6 +1,6 @@
 //! A broker for tests: a real cluster node whose surroundings are fakes that record what they hear.
 
-use super::network::{Authority, Identity, Proxy};
+use super::identity::Identity;
 use super::surroundings::{FakeCoordination, Seen, Surroundings};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,7 @@ use tidemill_core::partition::Partitioning;
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_testkit::network::{Authority, Proxy};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -1,6 +1,5 @@
 //! Requests over links of protocol 4, and over links to a broker that supports only protocol 3.
 
-use super::network::{Authority, Wire};
 use super::node::{TestNode, acquaint, give_group, member, record};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -22,6 +21,7 @@ use tidemill_core::stream::call::{Offer, Page, PeerCall, Refusal, Reply, Request
 use tidemill_core::stream::entry::Entry;
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_testkit::network::{Authority, Wire};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;

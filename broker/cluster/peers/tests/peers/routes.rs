@@ -1,6 +1,5 @@
 //! Routes between brokers, and the gates of SUBACK.
 
-use super::network::{Authority, Wire};
 use super::node::{TestNode, acquaint, added, filter, info, live, member, three};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;
+use tidemill_testkit::network::{Authority, Wire};
 
 const LONG: Duration = Duration::from_secs(50);
 

@@ -1,6 +1,6 @@
 //! Which brokers are accepted as peers.
 
-use super::network::{Authority, Identity};
+use super::identity::Identity;
 use super::node::{TestNode, acquaint, info, member, terms};
 use rustls::pki_types::ServerName;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tidemill_cluster::wire::Lane;
 use tidemill_cluster::wire::link::Hello;
 use tidemill_cluster_api::{ClusterView, MemberInfo};
 use tidemill_core::member::{MemberEpoch, MemberId};
+use tidemill_testkit::network::Authority;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};

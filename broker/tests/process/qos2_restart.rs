@@ -1,12 +1,12 @@
 //! Exactly once although the broker dies: the binary with its embedded log is killed and started again.
 
-use super::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again};
-use crate::client::{Client, connect};
 use crate::process::Process;
 use rustix::process::Signal;
 use std::net::SocketAddr;
 use tidemill_core::packet::{AckKind, Connect, QoS, Version};
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
+use tidemill_testkit::client::{Client, connect};
+use tidemill_testkit::qos2::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again};
 
 async fn attach(address: SocketAddr, version: Version, client_id: &str, is_present: bool) -> Client {
     let session_expiry_secs = version.is_v5().then_some(600);

@@ -4,8 +4,6 @@ use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use std::path::Path;
 use std::sync::Arc;
-use tempfile::TempDir;
-use tidemill_cluster::peer::tls::PeerTls;
 use tidemill_contract::config::PeerTls as PeerTlsFiles;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,17 +11,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// A certificate authority.
-pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    pub(crate) fn new() -> Self {
+    #[expect(clippy::new_without_default, reason = "each call generates another key")]
+    pub fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
     /// Writes the three files of `name` into `directory`.
-    pub(crate) fn issue(&self, directory: &Path, name: &str) -> PeerTlsFiles {
+    pub fn issue(&self, directory: &Path, name: &str) -> PeerTlsFiles {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.extended_key_usages =
@@ -41,27 +40,8 @@ impl Authority {
     }
 }
 
-/// The identity of a member. Its files live as long as this value.
-pub(crate) struct Identity {
-    pub(crate) tls: Arc<PeerTls>,
-    directory: TempDir,
-}
-
-impl Identity {
-    pub(crate) fn new(authority: &Authority, name: &str) -> Self {
-        let directory = TempDir::new().unwrap();
-        let files = authority.issue(directory.path(), name);
-        Self { tls: Arc::new(PeerTls::new(files)), directory }
-    }
-
-    /// Replaces the files.
-    pub(crate) fn replace(&self, authority: &Authority, name: &str) {
-        authority.issue(self.directory.path(), name);
-    }
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wire {
+pub enum Wire {
     Open,
     /// Existing connections are closed, and new ones are closed at once.
     Cut,
@@ -71,8 +51,8 @@ pub(crate) enum Wire {
 }
 
 /// A proxy in front of one broker.
-pub(crate) struct Proxy {
-    pub(crate) address: String,
+pub struct Proxy {
+    pub address: String,
     wire: watch::Sender<Wire>,
     /// Connections by number, and the first of those that [`Wire::DataStalled`] stalls.
     connections: Arc<Mutex<Connections>>,
@@ -80,7 +60,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) async fn to(target: String) -> Self {
+    pub async fn to(target: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let wire = watch::Sender::new(Wire::Open);
@@ -101,7 +81,7 @@ impl Proxy {
         Self { address, wire, connections, _tasks: tasks }
     }
 
-    pub(crate) fn set(&self, wire: Wire) {
+    pub fn set(&self, wire: Wire) {
         if wire == Wire::DataStalled {
             // A link opens its control lane first, so the newest connection is the data lane.
             let mut connections = self.connections.lock();

@@ -1,0 +1,9 @@
+//! Clients and fixtures that the tests of several crates share. They need no external service.
+#![allow(clippy::unwrap_used, reason = "a panic fails the calling test")]
+
+pub mod client;
+pub mod http;
+pub mod message;
+pub mod network;
+pub mod qos2;
+pub mod wait;
