@@ -6,8 +6,8 @@ use crate::process::{PATIENCE, Process, command};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 use tidemill_core::packet::{QoS, Version};
+use tidemill_testkit::wait;
 use tokio::net::{TcpListener, TcpSocket};
 
 /// Returns the process, the MQTT address and the admin address.
@@ -20,15 +20,12 @@ async fn start(data: &Path, section: &str) -> (Process, SocketAddr, SocketAddr) 
 }
 
 async fn status_when(admin: SocketAddr, is_reached: impl Fn(&Value) -> bool) -> Value {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    let mut polls = tokio::time::interval(Duration::from_millis(50));
-    loop {
+    let check = || async {
         let status = request(admin, "GET", "/v1/status").await.json();
-        if is_reached(&status) {
-            return status;
-        }
-        assert!(polls.tick().await < deadline, "{status}");
-    }
+        anyhow::ensure!(is_reached(&status), "{status}");
+        Ok(Some(status))
+    };
+    wait::expect("the status", PATIENCE, 50, check).await
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use super::site::{Folder, PATIENCE, PLAIN, Site, lasting, user};
 use crate::client::{Client, connect, publish};
 use crate::message::Seen;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
+use tidemill_testkit::wait;
 use tokio::time::timeout;
 
 /// The config file of a [`Site`] with `yaml`.
@@ -34,13 +35,8 @@ async fn put_numbered(client: &mut Client, count: usize) {
 
 /// Connects until CONNACK has `code`.
 async fn until_answered(site: &Site, code: u8) {
-    let mut every = tokio::time::interval(std::time::Duration::from_millis(20));
-    let asking = async {
-        while site.answer(user("")).await != code {
-            every.tick().await;
-        }
-    };
-    timeout(PATIENCE, asking).await.unwrap_or_else(|_| panic!("no CONNACK with {code:#x}"));
+    let check = || async { Ok((site.answer(user("")).await == code).then_some(())) };
+    wait::expect(&format!("a CONNACK with {code:#x}"), PATIENCE, 20, check).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_testkit::wait;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
@@ -130,21 +131,11 @@ impl Site {
 
     /// Asks the admin port until the answer has `text`, and returns that line.
     pub(crate) async fn until_shown(&self, path: &str, text: &str) -> String {
-        let mut every = tokio::time::interval(Duration::from_millis(20));
-        let asking = async {
-            loop {
-                every.tick().await;
-                if let Some(line) = request(self.admin, "GET", path)
-                    .await
-                    .body
-                    .split_inclusive('\n')
-                    .find(|line| line.contains(text))
-                {
-                    return line.to_owned();
-                }
-            }
+        let check = || async {
+            let body = request(self.admin, "GET", path).await.body;
+            Ok(body.split_inclusive('\n').find(|line| line.contains(text)).map(str::to_owned))
         };
-        timeout(PATIENCE, asking).await.unwrap_or_else(|_| panic!("{path} never shows {text}"))
+        wait::expect(&format!("{text} in {path}"), PATIENCE, 20, check).await
     }
 
     pub(crate) async fn until_counted(&self, metric: &str, count: u32) {

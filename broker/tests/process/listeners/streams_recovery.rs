@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use tidemill_testkit::wait;
 
 const STATUS: &str = "/v1/streams/chat";
 const LOG: &str = "data/streams/chat/00000000000000000001.segment";
@@ -27,13 +28,12 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 async fn until_files(folder: &Path, count: usize) {
-    let mut every = tokio::time::interval(Duration::from_millis(20));
-    let waiting = async {
-        while files(folder).len() != count {
-            every.tick().await;
-        }
+    let check = || async {
+        let files = files(folder);
+        anyhow::ensure!(files.len() == count, "{files:?}");
+        Ok(Some(()))
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("{:?}", files(folder)));
+    wait::expect(&format!("{count} files"), PATIENCE, 20, check).await;
 }
 
 fn words(answer: &Value) -> String {

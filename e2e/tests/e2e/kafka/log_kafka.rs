@@ -23,6 +23,7 @@ use tidemill_store::queue_index::IndexWrite;
 use tidemill_store::state::{Commit, CommitOutcome, StateWrite};
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_testkit::wait;
 
 fn bootstrap_servers() -> String {
     std::env::var("TIDEMILL_E2E_KAFKA")
@@ -160,13 +161,7 @@ async fn more_readers_than_consumers_take_turns_also_while_some_are_not_asked() 
 }
 
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let mut every = tokio::time::interval(Duration::from_millis(50));
-    let waiting = async {
-        while !holds().await {
-            every.tick().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(120), waiting).await.expect(what);
+    wait::expect(what, Duration::from_secs(120), 50, || async { Ok(holds().await.then_some(())) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -125,11 +125,6 @@ async fn invalid_requests_change_nothing_and_a_ttl_hides_its_message() {
         assert_eq!(site.status_of(verb, body.clone()).await, status, "{verb} {body}");
     }
 
-    let mut every = tokio::time::interval(Duration::from_millis(50));
-    let expiry = async {
-        while words(&site.call("history", json!({})).await) != "1h" {
-            every.tick().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, expiry).await.unwrap();
+    let check = || async { Ok((words(&site.call("history", json!({})).await) == "1h").then_some(())) };
+    wait::expect("the expiry", PATIENCE, 50, check).await;
 }
