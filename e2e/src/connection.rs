@@ -40,28 +40,33 @@ impl Connection {
 
     /// Connects and reads the CONNACK. Also returns its session-present flag.
     pub async fn open_as(endpoint: &Endpoint, hello: Hello<'_>) -> Result<(Self, bool)> {
-        let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
-        stream.set_nodelay(true)?;
-        let mut connection = Self::over(stream);
+        let mut connection = Self::dial(endpoint).await?;
         put_connect(&mut connection.output, hello.level, hello.client_id, hello.clean, hello.properties);
-        let answer = connection.exchange().await?;
-        ensure!(
-            answer.kind() == kind::CONNACK && answer.body.get(1) == Some(&0),
-            "CONNECT of {} was refused: {answer:?}",
-            hello.client_id
-        );
-        Ok((connection, answer.body.first() == Some(&1)))
+        let is_present = connection.handshake(hello.client_id).await?;
+        Ok((connection, is_present))
     }
 
     /// Connects with MQTT 3.1.1, a clean session and no keep alive, and reads the CONNACK.
     pub async fn open_idle(endpoint: &Endpoint, client_id: &str) -> Result<Self> {
-        let mut connection = Self::over(TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?);
-        connection.stream.set_nodelay(true)?;
+        let mut connection = Self::dial(endpoint).await?;
         put_login(&mut connection.output, 4, client_id, None);
-        let answer = connection.exchange().await?;
+        connection.handshake(client_id).await?;
+        Ok(connection)
+    }
+
+    /// Sends the queued CONNECT, and returns the session-present flag.
+    async fn handshake(&mut self, client_id: &str) -> Result<bool> {
+        let answer = self.exchange().await?;
         let is_accepted = answer.kind() == kind::CONNACK && answer.body.get(1) == Some(&0);
         ensure!(is_accepted, "CONNECT of {client_id} was rejected: {answer:?}");
-        Ok(connection)
+        Ok(answer.body.first() == Some(&1))
+    }
+
+    /// Opens the socket and sends nothing.
+    pub async fn dial(endpoint: &Endpoint) -> Result<Self> {
+        let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self::over(stream))
     }
 
     pub fn over(stream: TcpStream) -> Self {
@@ -94,8 +99,7 @@ impl Connection {
             if let Some(packet) = self.input.next_packet() {
                 return Ok(packet);
             }
-            let read = self.input.read_some(&mut self.stream);
-            tokio::time::timeout(PATIENCE, read).await.context("no answer for 20 s")??;
+            tokio::time::timeout(PATIENCE, self.read_some()).await.context("no answer for 20 s")??;
         }
     }
 
@@ -109,6 +113,11 @@ impl Connection {
             others += 1;
         }
         Ok(others)
+    }
+
+    /// Reads the available bytes into `input`, without a deadline. Cancel-safe.
+    pub async fn read_some(&mut self) -> Result<()> {
+        self.input.read_some(&mut self.stream).await
     }
 
     /// Writes what is queued.

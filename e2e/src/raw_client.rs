@@ -1,15 +1,14 @@
-//! A client on a raw socket that acknowledges what it receives and keeps it for the test.
+//! A client on a [`Connection`] that acknowledges what it receives and keeps it for the test.
 
+use crate::connection::Connection;
 use crate::mosquitto::Endpoint;
 use crate::wire::{
-    Arrival, Input, Login, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect,
-    put_connect_with_will, put_login, put_publish, put_subscribe, put_unsubscribe,
+    Arrival, Login, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect, put_connect_with_will,
+    put_login, put_publish, put_subscribe, put_unsubscribe,
 };
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut, BytesMut};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 /// A broker that is silent for this long no longer answers, even where a write to disk takes seconds.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -27,9 +26,7 @@ pub struct Delivery {
 
 /// A connected client. Each request waits for its answer; messages that arrive meanwhile are acknowledged and kept.
 pub struct RawClient {
-    stream: TcpStream,
-    input: Input,
-    output: BytesMut,
+    connection: Connection,
     is_v5: bool,
     last_packet_id: u16,
     patience: Duration,
@@ -88,17 +85,13 @@ impl RawClient {
     /// When it does not come within 30 s.
     pub async fn try_publish(&mut self, topic: &str) -> Result<u8> {
         let publish = Publish { topic, qos: 1, retain: false, dup: false, packet_id: self.next_packet_id() };
-        put_publish(&mut self.output, publish, self.is_v5, 0);
+        put_publish(&mut self.connection.output, publish, self.is_v5, 0);
         Ok(self.answer(kind::PUBACK).await?.body.get(2).copied().unwrap_or(0))
     }
 
     async fn open(endpoint: &Endpoint, level: u8, connect: BytesMut) -> Result<(Self, bool)> {
-        let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
-        stream.set_nodelay(true)?;
         let mut client = Self {
-            stream,
-            input: Input::default(),
-            output: connect,
+            connection: Connection { output: connect, ..Connection::dial(endpoint).await? },
             is_v5: level == 5,
             last_packet_id: 0,
             patience: PATIENCE,
@@ -121,7 +114,7 @@ impl RawClient {
     /// When there is no SUBACK within 30 s.
     pub async fn subscribe(&mut self, filter: &str, options: u8) -> Result<u8> {
         let packet_id = self.next_packet_id();
-        put_subscribe(&mut self.output, self.is_v5, packet_id, &[(filter, options)]);
+        put_subscribe(&mut self.connection.output, self.is_v5, packet_id, &[(filter, options)]);
         let suback = self.answer(kind::SUBACK).await?;
         suback.body.last().copied().context("a SUBACK with a reason")
     }
@@ -133,7 +126,7 @@ impl RawClient {
     /// When there is no UNSUBACK within 30 s.
     pub async fn unsubscribe(&mut self, filter: &str) -> Result<()> {
         let packet_id = self.next_packet_id();
-        put_unsubscribe(&mut self.output, self.is_v5, packet_id, filter);
+        put_unsubscribe(&mut self.connection.output, self.is_v5, packet_id, filter);
         self.answer(kind::UNSUBACK).await.map(drop)
     }
 
@@ -154,8 +147,8 @@ impl RawClient {
     ///
     /// When it does not come within 30 s.
     pub async fn send(&mut self, publish: Publish<'_>, payload: &[u8]) -> Result<()> {
-        put_publish(&mut self.output, publish, self.is_v5, payload.len());
-        self.output.put_slice(payload);
+        put_publish(&mut self.connection.output, publish, self.is_v5, payload.len());
+        self.connection.output.put_slice(payload);
         match publish.qos {
             0 => self.round_trip().await,
             1 => self.answer(kind::PUBACK).await.map(drop),
@@ -169,7 +162,7 @@ impl RawClient {
     ///
     /// When it does not come within 30 s.
     pub async fn release(&mut self, packet_id: u16) -> Result<()> {
-        put_ack(&mut self.output, 0x62, packet_id);
+        put_ack(&mut self.connection.output, 0x62, packet_id);
         self.answer(kind::PUBCOMP).await.map(drop)
     }
 
@@ -179,7 +172,7 @@ impl RawClient {
     ///
     /// When it does not come within 30 s.
     pub async fn round_trip(&mut self) -> Result<()> {
-        self.output.put_slice(&PINGREQ);
+        self.connection.output.put_slice(&PINGREQ);
         self.answer(kind::PINGRESP).await.map(drop)
     }
 
@@ -189,12 +182,12 @@ impl RawClient {
     ///
     /// When it does not within 30 s.
     pub async fn disconnect(mut self) -> Result<Vec<Delivery>> {
-        self.output.put_slice(&[0xE0, 0]);
-        self.flush().await?;
+        self.connection.output.put_slice(&[0xE0, 0]);
+        self.connection.flush().await?;
         let patience = self.patience;
         let closed = async {
-            while self.input.read_some(&mut self.stream).await.is_ok() {
-                while let Some(packet) = self.input.next_packet() {
+            while self.connection.read_some().await.is_ok() {
+                while let Some(packet) = self.connection.input.next_packet() {
                     self.take(packet)?;
                 }
             }
@@ -213,12 +206,12 @@ impl RawClient {
         let patience = self.patience;
         let search = async {
             while self.deliveries.is_empty() {
-                while let Some(packet) = self.input.next_packet() {
+                while let Some(packet) = self.connection.input.next_packet() {
                     self.take(packet)?;
                 }
-                self.flush().await?;
+                self.connection.flush().await?;
                 if self.deliveries.is_empty() {
-                    self.input.read_some(&mut self.stream).await?;
+                    self.connection.read_some().await?;
                 }
             }
             Ok(self.deliveries.remove(0))
@@ -241,16 +234,16 @@ impl RawClient {
         let patience = self.patience;
         let search = async {
             loop {
-                self.flush().await?;
-                while let Some(packet) = self.input.next_packet() {
+                self.connection.flush().await?;
+                while let Some(packet) = self.connection.input.next_packet() {
                     if packet.kind() == wanted {
                         return Ok(packet);
                     }
                     self.take(packet)?;
                 }
                 // Acknowledge first, because the broker may wait for that.
-                self.flush().await?;
-                self.input.read_some(&mut self.stream).await?;
+                self.connection.flush().await?;
+                self.connection.read_some().await?;
             }
         };
         tokio::time::timeout(patience, search)
@@ -267,7 +260,7 @@ impl RawClient {
             }
             kind::PUBREL => {
                 ensure!(packet.body.len() >= 2, "PUBREL without packet id");
-                put_ack(&mut self.output, 0x70, packet.body.get_u16());
+                put_ack(&mut self.connection.output, 0x70, packet.body.get_u16());
             }
             other => anyhow::bail!("unexpected packet of type {other}: {packet:?}"),
         }
@@ -278,18 +271,11 @@ impl RawClient {
         let message = Arrival::parse(packet, self.is_v5)?;
         match message.qos {
             0 => {}
-            1 => put_ack(&mut self.output, 0x40, message.packet_id),
-            _ => put_ack(&mut self.output, 0x50, message.packet_id),
+            1 => put_ack(&mut self.connection.output, 0x40, message.packet_id),
+            _ => put_ack(&mut self.connection.output, 0x50, message.packet_id),
         }
         let Arrival { topic, qos, retain, .. } = message;
         Ok(Delivery { topic, payload: message.payload.to_vec(), qos, retain })
-    }
-
-    async fn flush(&mut self) -> Result<()> {
-        while !self.output.is_empty() {
-            self.stream.write_buf(&mut self.output).await?;
-        }
-        Ok(())
     }
 }
 

@@ -130,7 +130,7 @@ async fn publish(plan: Plan, number: u32) -> Result<()> {
             }
         };
         tokio::select! {
-            read = tokio::time::timeout(PATIENCE, connection.input.read_some(&mut connection.stream)) => {
+            read = tokio::time::timeout(PATIENCE, connection.read_some()) => {
                 read.context("no PUBACK for 20 s")??;
             }
             _ = tick => {
@@ -190,7 +190,7 @@ impl Reader {
             }
             self.connection.flush().await?;
             if self.taken < count {
-                let read = self.connection.input.read_some(&mut self.connection.stream);
+                let read = self.connection.read_some();
                 tokio::time::timeout(PATIENCE, read).await.context("no message for 20 s")??;
             }
         }

@@ -90,7 +90,7 @@ impl Publisher {
             self.put_messages(&mut connection.output);
             connection.flush().await?;
             tokio::select! {
-                read = connection.input.read_some(&mut connection.stream) => read?,
+                read = connection.read_some() => read?,
                 changed = phase.changed() => changed?,
             }
         }

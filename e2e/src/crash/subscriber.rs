@@ -131,7 +131,7 @@ impl Subscriber {
             self.receiver.put_acks(behaviour, self.plan.receive_maximum, &mut connection.output);
             connection.flush().await?;
             tokio::select! {
-                read = connection.input.read_some(&mut connection.stream) => read?,
+                read = connection.read_some() => read?,
                 changed = phase.changed() => changed?,
             }
         }

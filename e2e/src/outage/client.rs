@@ -95,7 +95,7 @@ impl Client {
             connection.flush().await?;
             tokio::select! {
                 biased;
-                read = connection.input.read_some(&mut connection.stream) => read?,
+                read = connection.read_some() => read?,
                 _ = pings.tick() => {
                     ensure!(self.last_packet.elapsed() < SILENCE_MAX, "no packet for {SILENCE_MAX:?}");
                     connection.output.put_slice(&PINGREQ);

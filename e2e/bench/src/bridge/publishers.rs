@@ -5,13 +5,12 @@ use super::messages::Payload;
 use super::{Phase, TIMEOUT, client_id, micros};
 use crate::pair::Pace;
 use anyhow::{Context, Result, ensure};
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use std::collections::VecDeque;
 use std::time::Duration;
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::wire::{Input, Publish, kind, put_login, put_publish};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tidemill_e2e::wire::{Publish, kind, put_publish};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -27,18 +26,9 @@ impl Publishers {
     pub(super) async fn connect(endpoint: &Endpoint, count: u32) -> Result<Self> {
         let mut clients = Vec::new();
         for number in 0..count {
-            let (stream, payload) = (connect(endpoint, &client_id(number)).await?, Payload::new(number));
-            let (input, output, in_flight, ack_micros) = Default::default();
-            clients.push(Publisher {
-                number,
-                stream,
-                payload,
-                input,
-                output,
-                packet_id: 0,
-                in_flight,
-                ack_micros,
-            });
+            let connection = Connection::open_idle(endpoint, &client_id(number)).await?;
+            let (payload, in_flight, ack_micros) = (Payload::new(number), VecDeque::new(), Vec::new());
+            clients.push(Publisher { number, connection, payload, packet_id: 0, in_flight, ack_micros });
         }
         Ok(Self { clients })
     }
@@ -89,24 +79,10 @@ impl Publishers {
     }
 }
 
-/// Opens a clean session without a keep-alive interval.
-pub(super) async fn connect(endpoint: &Endpoint, client_id: &str) -> Result<TcpStream> {
-    let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
-    stream.set_nodelay(true)?;
-    let (mut output, mut connack) = (BytesMut::new(), [0_u8; 4]);
-    put_login(&mut output, 4, client_id, None);
-    stream.write_all_buf(&mut output).await?;
-    timeout(TIMEOUT, stream.read_exact(&mut connack)).await.context("no CONNACK")??;
-    ensure!(connack == [0x20, 2, 0, 0], "CONNECT was rejected: {connack:?}");
-    Ok(stream)
-}
-
 struct Publisher {
     number: u32,
-    stream: TcpStream,
+    connection: Connection,
     payload: Payload,
-    input: Input,
-    output: BytesMut,
     packet_id: u16,
     /// The send times of the unacknowledged messages.
     in_flight: VecDeque<Instant>,
@@ -157,8 +133,8 @@ impl Publisher {
         self.packet_id = self.packet_id % u16::MAX + 1;
         let publish = Publish { topic, qos: 1, retain: false, dup: false, packet_id: self.packet_id };
         self.in_flight.push_back(self.payload.advance().into());
-        put_publish(&mut self.output, publish, false, self.payload.bytes().len());
-        self.output.put_slice(self.payload.bytes());
+        put_publish(&mut self.connection.output, publish, false, self.payload.bytes().len());
+        self.connection.output.put_slice(self.payload.bytes());
     }
 
     async fn wait_for_pubacks(&mut self) -> Result<()> {
@@ -170,9 +146,9 @@ impl Publisher {
 
     /// Writes the queued messages and reads once.
     async fn exchange(&mut self) -> Result<()> {
-        self.stream.write_all_buf(&mut self.output).await?;
-        self.input.read_some(&mut self.stream).await?;
-        while let Some(packet) = self.input.next_packet() {
+        self.connection.flush().await?;
+        self.connection.read_some().await?;
+        while let Some(packet) = self.connection.input.next_packet() {
             ensure!(packet.kind() == kind::PUBACK, "a publisher received packet type {}", packet.kind());
             let sent = self.in_flight.pop_front().context("an unexpected PUBACK")?;
             self.ack_micros.push(micros(sent.elapsed()));

@@ -2,14 +2,11 @@
 
 use super::TIMEOUT;
 use super::messages::Arrivals;
-use super::publishers::connect;
 use anyhow::{Context, Result, ensure};
-use bytes::BytesMut;
 use std::convert::Infallible;
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::wire::{Arrival, Input, kind, put_ack, put_subscribe};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tidemill_e2e::wire::{Arrival, kind, put_ack};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -29,14 +26,11 @@ impl Subscribers {
     pub(super) async fn connect(endpoint: &Endpoint, topics: &[String], qos: u8) -> Result<Self> {
         let ((sender, reads), mut tasks) = (mpsc::channel(READS_MAX), JoinSet::new());
         for (number, topic) in topics.iter().enumerate() {
-            let mut stream = connect(endpoint, &format!("bench-s{number}")).await?;
-            let (mut output, mut suback, sender) = (BytesMut::new(), [0_u8; 5], sender.clone());
-            put_subscribe(&mut output, false, 1, &[(topic, qos)]);
-            stream.write_all_buf(&mut output).await?;
-            timeout(TIMEOUT, stream.read_exact(&mut suback)).await.context("no SUBACK")??;
-            ensure!(suback == [0x90, 3, 0, 1, qos], "SUBSCRIBE was rejected: {suback:?}");
+            let mut connection = Connection::open_idle(endpoint, &format!("bench-s{number}")).await?;
+            connection.subscribe(&[topic], qos).await?;
+            let sender = sender.clone();
             tasks.spawn(async move {
-                let Err(error) = read(stream, qos, &sender).await;
+                let Err(error) = read(connection, qos, &sender).await;
                 let _ = sender.send(Err(error)).await;
             });
         }
@@ -61,12 +55,15 @@ impl Subscribers {
     }
 }
 
-async fn read(mut stream: TcpStream, qos: u8, reads: &mpsc::Sender<Result<Vec<u32>>>) -> Result<Infallible> {
-    let (mut input, mut output, mut arrivals) = (Input::default(), BytesMut::new(), Arrivals::new());
+async fn read(
+    mut connection: Connection,
+    qos: u8,
+    reads: &mpsc::Sender<Result<Vec<u32>>>,
+) -> Result<Infallible> {
+    let mut arrivals = Arrivals::new();
     loop {
-        input.read_some(&mut stream).await?;
         let mut latencies = Vec::new();
-        while let Some(packet) = input.next_packet() {
+        while let Some(packet) = connection.input.next_packet() {
             ensure!(
                 (packet.kind(), packet.qos()) == (kind::PUBLISH, qos),
                 "an unexpected packet: {packet:?}"
@@ -74,10 +71,13 @@ async fn read(mut stream: TcpStream, qos: u8, reads: &mpsc::Sender<Result<Vec<u3
             let message = Arrival::parse(packet, false)?;
             latencies.extend(arrivals.verify(&message.payload)?);
             if qos > 0 {
-                put_ack(&mut output, kind::PUBACK << 4, message.packet_id);
+                put_ack(&mut connection.output, kind::PUBACK << 4, message.packet_id);
             }
         }
-        stream.write_all_buf(&mut output).await?;
-        reads.send(Ok(latencies)).await?;
+        connection.flush().await?;
+        if !latencies.is_empty() {
+            reads.send(Ok(latencies)).await?;
+        }
+        connection.read_some().await?;
     }
 }

@@ -3,11 +3,12 @@
 
 use crate::interop::rumqttd_differential::start::Rumqttd;
 use anyhow::Result;
-use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::wire::kind;
 
 /// Whether two clients that were not involved before can exchange a message.
 async fn serves(endpoint: &Endpoint) -> Result<()> {
@@ -35,34 +36,11 @@ async fn publish_to_a_multi_byte_topic(endpoint: &Endpoint) {
 /// The last member of a shared subscription disappears with one unacknowledged message, and its session is persistent.
 /// This is what happens when a device is lost.
 async fn lose_the_last_member_of_a_group(endpoint: &Endpoint) {
-    use bytes::BytesMut;
-    use tidemill_e2e::wire::{Input, kind, put_connect, put_subscribe};
-    use tokio::io::AsyncWriteExt;
-
-    let mut output = BytesMut::new();
-    put_connect(&mut output, 4, "member", false, &[]);
-    put_subscribe(&mut output, false, 1, &[("$share/g/work", 1)]);
-    let mut member = tokio::net::TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await.unwrap();
-    member.write_all(&output).await.unwrap();
-    let mut input = Input::default();
-    wait_for(kind::SUBACK, &mut input, &mut member).await;
+    let mut member = Connection::open(endpoint, "member", false).await.unwrap();
+    member.subscribe(&["$share/g/work"], 1).await.unwrap();
     let (mut writer, _) = RawClient::connect(endpoint, 4, "boss", true).await.unwrap();
     writer.publish("work", b"one", 1, false).await.unwrap();
-    wait_for(kind::PUBLISH, &mut input, &mut member).await;
-
-    async fn wait_for(wanted: u8, input: &mut Input, stream: &mut tokio::net::TcpStream) {
-        let search = async {
-            loop {
-                while let Some(packet) = input.next_packet() {
-                    if packet.kind() == wanted {
-                        return;
-                    }
-                }
-                input.read_some(stream).await.unwrap();
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), search).await.expect("the packet never comes");
-    }
+    assert_eq!(member.next_packet().await.unwrap().kind(), kind::PUBLISH);
 }
 
 #[tokio::test(flavor = "multi_thread")]
