@@ -18,6 +18,7 @@ pub mod timings;
 
 mod decision;
 mod expiry;
+mod hold_driver;
 mod join;
 mod knowledge;
 mod outbox;
@@ -175,7 +176,7 @@ impl Membership {
                 .map(|(member, known)| (member.clone(), known.version))
                 .collect();
             for (member, version) in versions {
-                self.hold.promises.saw_version(&member, version);
+                self.hold.handle_lease_version(&member, version);
             }
         }
         self.decide(now);
@@ -187,7 +188,7 @@ impl Membership {
         self.decide_validity(now);
         let Some(write) = self.outbox.take_outstanding(id) else { return };
         if write.purpose == Purpose::ChangeView {
-            self.hold.view_failures.count(result, now);
+            self.hold.handle_view_write(result, now);
         }
         match result {
             WriteResult::Written(version) => self.take_written(id, version, write, now),
@@ -327,7 +328,7 @@ impl Membership {
     }
 
     fn own_valid_until(&self, tenancy: &Tenancy) -> BootTime {
-        let until = self.hold.grants.valid_until(&tenancy.own, &self.knowledge.views.by_number);
+        let until = self.hold.valid_until(&tenancy.own, &self.knowledge);
         tenancy.dropped_at.map_or(until, |at| until.min(at + renewal::LAST_RENEWAL_WITHIN))
     }
 

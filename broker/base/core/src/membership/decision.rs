@@ -44,15 +44,15 @@ impl Membership {
         self.decide_groups(now);
         self.decide_leave(now);
         self.decide_renewal(now);
-        if self.holds() {
+        if self.cluster().holds() {
             self.decide_grants(now);
         }
         let Phase::Member(tenancy) = &self.phase else { return };
         let renewed_until = tenancy.own.lease_until();
         if now < renewed_until && !tenancy.leave_was_sent {
-            self.start_consent_round(now);
+            self.hold.start_consent_round(now);
             self.decide_expiry(now);
-            if self.holds() {
+            if self.cluster().holds() {
                 self.decide_view(now);
             }
         }
@@ -100,7 +100,7 @@ impl Membership {
 
     pub(super) fn learn(&mut self, observed: Observed, now: BootTime) {
         if let LeaseKey::Member(member) = &observed.key {
-            self.hold.promises.saw_version(member, observed.version);
+            self.hold.handle_lease_version(member, observed.version);
         }
         let key = observed.key.clone();
         if self.knowledge.learn(observed, now) {
@@ -180,7 +180,7 @@ impl Membership {
 
     /// The timings that the next renewal announces.
     pub(super) fn timings(&self) -> Timings {
-        self.timings_in(self.announced_mode())
+        self.timings_in(self.hold.announced_mode())
     }
 
     pub(super) fn timings_in(&self, mode: Mode) -> Timings {

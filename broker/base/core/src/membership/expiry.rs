@@ -34,7 +34,7 @@ impl Membership {
     pub(super) fn decide_expiry(&mut self, now: BootTime) {
         let others: Vec<MemberId> =
             self.knowledge.members.keys().filter(|member| **member != self.config.member).cloned().collect();
-        let lacked_consent = std::mem::take(&mut self.hold.lacks_consent_since);
+        let mut lacking_consent = Vec::new();
         for member in others {
             if self
                 .knowledge
@@ -50,15 +50,15 @@ impl Membership {
                 Judgement::NotBefore(at) => self.wake_at(at),
                 Judgement::NeedsConsent(at) => {
                     self.wake_at(at);
-                    let since = lacked_consent.get(&member).copied().unwrap_or(now);
-                    self.hold.lacks_consent_since.insert(member.clone(), since);
-                    if self.holds() {
+                    lacking_consent.push(member.clone());
+                    if self.cluster().holds() {
                         self.ask_consent(&member, now);
                     }
                 }
                 Judgement::NoHolder => {}
             }
         }
+        self.hold.set_lacking_consent(lacking_consent, now);
     }
 
     /// Whether another member, or the next incarnation of `member`, may take the lease over.
@@ -76,7 +76,15 @@ impl Membership {
             Mode::Disconnect => Judgement::MayExpire,
             Mode::Hold => {
                 let held_until = known.since + lease.timings.hold_limit + HOLD_MARGIN;
-                if now >= held_until || self.has_consents(&lease, known.version, now) {
+                if now >= held_until
+                    || self.hold.has_consents(
+                        &self.knowledge,
+                        self.own().as_ref(),
+                        &lease,
+                        known.version,
+                        now,
+                    )
+                {
                     Judgement::MayExpire
                 } else {
                     Judgement::NeedsConsent(held_until)

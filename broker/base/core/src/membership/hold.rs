@@ -14,77 +14,125 @@
 pub mod message;
 pub mod status;
 
-pub(super) mod consent;
-pub(super) mod grants;
+mod consent;
+mod grants;
 mod split;
-pub(super) mod view;
+mod view;
 pub(super) mod views;
 
+use super::config::MembershipConfig;
+use super::knowledge::Knowledge;
+use super::lease::{ResourceVersion, WriteResult};
 use super::timings::Mode;
-use super::{Membership, Phase};
+use super::validity::OwnLease;
 use crate::member::{Member, MemberId};
 use crate::time::BootTime;
 use consent::Promises;
 use grants::Grants;
 use message::PeerMessage;
-use split::Suspicion;
-use std::collections::BTreeMap;
+use split::SplitDetector;
+use std::collections::{BTreeMap, BTreeSet};
 use view::ViewFailures;
 
-/// What this broker got from other members and promised to them. Matters only with [`Mode::Hold`].
-#[derive(Debug, Default)]
-pub(super) struct Hold {
-    pub(super) grants: Grants,
-    pub(super) promises: Promises,
-    /// A network split that has not lasted long enough for a verdict.
-    suspicion: Option<Suspicion>,
-    /// Whether the next renewal says `hold`.
-    is_announced: bool,
-    pub(super) view_failures: ViewFailures,
-    /// Since when this broker lacks the consent to expire each member.
-    pub(super) lacks_consent_since: BTreeMap<MemberId, BootTime>,
+/// The read-only inputs of [`Hold`].
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    config: &'a MembershipConfig,
+    knowledge: &'a Knowledge,
+    /// The members whose peer link works in both directions.
+    reachable: &'a BTreeSet<MemberId>,
 }
 
-impl Membership {
-    /// Takes a message of a peer. `from` is the incarnation that the link belongs to.
-    pub fn handle_message(&mut self, from: &Member, message: &PeerMessage, now: BootTime) {
-        self.decide_validity(now);
-        let Phase::Member(tenancy) = &self.phase else { return };
-        if !self.holds() || tenancy.leave_was_sent {
-            return;
-        }
+impl<'a> Cluster<'a> {
+    pub(super) fn new(
+        config: &'a MembershipConfig,
+        knowledge: &'a Knowledge,
+        reachable: &'a BTreeSet<MemberId>,
+    ) -> Self {
+        Self { config, knowledge, reachable }
+    }
+
+    /// Whether this broker is configured with [`Mode::Hold`].
+    pub(super) fn holds(&self) -> bool {
+        self.config.mode == Mode::Hold
+    }
+}
+
+/// The state of the mode `hold` at one broker.
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    grants: Grants,
+    promises: Promises,
+    split: SplitDetector,
+    /// Whether the next renewal announces `hold`.
+    is_announced: bool,
+    view_failures: ViewFailures,
+    /// Since when this broker lacks the consent to expire each member.
+    lacks_consent_since: BTreeMap<MemberId, BootTime>,
+}
+
+impl Hold {
+    /// Resets the state that belongs to one incarnation. Promises to other members remain binding.
+    pub(super) fn handle_joined(&mut self) {
+        self.grants = Grants::default();
+        self.view_failures = ViewFailures::default();
+    }
+
+    pub(super) fn handle_lease_version(&mut self, member: &MemberId, version: ResourceVersion) {
+        self.promises.saw_version(member, version);
+    }
+
+    pub(super) fn handle_view_write(&mut self, result: WriteResult, now: BootTime) {
+        self.view_failures.count(result, now);
+    }
+
+    /// The Leases may show different links, members or views than at the last check for a network split.
+    pub(super) fn handle_links_changed(&mut self) {
+        self.split.invalidate();
+    }
+
+    /// Handles a message from a peer, and returns the reply.
+    pub(super) fn handle_message(
+        &mut self,
+        knowledge: &Knowledge,
+        from: &Member,
+        message: &PeerMessage,
+        renews_on_time: bool,
+        now: BootTime,
+    ) -> Option<PeerMessage> {
         match message {
             PeerMessage::GrantAsk { asked_at, progress } => {
-                if self.knowledge.lives(from)
-                    && !self.is_behind(*progress, now)
-                    && self.hold.promises.grant(from, now)
-                {
-                    self.outbox.send(from.id.clone(), PeerMessage::Grant { asked_at: *asked_at });
-                }
+                // A member that has missed a new owner or member gets no grant, because its clients would receive
+                // nothing. This applies only while the renewals of this broker succeed. When the API server fails for
+                // all members, some may have missed its last write. Grants then resume before the previous ones expire.
+                let is_behind = renews_on_time && *progress < knowledge.progress();
+                (knowledge.lives(from) && !is_behind && self.promises.grant(from, now))
+                    .then_some(PeerMessage::Grant { asked_at: *asked_at })
             }
-            PeerMessage::Grant { asked_at } => self.hold.grants.take(from, *asked_at),
+            PeerMessage::Grant { asked_at } => {
+                self.grants.take(from, *asked_at);
+                None
+            }
             PeerMessage::ConsentAsk { victim, version, duration } => {
-                self.handle_consent_ask(from, victim, *version, *duration, now);
+                let is_outdated =
+                    knowledge.members.get(&victim.id).is_some_and(|known| known.version > *version);
+                (!is_outdated && self.promises.withhold(victim, *version, *duration, now))
+                    .then(|| PeerMessage::Consent { victim: victim.clone(), version: *version })
             }
             PeerMessage::Consent { victim, version } => {
-                self.hold.promises.take_consent(from, victim, *version);
-                self.decide(now);
+                self.promises.take_consent(from, victim, *version);
+                None
             }
         }
     }
 
-    /// The next message to a peer. It may get lost, for example because there is no link.
-    pub fn poll_message(&mut self) -> Option<(MemberId, PeerMessage)> {
-        self.outbox.poll_message()
+    /// The time until which renewals and grants keep `own` valid.
+    pub(super) fn valid_until(&self, own: &OwnLease, knowledge: &Knowledge) -> BootTime {
+        self.grants.valid_until(own, &knowledge.views.by_number)
     }
 
     /// The mode that the next renewal announces.
     pub(super) fn announced_mode(&self) -> Mode {
-        if self.hold.is_announced { Mode::Hold } else { Mode::Disconnect }
-    }
-
-    /// The switch for everything in this module.
-    pub(super) fn holds(&self) -> bool {
-        self.config.mode == Mode::Hold
+        if self.is_announced { Mode::Hold } else { Mode::Disconnect }
     }
 }

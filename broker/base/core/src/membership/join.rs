@@ -7,8 +7,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::config::StatefulSetIdentity;
 use super::event::MembershipEvent;
 use super::expiry::Judgement;
-use super::hold::grants::Grants;
-use super::hold::view::ViewFailures;
 use super::lease::{Holder, LeaseContent, LeaseKey, MemberLease, MemberState, NamedMember, ResourceVersion};
 use super::outbox::{Outstanding, Purpose};
 use super::validity::{Announced, OwnLease};
@@ -96,8 +94,7 @@ impl Membership {
             self.phase = Phase::Joining { since: now };
             return;
         }
-        self.hold.grants = Grants::default();
-        self.hold.view_failures = ViewFailures::default();
+        self.hold.handle_joined();
         self.phase = Phase::Member(Box::new(Tenancy {
             own,
             joined_at: now,
@@ -150,7 +147,7 @@ impl Membership {
             reachable: self.reachable.clone(),
             route_digest: self.route_digest,
             view_number,
-            mode: self.announced_mode(),
+            mode: self.hold.announced_mode(),
             timings: self.timings(),
             log_access: Some(self.log_access()),
             reaches_store: self.reaches_store(now),
@@ -174,7 +171,9 @@ impl Membership {
             Desired::Drain => MemberState::Draining,
             Desired::Serve if tenancy.own.state() == MemberState::Serving => MemberState::Serving,
             Desired::Serve
-                if self.ready && tenancy.was_announced && self.view_lets_serve(&tenancy.own.named, now) =>
+                if self.ready
+                    && tenancy.was_announced
+                    && self.hold.view_lets_serve(self.cluster(), &tenancy.own.named, now) =>
             {
                 MemberState::Serving
             }

@@ -48,7 +48,7 @@ impl Membership {
             if is_last_renewal(&tenancy.own.confirmed.lease) {
                 self.end_or_leave(InvalidReason::Dropped);
             }
-        } else if self.was_dropped(tenancy)
+        } else if self.cluster().was_dropped(tenancy)
             && let Phase::Member(tenancy) = &mut self.phase
         {
             tenancy.dropped_at = Some(now);
@@ -66,7 +66,7 @@ impl Membership {
         let version = known.version;
         let Some(newest) = tenancy.own.contents().last() else { return };
         let renewal = newest.lease.renewal + 1;
-        let (state, view_number) = (self.desired_state(tenancy, now), self.view_to_name(tenancy));
+        let (state, view_number) = (self.desired_state(tenancy, now), self.cluster().view_to_name(tenancy));
         let mut lease = self.announcement(&tenancy.own.named, state, view_number, renewal, now);
         if tenancy.dropped_at.is_some() {
             lease = last_renewal(lease);

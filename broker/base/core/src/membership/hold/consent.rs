@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::message::PeerMessage;
+use super::{Cluster, Hold};
 use crate::member::{Member, MemberId};
-use crate::membership::Membership;
-use crate::membership::expiry::Judgement;
+use crate::membership::knowledge::Knowledge;
 use crate::membership::lease::{MemberLease, NamedMember, ResourceVersion};
+use crate::membership::outbox::Outbox;
 use crate::time::BootTime;
 
 /// Time between two questions for consent.
@@ -15,7 +16,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Grants given, promises to give none, and consents of others.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct Promises {
+pub(super) struct Promises {
     /// When this incarnation last sent each member a grant.
     granted_at: BTreeMap<Member, BootTime>,
     /// Members that get no grant while their lease has this version.
@@ -70,7 +71,7 @@ impl Promises {
     }
 
     /// The lease of `member` has `version`. Promises and consents for an earlier version end.
-    pub(in crate::membership) fn saw_version(&mut self, member: &MemberId, version: ResourceVersion) {
+    pub(super) fn saw_version(&mut self, member: &MemberId, version: ResourceVersion) {
         self.withheld.retain(|victim, promised| victim.id != *member || *promised >= version);
         self.consents.retain(|victim, (known, _)| victim.id != *member || *known >= version);
     }
@@ -83,10 +84,12 @@ impl Promises {
     }
 }
 
-impl Membership {
+impl Hold {
     /// Whether at least half of the view that `lease` names refuses the holder any grant.
     pub(in crate::membership) fn has_consents(
         &self,
+        knowledge: &Knowledge,
+        own: Option<&NamedMember>,
         lease: &MemberLease,
         version: ResourceVersion,
         now: BootTime,
@@ -96,70 +99,65 @@ impl Membership {
             // Without a view there is nobody to grant anything.
             return true;
         }
-        let Some(view) = self.knowledge.views.by_number.get(&lease.view_number) else { return false };
-        let own = self.own();
+        let Some(view) = knowledge.views.by_number.get(&lease.view_number) else { return false };
         let duration = lease.timings.duration;
         let consents = |named: &NamedMember| {
             let itself = named.member == holder.member;
-            let is_own = own.as_ref() == Some(named);
-            let is_dead = self.knowledge.dead_since(named).is_some_and(|since| since + duration <= now);
-            let promised = is_own && self.hold.promises.withheld.contains_key(&holder.member);
+            let is_own = own == Some(named);
+            let is_dead = knowledge.dead_since(named).is_some_and(|since| since + duration <= now);
+            let promised = is_own && self.promises.withheld.contains_key(&holder.member);
             !itself
-                && (is_dead
-                    || promised
-                    || self.hold.promises.has_consent(&named.member, &holder.member, version))
+                && (is_dead || promised || self.promises.has_consent(&named.member, &holder.member, version))
         };
         2 * view.values().filter(|named| consents(named)).count() >= view.len()
     }
 
-    pub(in crate::membership) fn ask_consent(&mut self, member: &MemberId, now: BootTime) {
-        let Some(version) = self.knowledge.members.get(member).map(|known| known.version) else { return };
-        let Some(lease) = self.lease_to_judge(member) else { return };
-        let Some(victim) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { return };
-        let (duration, view_number) = (lease.timings.duration, lease.view_number);
-        if self.hold.promises.withhold(&victim, version, duration, now)
-            && self.judge(member, now) == Judgement::MayExpire
+    /// Gives this broker's own consent to the expiry of `victim`. Returns `false` if its last grant is too recent.
+    pub(in crate::membership) fn consent(
+        &mut self,
+        victim: &Member,
+        version: ResourceVersion,
+        duration: Duration,
+        now: BootTime,
+    ) -> bool {
+        self.promises.withhold(victim, version, duration, now)
+    }
+
+    /// Sends `request` to the other members of the victim's view if a round is due. Returns the time of the next round.
+    pub(in crate::membership) fn request_consents(
+        &self,
+        cluster: Cluster<'_>,
+        victim: &MemberId,
+        view_number: u64,
+        request: &PeerMessage,
+        outbox: &mut Outbox,
+    ) -> BootTime {
+        if let Some(view) = cluster.knowledge.views.by_number.get(&view_number)
+            && self.promises.is_asking
         {
-            self.expire(member, now);
-            return;
-        }
-        if let Some(view) = self.knowledge.views.by_number.get(&view_number)
-            && self.hold.promises.is_asking
-        {
-            let own = &self.config.member;
-            for asked in view.keys().filter(|asked| *asked != own && **asked != victim.id) {
-                let message = PeerMessage::ConsentAsk { victim: victim.clone(), version, duration };
-                self.outbox.send(asked.clone(), message);
+            for asked in view.keys().filter(|asked| **asked != cluster.config.member && *asked != victim) {
+                outbox.send(asked.clone(), request.clone());
             }
         }
-        self.wake_at(self.hold.promises.last_round + ASK_INTERVAL);
+        self.promises.last_round + ASK_INTERVAL
     }
 
     /// Decides whether it is time to ask for consents again. Called once per decision, so that all questions go out
     /// together.
     pub(in crate::membership) fn start_consent_round(&mut self, now: BootTime) {
-        let promises = &mut self.hold.promises;
+        let promises = &mut self.promises;
         promises.is_asking = now >= promises.last_round + ASK_INTERVAL;
         if promises.is_asking {
             promises.last_round = now;
         }
     }
 
-    /// The sender wants to expire `victim`.
-    pub(super) fn handle_consent_ask(
-        &mut self,
-        from: &Member,
-        victim: &Member,
-        version: ResourceVersion,
-        duration: Duration,
-        now: BootTime,
-    ) {
-        let known = self.knowledge.members.get(&victim.id);
-        if known.is_some_and(|known| known.version > version) {
-            return;
-        }
-        if self.hold.promises.withhold(victim, version, duration, now) {
-            self.outbox.send(from.id.clone(), PeerMessage::Consent { victim: victim.clone(), version });
+    /// Replaces the set of members whose expiry lacks consent. A member that stays in the set keeps its start time.
+    pub(in crate::membership) fn set_lacking_consent(&mut self, members: Vec<MemberId>, now: BootTime) {
+        let previous = std::mem::take(&mut self.lacks_consent_since);
+        for member in members {
+            let since = previous.get(&member).copied().unwrap_or(now);
+            self.lacks_consent_since.insert(member, since);
         }
     }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::views::{ViewMembers, ViewsByNumber};
+use super::{Cluster, Hold};
 use crate::member::{Member, MemberId};
 use crate::membership::lease::NamedMember;
+use crate::membership::outbox::Outbox;
 use crate::membership::timings::Mode;
 use crate::membership::validity::{Announced, OwnLease};
-use crate::membership::{Membership, Phase};
 use crate::time::BootTime;
 
 /// Questions for grants per self-stop time. That is one every 500 ms in a small cluster.
@@ -18,7 +19,7 @@ const ASK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// The grants that this incarnation has received.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct Grants {
+pub(super) struct Grants {
     /// When the newest grant of each member was asked for.
     asked_at: BTreeMap<Member, BootTime>,
     last_round: BootTime,
@@ -41,7 +42,7 @@ impl Grants {
 
     /// Until when `own` is valid by renewals and grants. Every content that the API server may have stored must allow
     /// it.
-    pub(in crate::membership) fn valid_until(&self, own: &OwnLease, views: &ViewsByNumber) -> BootTime {
+    pub(super) fn valid_until(&self, own: &OwnLease, views: &ViewsByNumber) -> BootTime {
         let until = |content| self.content_until(own, content, views);
         own.contents().map(until).min().unwrap_or(BootTime::ZERO)
     }
@@ -75,40 +76,34 @@ impl Grants {
     }
 }
 
-impl Membership {
-    /// Whether a member that has read the leases up to `progress` gets no grant. It has missed a new owner or member, so
-    /// its clients would receive nothing.
-    ///
-    /// This applies only while the renewals of this broker succeed. When the API server fails for all members, some may
-    /// have missed its last write. Grants then resume before the previous ones have run out.
-    pub(super) fn is_behind(&self, progress: u64, now: BootTime) -> bool {
-        progress < self.knowledge.progress() && self.renews_on_time(now)
-    }
-
-    /// Asks the members of all views that this broker's lease may name.
-    pub(in crate::membership) fn decide_grants(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
-        if tenancy.leave_was_sent {
-            return;
-        }
-        let interval = ASK_INTERVAL_MIN.max(self.timings_in(Mode::Hold).stop_after / ASKS_PER_STOP_AFTER);
-        let next_round = self.hold.grants.last_round + interval;
+impl Hold {
+    /// Requests grants from the members of all views that `own` may refer to. Returns the time of the next round.
+    pub(in crate::membership) fn request_grants(
+        &mut self,
+        cluster: Cluster<'_>,
+        own: &OwnLease,
+        stop_after: Duration,
+        outbox: &mut Outbox,
+        now: BootTime,
+    ) -> BootTime {
+        let Cluster { config, knowledge, .. } = cluster;
+        let interval = ASK_INTERVAL_MIN.max(stop_after / ASKS_PER_STOP_AFTER);
+        let next_round = self.grants.last_round + interval;
         if now < next_round {
-            return self.wake_at(next_round);
+            return next_round;
         }
-        let views = &self.knowledge.views.by_number;
-        let named = tenancy.own.contents().filter_map(|content| views.get(&content.lease.view_number));
+        let views = &knowledge.views.by_number;
+        let named = own.contents().filter_map(|content| views.get(&content.lease.view_number));
         let asked: BTreeSet<MemberId> = named.flat_map(|view| view.keys().cloned()).collect();
-        let progress = self.knowledge.progress();
-        for member in asked.into_iter().filter(|member| *member != self.config.member) {
-            self.outbox.send(member, PeerMessage::GrantAsk { asked_at: now, progress });
+        let progress = knowledge.progress();
+        for member in asked.into_iter().filter(|member| *member != config.member) {
+            outbox.send(member, PeerMessage::GrantAsk { asked_at: now, progress });
         }
-        self.hold.grants.last_round = now;
-        self.hold.grants.retain(views);
-        let knowledge = &self.knowledge;
+        self.grants.last_round = now;
+        self.grants.retain(views);
         let is_newest = |member: &Member| knowledge.last_incarnation(&member.id) == Some(member.incarnation);
-        self.hold.promises.retain(is_newest);
-        self.wake_at(now + interval);
+        self.promises.retain(is_newest);
+        now + interval
     }
 }
 

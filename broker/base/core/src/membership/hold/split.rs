@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::Cluster;
 use crate::member::MemberId;
-use crate::membership::Membership;
 use crate::membership::lease::{MemberState, ResourceVersion};
+use crate::membership::outbox::Lists;
 use crate::time::BootTime;
 
 /// How long a split must stay the same before the verdict.
@@ -86,7 +87,7 @@ struct Published {
 
 /// A split that has not lasted long enough.
 #[derive(Debug)]
-pub(super) struct Suspicion {
+struct Suspicion {
     noticed_at: BootTime,
     /// When a consistent list confirmed the split.
     confirmed_at: Option<BootTime>,
@@ -94,38 +95,65 @@ pub(super) struct Suspicion {
     published: BTreeMap<MemberId, Published>,
 }
 
-impl Membership {
-    /// Returns the members that a verdict drops. The split must be the same in two consistent lists at least
-    /// [`UNCHANGED`] apart and in everything read between them. The verdict concerns only members that have renewed
-    /// their leases in that time. A member that would not stay itself returns no verdict.
-    pub(super) fn decide_split(&mut self, now: BootTime) -> Option<BTreeSet<MemberId>> {
-        if std::mem::take(&mut self.knowledge.links_changed) {
-            let former = self.hold.suspicion.take();
-            self.hold.suspicion = self.suspect(former, now);
-        }
-        let suspicion = self.hold.suspicion.as_mut()?;
-        if !self.lists.covers(suspicion.noticed_at) {
-            self.want_list(now);
-            return None;
-        }
-        let confirmed_at = *suspicion.confirmed_at.get_or_insert(now);
-        let renewals = self.knowledge.members.values().map(|known| known.content.timings.renew);
-        let ends = confirmed_at + UNCHANGED.max(renewals.max().unwrap_or_default() * 3 / 2);
-        if now < ends {
-            self.wake_at(ends);
-            return None;
-        }
-        if !self.lists.covers(ends) {
-            self.want_list(now);
-            return None;
-        }
-        // If the split outlasts this attempt, the time begins again.
-        let suspicion = self.hold.suspicion.take()?;
-        self.knowledge.links_changed = true;
-        let dropped = self.losers(&suspicion, now);
-        (!dropped.is_empty() && !dropped.contains(&self.config.member)).then_some(dropped)
+/// The result of [`SplitDetector::check`].
+pub(super) enum SplitCheck {
+    NoVerdict,
+    NeedsList,
+    WaitUntil(BootTime),
+    /// The verdict removes these members from the view.
+    Remove(BTreeSet<MemberId>),
+}
+
+/// Tracks a suspected network split until it has lasted long enough for a verdict.
+#[derive(Debug, Default)]
+pub(super) struct SplitDetector {
+    suspicion: Option<Suspicion>,
+    /// The next check must compare the Leases again.
+    is_stale: bool,
+}
+
+impl SplitDetector {
+    pub(super) fn invalidate(&mut self) {
+        self.is_stale = true;
     }
 
+    /// Restarts the waiting time of a split.
+    pub(super) fn reset(&mut self) {
+        *self = Self { suspicion: None, is_stale: true };
+    }
+
+    /// The split must be the same in two consistent lists at least [`UNCHANGED`] apart, and in everything read between
+    /// them. The verdict covers only members that have renewed their Leases in that time. A member that the verdict
+    /// would remove does not issue it.
+    pub(super) fn check(&mut self, cluster: Cluster<'_>, lists: &Lists, now: BootTime) -> SplitCheck {
+        if std::mem::take(&mut self.is_stale) {
+            self.suspicion = cluster.suspect(self.suspicion.take(), now);
+        }
+        let Some(suspicion) = &mut self.suspicion else { return SplitCheck::NoVerdict };
+        if !lists.covers(suspicion.noticed_at) {
+            return SplitCheck::NeedsList;
+        }
+        let confirmed_at = *suspicion.confirmed_at.get_or_insert(now);
+        let renewals = cluster.knowledge.members.values().map(|known| known.content.timings.renew);
+        let ends = confirmed_at + UNCHANGED.max(renewals.max().unwrap_or_default() * 3 / 2);
+        if now < ends {
+            return SplitCheck::WaitUntil(ends);
+        }
+        if !lists.covers(ends) {
+            return SplitCheck::NeedsList;
+        }
+        let losers = cluster.losers(suspicion, now);
+        // The split can outlast this attempt.
+        self.reset();
+        if losers.is_empty() || losers.contains(&cluster.config.member) {
+            SplitCheck::NoVerdict
+        } else {
+            SplitCheck::Remove(losers)
+        }
+    }
+}
+
+impl Cluster<'_> {
     /// The split that the leases show; `former` if it is still the same.
     fn suspect(&self, former: Option<Suspicion>, now: BootTime) -> Option<Suspicion> {
         let view_number = self.knowledge.views.newest.as_ref()?.content.number;

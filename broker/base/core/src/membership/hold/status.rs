@@ -3,9 +3,10 @@
 use crate::partition::PartitionGroup;
 use std::time::Duration;
 
+use super::{Cluster, Hold};
 use crate::member::MemberId;
 use crate::membership::lease::{LeaseKey, MemberState};
-use crate::membership::{Membership, Phase};
+use crate::membership::validity::OwnLease;
 use crate::time::BootTime;
 
 /// Consent that is still missing after this time is reported. Members that can give it do so within one round.
@@ -24,34 +25,38 @@ pub struct HoldStatus {
     pub missing_lease: Option<LeaseKey>,
 }
 
-impl Membership {
-    /// The state at `now`. It also changes with time alone, and no event reports a change.
-    #[must_use]
-    pub fn hold_status(&self, now: BootTime) -> HoldStatus {
-        let Phase::Member(tenancy) = &self.phase else { return HoldStatus::default() };
-        let own = &tenancy.own;
+impl Hold {
+    /// The status of a valid member.
+    pub(in crate::membership) fn status(
+        &self,
+        cluster: Cluster<'_>,
+        own: &OwnLease,
+        now: BootTime,
+    ) -> HoldStatus {
         let mut status = HoldStatus::default();
-        if now >= self.valid_until() {
-            return status;
-        }
         if now >= own.confirmed.stops_at() {
             status.holding_for = Some(now.since(own.confirmed.started));
         }
-        if self.holds() && own.state() == MemberState::Joining && !self.knowledge.views.lists(&own.named) {
-            status.unreached = self.unreached(now).cloned().collect();
+        if cluster.holds()
+            && own.state() == MemberState::Joining
+            && !cluster.knowledge.views.lists(&own.named)
+        {
+            status.unreached = cluster.unreached(now).cloned().collect();
         }
         if now < own.lease_until() {
-            let blocked = self.hold.lacks_consent_since.iter().filter(|(member, since)| {
-                now >= **since + BLOCKED_AFTER && !self.reachable.contains(*member)
+            let blocked = self.lacks_consent_since.iter().filter(|(member, since)| {
+                now >= **since + BLOCKED_AFTER && !cluster.reachable.contains(*member)
             });
             status.blocked_expiries = blocked.map(|(member, _)| member.clone()).collect();
         }
-        status.missing_lease = self.missing_lease();
+        status.missing_lease = cluster.missing_lease();
         status
     }
+}
 
+impl Cluster<'_> {
     fn missing_lease(&self) -> Option<LeaseKey> {
-        let knowledge = &self.knowledge;
+        let knowledge = self.knowledge;
         let mut groups = (0..self.config.group_count).map(PartitionGroup);
         let group = groups.find(|group| !knowledge.groups.contains_key(group)).map(LeaseKey::Group);
         // The operator deletes the leases of removed members, but these own nothing.

@@ -4,13 +4,15 @@
 use crate::membership::timings::Mode;
 use std::time::Duration;
 
+use super::split::SplitCheck;
 use super::views::ViewMembers;
+use super::{Cluster, Hold};
 use crate::member::{Member, MemberId};
+use crate::membership::Tenancy;
 use crate::membership::expiry::HOLD_MARGIN;
-use crate::membership::lease::{LeaseContent, LeaseKey, NamedMember, Verdict, View, WriteResult};
-use crate::membership::outbox::Purpose;
+use crate::membership::lease::{NamedMember, ResourceVersion, Verdict, View, WriteResult};
+use crate::membership::outbox::Lists;
 use crate::membership::validity::OwnLease;
-use crate::membership::{Desired, Membership, Phase, Tenancy};
 use crate::time::BootTime;
 
 /// The living member with the lowest name takes dead members out of the view. The others do so after this time.
@@ -22,13 +24,13 @@ const UNWRITABLE_RETRY: Duration = Duration::from_secs(5);
 
 /// Writes of the view that have failed in a row. A conflict is no failure.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct ViewFailures {
+pub(super) struct ViewFailures {
     count: u32,
     last: BootTime,
 }
 
 impl ViewFailures {
-    pub(in crate::membership) fn count(&mut self, result: WriteResult, now: BootTime) {
+    pub(super) fn count(&mut self, result: WriteResult, now: BootTime) {
         match result {
             WriteResult::Written(_) | WriteResult::Conflict => self.count = 0,
             WriteResult::NotFound | WriteResult::Refused | WriteResult::NoAnswer => {
@@ -42,17 +44,115 @@ impl ViewFailures {
     }
 }
 
-impl Membership {
-    /// Whether this incarnation may begin to serve. With [`holds`](Self::holds) it must be in the view, unless the view
+/// The result of [`Hold::decide_view`].
+#[derive(Default)]
+pub(in crate::membership) struct ViewDecision {
+    /// The next view, and the version of the view Lease that it replaces.
+    pub(in crate::membership) write: Option<(ResourceVersion, View)>,
+    pub(in crate::membership) wake_at: Option<BootTime>,
+    pub(in crate::membership) needs_list: bool,
+}
+
+impl Hold {
+    /// Whether this incarnation may begin to serve. With [`holds`](Cluster::holds) it must be in the view, unless the view
     /// is missing or unwritable.
-    pub(in crate::membership) fn view_lets_serve(&self, own: &NamedMember, now: BootTime) -> bool {
-        let views = &self.knowledge.views;
-        !self.holds()
-            || (views.lists(own) && self.is_counted_by_others(own, now))
+    pub(in crate::membership) fn view_lets_serve(
+        &self,
+        cluster: Cluster<'_>,
+        own: &NamedMember,
+        now: BootTime,
+    ) -> bool {
+        let views = &cluster.knowledge.views;
+        !cluster.holds()
+            || (views.lists(own) && cluster.is_counted_by_others(own, now))
             || views.newest.is_none()
-            || self.hold.view_failures.is_unwritable()
+            || self.view_failures.is_unwritable()
     }
 
+    /// The lease says `hold` only while the view describes the cluster. Otherwise its majorities mean nothing: the first
+    /// upgraded broker would be a view of one, and nobody could consent to its expiry.
+    ///
+    /// The result must not depend on time. A renewal that says `disconnect` limits the validity even without an answer,
+    /// so it would end a hold.
+    pub(in crate::membership) fn decide_mode(&mut self, cluster: Cluster<'_>, own: Option<&NamedMember>) {
+        let is_listed = own.is_some_and(|own| cluster.knowledge.views.lists(own));
+        self.is_announced = cluster.holds()
+            && is_listed
+            && !cluster.is_served_outside_view()
+            && cluster.living_in_view().all(|named| cluster.knowledge.lives(&named.member));
+    }
+
+    /// Decides whether this broker writes the next view. Call it only while the broker's renewals are recent enough.
+    pub(in crate::membership) fn decide_view(
+        &mut self,
+        cluster: Cluster<'_>,
+        tenancy: &Tenancy,
+        wants_to_serve: bool,
+        lists: &Lists,
+        now: BootTime,
+    ) -> ViewDecision {
+        let mut decision = ViewDecision::default();
+        let Some(known) = &cluster.knowledge.views.newest else { return decision };
+        let retry_at = self.view_failures.last + UNWRITABLE_RETRY;
+        if self.view_failures.is_unwritable() && now < retry_at {
+            decision.wake_at = Some(retry_at);
+            return decision;
+        }
+        let own = &tenancy.own.named;
+        let named_max = cluster.knowledge.view_number_max().max(view_number_max(&tenancy.own));
+        let next_view = |members, dropped| cluster.next_view(named_max, members, dropped);
+        if known.content.number < named_max {
+            decision.write = cluster.restored_members(named_max).and_then(|members| next_view(members, None));
+            return decision;
+        }
+        if !cluster.knowledge.views.lists(own) {
+            let may_join = tenancy.was_announced && wants_to_serve && view_number_max(&tenancy.own) == 0;
+            if may_join && cluster.unreached(now).next().is_none() {
+                let mut members = cluster.view_without_dead();
+                members.insert(own.member.id.clone(), own.clone());
+                decision.write = next_view(members, None);
+            }
+            return decision;
+        }
+        let listed = known.content.members.values();
+        let removals = listed
+            .filter_map(|named| Some((cluster.removes_at(named, tenancy.joined_at)?, &named.member.id)));
+        match removals.min() {
+            Some((at, member)) if at <= now => {
+                let mut members = cluster.view_without_dead();
+                members.remove(member);
+                decision.write = next_view(members, None);
+                return decision;
+            }
+            Some((at, _)) => decision.wake_at = Some(at),
+            None => {}
+        }
+        if cluster.is_served_outside_view() {
+            // A verdict would count only a part of each side.
+            self.split.reset();
+            return decision;
+        }
+        match self.split.check(cluster, lists, now) {
+            SplitCheck::NoVerdict => {}
+            SplitCheck::NeedsList => decision.needs_list = true,
+            SplitCheck::WaitUntil(at) => {
+                decision.wake_at = Some(decision.wake_at.map_or(at, |other| other.min(at)))
+            }
+            SplitCheck::Remove(losers) => {
+                let mut members = cluster.view_without_dead();
+                let dropped = losers
+                    .iter()
+                    .filter_map(|member| members.remove(member))
+                    .map(|named| named.member)
+                    .collect();
+                decision.write = next_view(members, Some(dropped));
+            }
+        }
+        decision
+    }
+}
+
+impl Cluster<'_> {
     /// Whether every member that renews with `hold` names a view that lists `own`. Only the members of that view can
     /// consent to its expiry.
     fn is_counted_by_others(&self, own: &NamedMember, now: BootTime) -> bool {
@@ -62,20 +162,6 @@ impl Membership {
             .filter(|known| known.content.mode == Mode::Hold && known.is_renewed(now))
             .filter_map(|known| self.knowledge.views.by_number.get(&known.content.view_number))
             .all(|view| view.get(&own.member.id) == Some(own))
-    }
-
-    /// The lease says `hold` only while the view describes the cluster. Otherwise its majorities mean nothing: the first
-    /// upgraded broker would be a view of one, and nobody could consent to its expiry.
-    ///
-    /// The result must not depend on time. A renewal that says `disconnect` limits the validity even without an answer,
-    /// so it would end a hold.
-    pub(in crate::membership) fn decide_mode(&mut self) {
-        let is_listed =
-            matches!(&self.phase, Phase::Member(tenancy) if self.knowledge.views.lists(&tenancy.own.named));
-        self.hold.is_announced = self.holds()
-            && is_listed
-            && !self.is_served_outside_view()
-            && self.living_in_view().all(|named| self.knowledge.lives(&named.member));
     }
 
     /// Whether a member serves that has never been in the view. A member that was dropped from it is about to end.
@@ -104,68 +190,10 @@ impl Membership {
         listed.max(view_number_max(own))
     }
 
-    /// Writes the next view if this broker has a reason to. Must be called only while its own renewals are recent
-    /// enough.
-    pub(in crate::membership) fn decide_view(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
-        if !self.outbox.may_write(&LeaseKey::View, now) {
-            return;
-        }
-        let Some(known) = &self.knowledge.views.newest else { return };
-        let retry_at = self.hold.view_failures.last + UNWRITABLE_RETRY;
-        if self.hold.view_failures.is_unwritable() && now < retry_at {
-            return self.wake_at(retry_at);
-        }
-        let own = tenancy.own.named.clone();
-        let joined_at = tenancy.joined_at;
-        let may_join =
-            tenancy.was_announced && self.desired == Desired::Serve && view_number_max(&tenancy.own) == 0;
-        let named_max = self.knowledge.view_number_max().max(view_number_max(&tenancy.own));
-        if known.content.number < named_max {
-            self.refill(named_max, now);
-            return;
-        }
-        if !self.knowledge.views.lists(&own) {
-            if may_join && self.unreached(now).next().is_none() {
-                let mut members = self.view_without_dead();
-                members.insert(own.member.id.clone(), own);
-                self.change_view(members, None, now);
-            }
-            return;
-        }
-        let removals: Vec<_> = known
-            .content
-            .members
-            .values()
-            .filter_map(|named| Some((self.removes_at(named, joined_at)?, named.member.id.clone())))
-            .collect();
-        match removals.into_iter().min() {
-            Some((at, member)) if at <= now => {
-                let mut members = self.view_without_dead();
-                members.remove(&member);
-                return self.change_view(members, None, now);
-            }
-            Some((at, _)) => self.wake_at(at),
-            None => {}
-        }
-        if self.is_served_outside_view() {
-            // A verdict would count only a part of each side.
-            self.hold.suspicion = None;
-            self.knowledge.links_changed = true;
-            return;
-        }
-        if let Some(losers) = self.decide_split(now) {
-            let mut members = self.view_without_dead();
-            let dropped =
-                losers.iter().filter_map(|member| members.remove(member)).map(|named| named.member).collect();
-            self.change_view(members, Some(dropped), now);
-        }
-    }
-
     /// A member lease names a newer view than the view lease has, so that was created again or restored from a backup.
     /// Any member that remembers the newest view can write it again.
-    fn refill(&mut self, named_max: u64, now: BootTime) {
-        let Some(remembered) = self.knowledge.views.by_number.get(&named_max).cloned() else { return };
+    fn restored_members(&self, named_max: u64) -> Option<ViewMembers> {
+        let remembered = self.knowledge.views.by_number.get(&named_max)?.clone();
         let mut members = self.view_without_dead();
         for (member, named) in remembered {
             let known = members.get(&member).map_or(named.epoch, |listed| listed.epoch.max(named.epoch));
@@ -173,7 +201,7 @@ impl Membership {
                 members.insert(member, named);
             }
         }
-        self.change_view(members, None, now);
+        Some(members)
     }
 
     fn living_in_view(&self) -> impl Iterator<Item = &NamedMember> {
@@ -217,13 +245,15 @@ impl Membership {
         })
     }
 
-    fn change_view(&mut self, members: ViewMembers, dropped: Option<Vec<Member>>, now: BootTime) {
-        let Some(known) = &self.knowledge.views.newest else { return };
-        let own_max = match &self.phase {
-            Phase::Member(tenancy) => view_number_max(&tenancy.own),
-            Phase::Joining { .. } | Phase::Closing | Phase::Left => 0,
-        };
-        let mut number = self.knowledge.view_number_max().max(own_max) + 1;
+    /// `named_max` is the highest view number that any Lease may contain.
+    fn next_view(
+        &self,
+        named_max: u64,
+        members: ViewMembers,
+        dropped: Option<Vec<Member>>,
+    ) -> Option<(ResourceVersion, View)> {
+        let known = self.knowledge.views.newest.as_ref()?;
+        let mut number = named_max + 1;
         if known.content.number == 0 {
             // The lease was created again. Its version is above every earlier number, because each number took a write.
             number = number.max(known.version.0);
@@ -234,9 +264,7 @@ impl Membership {
             None => known.content.verdict.clone(),
         };
         let history = self.knowledge.views.history(&self.knowledge.view_numbers_in_use());
-        let view = View { number, members, verdict, history };
-        let version = known.version;
-        self.write(LeaseKey::View, version, LeaseContent::View(view), Purpose::ChangeView, now);
+        Some((known.version, View { number, members, verdict, history }))
     }
 }
 
