@@ -42,7 +42,7 @@ use bytes::BytesMut;
 use bytestring::ByteString;
 use closing::{close, farewell};
 use exactly_once::ExactlyOnceWork;
-use feeds::Feeds;
+use feeds::{Feeds, Subscriber};
 use futures::future::BoxFuture;
 use handshake::Connected;
 use input::Input;
@@ -202,8 +202,9 @@ impl Connection {
             pace: Pace::default(),
             heard_us: began_us,
         };
-        connection.forget_feeds(&grant.discarded);
-        connection.resume_feeds(&mut grant.subscriptions);
+        let subscriber = Subscriber::new(&connection.services, &connection.mailbox, &connection.registered);
+        connection.feeds.discard(subscriber, &grant.discarded);
+        connection.feeds.resume(subscriber, &mut grant.subscriptions);
         connection.rejoin(&grant.subscriptions);
         let gate = connection.restore(grant.subscriptions);
         connection.registered.subscriptions().set_maximum(connection.settings.limits.subscriptions);
@@ -222,7 +223,8 @@ impl Connection {
         self.drop_unfinished();
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         // The next connection must not get again what this one has acknowledged.
-        self.end_feeds(reason);
+        let expiry_secs = self.expiry_secs();
+        self.feeds.end(reason, expiry_secs);
         let _ = tokio::time::timeout_at(deadline, poll_fn(|context| self.feeds.poll_ended(context))).await;
         if self.registered.is_persistent() {
             let settled = poll_fn(|context| {
@@ -337,7 +339,9 @@ impl Connection {
             self.poll_exactly_once(context);
             self.poll_retained(context);
             self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);
-            self.poll_feeds(context);
+            self.feeds.poll(&self.services, &self.mailbox, context, |words| {
+                self.rare.to_mut().words = Some(Box::new(words));
+            });
             // A client that does not read its answers gets no further ones, but its keep alive continues.
             if state.is_crowded {
                 return Poll::Pending;

@@ -4,9 +4,10 @@
 mod feed;
 mod source;
 
-use super::Connection;
+use super::Services;
 use super::authorization::Refusals;
-use crate::mailbox::{CloseReason, WriteBatch};
+use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
+use crate::registry::Registered;
 use bytestring::ByteString;
 use feed::{Feed, Leaves};
 use futures::future::{BoxFuture, join_all};
@@ -44,6 +45,28 @@ struct Lists {
 pub(super) struct Opened(Vec<Result<Feed, (SubscriptionTarget, Refusal)>>);
 
 pub(super) type Opening = BoxFuture<'static, Opened>;
+
+/// The parts of a connection that a new feed needs.
+#[derive(Clone, Copy)]
+pub(super) struct Subscriber<'a> {
+    services: &'a Arc<Services>,
+    mailbox: &'a Arc<Mailbox>,
+    registered: &'a Registered,
+}
+
+impl<'a> Subscriber<'a> {
+    pub(super) fn new(
+        services: &'a Arc<Services>,
+        mailbox: &'a Arc<Mailbox>,
+        registered: &'a Registered,
+    ) -> Self {
+        Self { services, mailbox, registered }
+    }
+
+    fn source_of(self, target: StreamTarget) -> Source {
+        Source { services: Arc::clone(self.services), mailbox: Arc::clone(self.mailbox), target }
+    }
+}
 
 impl Feeds {
     fn running(&self) -> &[Feed] {
@@ -125,20 +148,19 @@ impl Feeds {
         }
         if self.is_ending() { Poll::Pending } else { Poll::Ready(()) }
     }
-}
 
-impl Connection {
     /// Lowers the entries for streams to QoS 1 and opens them; `None` if there are none. On a broker without any stream,
     /// `$stream/…` is a topic like others.
-    pub(super) fn open_feeds<'a>(
+    pub(super) fn open<'a>(
         &mut self,
+        subscriber: Subscriber<'_>,
         entries: impl Iterator<Item = &'a mut StoredSubscription>,
         subscribe: &Subscribe,
     ) -> Option<Opening> {
         let mut entries =
             entries.filter(|entry| stream_of(entry.target.filter().as_str()).is_some()).peekable();
-        if entries.peek().is_none() || self.feeds.count() == 0 && !self.services.streams.has_streams() {
-            entries.for_each(|entry| self.await_stream(&entry.target));
+        if entries.peek().is_none() || self.count() == 0 && !subscriber.services.streams.has_streams() {
+            entries.for_each(|entry| self.await_stream(subscriber, &entry.target));
             return None;
         }
         let mut newest = BTreeMap::new();
@@ -147,10 +169,10 @@ impl Connection {
             newest.insert(entry.target.clone(), entry.clone());
         }
         let offset = subscribe.user_properties.iter().find(|(name, _)| OFFSET_PROPERTIES.contains(&&**name));
-        let mut others = self.feeds.running().iter().map(|feed| feed.source().target.clone()).collect();
+        let mut others = self.running().iter().map(|feed| feed.source().target.clone()).collect();
         let open = |(target, entry): (_, StoredSubscription)| {
-            let is_new = !self.feeds.has(&target);
-            let source = self.build_source(&target, &mut others).map(|mut source| {
+            let is_new = !self.has(&target);
+            let source = self.build_source(subscriber, &target, &mut others).map(|mut source| {
                 source.target.start = source.target.start.or_else(|| Some(offset?.1.to_string()));
                 Arc::new(source)
             });
@@ -169,24 +191,26 @@ impl Connection {
         Some(join_all(newest.into_iter().map(open)).map(Opened).boxed())
     }
 
-    fn await_stream(&mut self, target: &SubscriptionTarget) {
+    fn await_stream(&mut self, subscriber: Subscriber<'_>, target: &SubscriptionTarget) {
         let Some(name) = stream_of(target.filter().as_str()) else { return };
-        let early = &mut self.feeds.0.get_or_insert_default().early;
+        let early = &mut self.0.get_or_insert_default().early;
         if early.len() < FEEDS_MAX {
-            early.insert(target.clone(), self.services.streams.created(name.to_owned()));
+            early.insert(target.clone(), subscriber.services.streams.created(name.to_owned()));
         }
     }
 
     /// A new subscription must fit to the `others`, and is added to them.
     fn build_source(
         &self,
+        subscriber: Subscriber<'_>,
         subscribed: &SubscriptionTarget,
         others: &mut Vec<StreamTarget>,
     ) -> Result<Source, Refusal> {
-        let session = self.registered.is_persistent().then_some(&*self.registered.request.client_id);
+        let session =
+            subscriber.registered.is_persistent().then_some(&*subscriber.registered.request.client_id);
         let target = StreamTarget::parse(subscribed, session)
             .map_err(|words| Refusal::new(ReasonCode::TOPIC_FILTER_INVALID, words))?;
-        if !self.feeds.has(subscribed) {
+        if !self.has(subscribed) {
             let full = |why: &str| {
                 Refusal::new(ReasonCode::QUOTA_EXCEEDED, format!("stream {}: {why}", target.stream))
             };
@@ -200,58 +224,57 @@ impl Connection {
             }
             others.push(target.clone());
         }
-        Ok(self.source_of(target))
-    }
-
-    fn source_of(&self, target: StreamTarget) -> Source {
-        Source { services: Arc::clone(&self.services), mailbox: Arc::clone(&self.mailbox), target }
+        Ok(subscriber.source_of(target))
     }
 
     /// Takes the streams out of the subscriptions of a resumed session, and goes on with them.
-    pub(super) fn resume_feeds(&mut self, stored: &mut Vec<StoredSubscription>) {
+    pub(super) fn resume(&mut self, subscriber: Subscriber<'_>, stored: &mut Vec<StoredSubscription>) {
         let mut others = Vec::new();
         stored.retain(|entry| {
-            if !self.services.names_stream(entry.target.filter().as_str()) {
-                self.await_stream(&entry.target);
+            if !subscriber.services.names_stream(entry.target.filter().as_str()) {
+                self.await_stream(subscriber, &entry.target);
                 return true;
             }
-            let Ok(source) = self.build_source(&entry.target, &mut others) else { return true };
-            self.feeds.0.get_or_insert_default().running.push(Feed::new(
-                Arc::new(source),
-                entry.clone(),
-                None,
-            ));
+            let Ok(source) = self.build_source(subscriber, &entry.target, &mut others) else { return true };
+            self.0.get_or_insert_default().running.push(Feed::new(Arc::new(source), entry.clone(), None));
             false
         });
-        self.register_feeds();
+        self.register(subscriber.registered);
     }
 
     /// Copies the stream subscriptions to the registry, where the admin API reads them.
-    pub(super) fn register_feeds(&self) {
-        if let Some(lists) = &self.feeds.0 {
-            self.registered.set_streams(lists.running.iter().map(|feed| feed.subscription.clone()).collect());
+    pub(super) fn register(&self, registered: &Registered) {
+        if let Some(lists) = &self.0 {
+            registered.set_streams(lists.running.iter().map(|feed| feed.subscription().clone()).collect());
         }
     }
 
     /// Deletes the consumers of the session that a clean start has ended.
-    pub(super) fn forget_feeds(&mut self, discarded: &[StoredSubscription]) {
-        let client_id = &self.registered.request.client_id;
+    pub(super) fn discard(&mut self, subscriber: Subscriber<'_>, discarded: &[StoredSubscription]) {
+        let client_id = &subscriber.registered.request.client_id;
         let streams =
-            discarded.iter().filter(|entry| self.services.names_stream(entry.target.filter().as_str()));
+            discarded.iter().filter(|entry| subscriber.services.names_stream(entry.target.filter().as_str()));
         for entry in streams.take(FEEDS_MAX) {
             let Ok(target) = StreamTarget::parse(&entry.target, Some(client_id)) else { continue };
-            let feed = Feed::new(Arc::new(self.source_of(target)), entry.clone(), None);
-            self.feeds.0.get_or_insert_default().ending.push(feed.end(Leaves::ForGood).boxed());
+            let feed = Feed::new(Arc::new(subscriber.source_of(target)), entry.clone(), None);
+            self.0.get_or_insert_default().ending.push(feed.end(Leaves::ForGood).boxed());
         }
     }
 
     /// MQTT cannot end one subscription, so a feed that fails closes the connection.
-    pub(super) fn poll_feeds(&mut self, context: &mut Context<'_>) {
-        if self.feeds.is_ending() && self.feeds.poll_ended(context).is_ready() {
+    /// `set_reason_string` receives the reason string for the DISCONNECT.
+    pub(super) fn poll(
+        &mut self,
+        services: &Services,
+        mailbox: &Mailbox,
+        context: &mut Context<'_>,
+        mut set_reason_string: impl FnMut(ByteString),
+    ) {
+        if self.is_ending() && self.poll_ended(context).is_ready() {
             // A SUBSCRIBE or UNSUBSCRIBE may have waited for that.
             context.waker().wake_by_ref();
         }
-        let Some(lists) = &mut self.feeds.0 else { return };
+        let Some(lists) = &mut self.0 else { return };
         if let Some((target, _)) =
             lists.early.extract_if(.., |_, made| made.poll_unpin(context).is_ready()).next()
         {
@@ -259,18 +282,18 @@ impl Connection {
                 ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
                 format!("{target} now refers to a stream; reconnect"),
             );
-            self.rare.to_mut().words = Some(Box::new(words));
-            self.mailbox.close(CloseReason::Broker(reason));
+            set_reason_string(words);
+            mailbox.close(CloseReason::Broker(reason));
         }
-        let (mut batch, mut first_served) = (WriteBatch::begin(&self.services.metrics), None);
+        let (mut batch, mut first_served) = (WriteBatch::begin(&services.metrics), None);
         for (index, feed) in lists.running.iter_mut().enumerate() {
             match feed.poll(context, &mut batch) {
                 Ok(has_sent) => first_served = first_served.or(has_sent.then_some(index)),
                 Err(Refusal { reason, words }) => {
-                    if self.mailbox.closing().is_none() {
-                        self.rare.to_mut().words = Some(Box::new(words));
+                    if mailbox.closing().is_none() {
+                        set_reason_string(words);
                     }
-                    self.mailbox.close(CloseReason::Broker(reason));
+                    mailbox.close(CloseReason::Broker(reason));
                 }
             }
         }
@@ -280,10 +303,10 @@ impl Connection {
     }
 
     /// At the end of the connection. [`Feeds::poll_ended`] carries it out.
-    pub(super) fn end_feeds(&mut self, reason: CloseReason) {
-        let has_ended = self.expiry_secs() == 0 && !matches!(reason, CloseReason::Broker(_));
+    pub(super) fn end(&mut self, reason: CloseReason, session_expiry_secs: u32) {
+        let has_ended = session_expiry_secs == 0 && !matches!(reason, CloseReason::Broker(_));
         let leaves = if has_ended { Leaves::ForGood } else { Leaves::UntilReturn };
-        if let Some(lists) = &mut self.feeds.0 {
+        if let Some(lists) = &mut self.0 {
             let stuck = lists.running.iter_mut().filter(|feed| feed.stuck_since().is_some());
             stuck.min_by_key(|feed| feed.stuck_since()).into_iter().for_each(Feed::fail_oldest);
             lists.ending.extend(lists.running.drain(..).map(|feed| feed.end(leaves).boxed()));

@@ -6,7 +6,7 @@ mod planned;
 
 use super::Connection;
 use super::authorization::Refusals;
-use super::feeds::Opening;
+use super::feeds::{Opening, Subscriber};
 use super::retained::CatchingUp;
 use super::shared::Joining;
 use crate::mailbox::{CloseReason, WriteBatch};
@@ -138,7 +138,7 @@ impl Connection {
                 let behind = ready!(gate.as_mut().poll(context));
                 self.mailbox.send(answer, batch);
                 self.feeds.start_opened();
-                self.register_feeds();
+                self.feeds.register(&self.registered);
                 retained.drain(..).for_each(|request| self.retained.begin(request));
                 if let Some(behind) = behind {
                     self.retained.wait_for(behind);
@@ -183,7 +183,8 @@ impl Connection {
 
     fn begin_subscribe(&mut self, subscribe: &Subscribe, batch: &mut WriteBatch) -> Option<Stage> {
         let mut planned = self.plan(subscribe);
-        match self.open_feeds(planned.entries.iter_mut().flatten(), subscribe) {
+        let subscriber = Subscriber::new(&self.services, &self.mailbox, &self.registered);
+        match self.feeds.open(subscriber, planned.entries.iter_mut().flatten(), subscribe) {
             Some(opening) => Some(Stage::Opening(opening, planned)),
             None => self.check_rights(planned, batch),
         }

@@ -35,7 +35,7 @@ type Step<T> = Option<BoxFuture<'static, T>>;
 
 pub(super) struct Feed {
     source: Arc<Source>,
-    pub(super) subscription: StoredSubscription,
+    subscription: StoredSubscription,
     right: Right,
     /// `None` when a session resumes: its consumer knows. If that has expired, the earliest message loses nothing.
     last: Option<String>,
@@ -117,6 +117,10 @@ impl Feed {
 
     pub(super) fn target(&self) -> &SubscriptionTarget {
         &self.subscription.target
+    }
+
+    pub(super) fn subscription(&self) -> &StoredSubscription {
+        &self.subscription
     }
 
     pub(super) fn source(&self) -> &Source {

@@ -52,7 +52,7 @@ impl Connection {
 
     pub(super) fn drop_subscription(&mut self, target: &SubscriptionTarget) -> ReasonCode {
         if self.feeds.remove(target) {
-            self.register_feeds();
+            self.feeds.register(&self.registered);
             return ReasonCode::SUCCESS;
         }
         let filter = match target {
