@@ -1,6 +1,6 @@
 //! Passes what librdkafka reports to the program's log.
 
-use crate::news::is_news;
+use crate::log_throttle::is_news;
 use crate::security::Security;
 use crate::settings::FailureLog;
 use crate::sight::Sight;

@@ -4,7 +4,6 @@
 mod alarm;
 mod catch_up;
 mod commit;
-mod cut;
 mod dead_letter;
 mod effects;
 mod head;
@@ -26,6 +25,7 @@ mod routes;
 mod rules;
 mod scan;
 mod trim;
+mod truncation;
 mod unreadable;
 
 pub(super) use inbox::{GroupHandle, ReplySender, Request};

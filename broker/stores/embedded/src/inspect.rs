@@ -12,7 +12,7 @@ pub use dump::{Damage, Dumped, DumpedRecord, Selection};
 
 use super::disk::{Disk, FileAt, SystemDisk};
 use super::format::{FormatFault, SegmentHeader};
-use super::leaps::UNSYNCED_FILE;
+use super::offset_skips::UNSYNCED_FILE;
 use super::open::log_directory;
 use super::segment::segment_path;
 use std::fs::File;

@@ -14,9 +14,9 @@ mod foreign;
 mod format;
 mod health;
 pub mod inspect;
-mod leaps;
 mod log;
 mod metrics;
+mod offset_skips;
 mod open;
 mod reader;
 mod recovery;
@@ -35,8 +35,8 @@ use committer::Committer;
 use disk::{Disk, Shares, SystemDisk};
 use futures::future::BoxFuture;
 use health::Health;
-use leaps::Leaps;
 use log::{EmbeddedLog, Inner};
+use offset_skips::Leaps;
 use open::{
     Opened, check_completeness, check_partitioning, create_log_directory, open_segments,
     remove_stream_directory,

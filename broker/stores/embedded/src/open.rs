@@ -7,8 +7,8 @@ use super::disk::Disk;
 use super::format::{
     Base, Layout, SegmentHeader, decode_partitioning, decode_partitioning_and_format, encode_partitioning,
 };
-use super::leaps::UNSYNCED_FILE;
 use super::metrics::EmbeddedMetrics;
+use super::offset_skips::UNSYNCED_FILE;
 use super::recovery::{Rest, Scan, scan};
 use super::salvage::salvage;
 use super::segment::Segment;

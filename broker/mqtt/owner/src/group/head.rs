@@ -1,9 +1,9 @@
 //! Reading at the head of each partition: every record once and in order, offered to all queues.
 
 use super::Group;
-use super::cut::Suspicion;
 use super::origins::Place;
 use super::partition_run::{Served, served, served_one};
+use super::truncation::Suspicion;
 use super::unreadable::Beginning;
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;

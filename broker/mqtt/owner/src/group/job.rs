@@ -1,11 +1,11 @@
 //! What runs in the background for the task of a group, so that nothing blocks it.
 
-use super::cut::Suspicion;
 use super::dead_letter::DeadLetterOutcome;
 use super::load::LoadOutcome;
 use super::origins::Origins;
 use super::park::ReadToPark;
 use super::queue_reader::{QueueRead, QueueReader};
+use super::truncation::Suspicion;
 use crate::fence_search::Findings;
 use bytestring::ByteString;
 use futures::future::{AbortHandle, Abortable, BoxFuture};

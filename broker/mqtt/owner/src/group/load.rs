@@ -1,10 +1,10 @@
 //! Opening a group: fence, load, check against the log, store the epoch, serve.
 
-use super::cut::{Suspicion, find_cut};
 use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
+use super::truncation::{Suspicion, find_cut};
 use super::{End, Group};
 use crate::intent_search::IntentSearch;
 use crate::metrics::Phase;

@@ -3,10 +3,10 @@
 //! where the log was cut off, and are offered whatever is there.
 
 use super::Group;
-use super::cut::{Suspicion, find_cut};
 use super::job::Job;
 use super::origins::Origins;
 use super::partition_run::{Refusal, served_one};
+use super::truncation::{Suspicion, find_cut};
 use crate::refused::{Acceptance, RefusedPartition};
 use std::sync::Arc;
 use std::time::Duration;
