@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::topics::{Alteration, ObservedTopic, TRANSACTION_STATE, Topic, TopicId};
 
-/// Pause between two looks whether a change can be seen.
-pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// The interval for checking whether a change is visible.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A Kafka broker that does not know a new topic yet returns no settings for it, and so does a denied request. The
 /// request counts as denied after this time.
 const SETTINGS_WAIT: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ impl Admin {
             let mut observed = self.layouts(names).await?;
             match self.add_settings(&mut observed).await {
                 Err(DescribeError::Forbidden { .. }) if Instant::now() < deadline => {
-                    tokio::time::sleep(LOOK_PAUSE).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 added => return added.map(|()| observed),
             }
@@ -139,7 +139,7 @@ impl Admin {
     /// The last reason why the client could not connect.
     #[must_use]
     pub fn connection_error(&self) -> Option<String> {
-        self.served().inner().context().obstacle()
+        self.served().inner().context().connect_failure()
     }
 
     async fn layouts(&self, names: &[String]) -> Result<BTreeMap<String, ObservedTopic>, DescribeError> {
@@ -253,7 +253,7 @@ impl Admin {
     async fn wait_until_shown(&self, alterations: &[Alteration]) {
         let deadline = Instant::now() + self.request_max;
         while self.shows(alterations).await.is_ok_and(|shown| !shown) && Instant::now() < deadline {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -322,7 +322,7 @@ impl Admin {
         let deadline = Instant::now() + limit;
         let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         while !self.have_leaders(&names).await? && Instant::now() < deadline {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 /// How long connecting may take: a client tries all bootstrap servers in turn.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// After each such time without an answer the client is asked for what hinders it.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+/// The interval for checking the client's connection error while Kafka does not respond.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Kafka did not let a client in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +38,7 @@ impl ClientSettings {
         })?;
         let deadline = Instant::now() + CONNECT_MAX;
         loop {
-            let error = match client.client().fetch_metadata(Some(topic), LOOK_PAUSE) {
+            let error = match client.client().fetch_metadata(Some(topic), POLL_INTERVAL) {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
@@ -47,7 +47,7 @@ impl ClientSettings {
                 let silence = || {
                     format!("{error}; check whether this port requires TLS or SASL (kafka.tls, kafka.sasl)")
                 };
-                let reason = context.obstacle().unwrap_or_else(silence);
+                let reason = context.connect_failure().unwrap_or_else(silence);
                 return Err(NotAdmitted { reason });
             }
         }

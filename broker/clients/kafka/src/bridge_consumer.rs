@@ -1,6 +1,6 @@
 //! The clients that read the topics of a bridge. They never join a consumer group. Creating and dropping them blocks.
 
-use crate::consumer::{Consumer, Isolation, consumer, restore_sight, serve, start};
+use crate::consumer::{Consumer, Isolation, consumer, rebootstrap_if_needed, serve, start};
 use crate::native::TopicQueue;
 use crate::settings::ClientSettings;
 use rdkafka::consumer::{CommitMode, Consumer as _};
@@ -195,7 +195,7 @@ impl OffsetClient {
     }
 
     fn serve(&self) {
-        restore_sight(&self.consumer);
+        rebootstrap_if_needed(&self.consumer);
         self.is_forbidden.fetch_or(take_group_denial(&self.consumer).is_some(), Ordering::Relaxed);
     }
 }

@@ -175,7 +175,7 @@ async fn new_topics(admin: &Admin, topics: &[Topic]) -> Result<Outcome, Describe
             if report.missing.is_empty() || Instant::now() > deadline {
                 return Ok::<_, DescribeError>(report);
             }
-            tokio::time::sleep(crate::admin::LOOK_PAUSE).await;
+            tokio::time::sleep(crate::admin::POLL_INTERVAL).await;
         }
     };
     let report = compare().await?;

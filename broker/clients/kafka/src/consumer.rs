@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 /// full queue per second.
 const FETCH_PAUSE_MS: &str = "20";
 /// Time limit of one query for watermarks, including its repeats.
-const ASK_MAX: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a query is repeated that failed because the leader was changing.
-const ASK_PAUSE: Duration = Duration::from_millis(50);
+const QUERY_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Time limit of [`end_offsets`].
 const END_OFFSETS_MAX: Duration = Duration::from_secs(2);
-/// Time limit of [`meet_leader`]: about what it can save.
-const MEET_MAX: Duration = Duration::from_secs(1);
+/// Time limit of [`connect_to_leader`]: about what it can save.
+const LEADER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Events that [`serve`] handles at most; it costs nothing where there are none.
 const EVENTS_MAX: usize = 16;
@@ -131,22 +131,21 @@ pub(crate) fn start(config: RoleConfig<'_>, context: Context) -> KafkaResult<Arc
     Ok(consumer)
 }
 
-/// Has a new client connect to the leader of `partition`. Whatever a client is told before it knows one, it puts off by half
-/// a second or more. Blocks.
-pub fn meet_leader<C: ClientContext>(client: &Client<C>, topic: &str, partition: i32) {
-    // What keeps it from answering shows in the next request.
-    let _ = client.fetch_watermarks(topic, partition, MEET_MAX);
+/// Connects a new client to the leader of `partition`. A client without a known leader delays each request by half a
+/// second or more. Blocks.
+pub fn connect_to_leader<C: ClientContext>(client: &Client<C>, topic: &str, partition: i32) {
+    // The next request reports any failure.
+    let _ = client.fetch_watermarks(topic, partition, LEADER_CONNECT_TIMEOUT);
 }
 
-/// Helps a consumer find Kafka again after it has lost sight of all its brokers. To be called at least once a second while
-/// it is read.
-pub fn restore_sight(consumer: &Consumer) {
-    consumer.context().restore_sight(consumer.client());
+/// Adds the bootstrap servers to a consumer that has no brokers. Call it at least once a second while reading.
+pub fn rebootstrap_if_needed(consumer: &Consumer) {
+    consumer.context().rebootstrap_if_needed(consumer.client());
 }
 
 /// Handles the events of a consumer that reads nothing. Call it before each query.
 pub fn serve(consumer: &Consumer) {
-    restore_sight(consumer);
+    rebootstrap_if_needed(consumer);
     for _ in 0..EVENTS_MAX {
         let _ = consumer.poll(Duration::ZERO);
     }
@@ -161,7 +160,7 @@ pub fn serve(consumer: &Consumer) {
 pub fn watermark_probe(settings: &ClientSettings, message_bytes_max: usize) -> KafkaResult<Arc<Consumer>> {
     let mut config = consumer(settings, "probe", Isolation::Uncommitted, message_bytes_max);
     // A connection that did not answer in time is not used for the next query.
-    config.set("socket.timeout.ms", ASK_MAX.as_millis().to_string());
+    config.set("socket.timeout.ms", QUERY_TIMEOUT.as_millis().to_string());
     start(config, settings.context())
 }
 
@@ -176,11 +175,13 @@ pub fn watermarks<C: ConsumerContext>(
     topic: &str,
     partition: i32,
 ) -> KafkaResult<(i64, i64)> {
-    let deadline = Instant::now() + ASK_MAX;
+    let deadline = Instant::now() + QUERY_TIMEOUT;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         match consumer.fetch_watermarks(topic, partition, left) {
-            Err(error) if is_leader_changing(&error) && left > ASK_PAUSE => std::thread::sleep(ASK_PAUSE),
+            Err(error) if is_leader_changing(&error) && left > QUERY_RETRY_DELAY => {
+                std::thread::sleep(QUERY_RETRY_DELAY)
+            }
             answer => return answer,
         }
     }

@@ -1,9 +1,9 @@
 //! Passes what librdkafka reports to the program's log.
 
-use crate::log_throttle::is_news;
+use crate::log_throttle::should_log;
 use crate::security::Security;
 use crate::settings::FailureLog;
-use crate::sight::Sight;
+use crate::sight::Rebootstrap;
 use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::client::Client;
@@ -18,31 +18,36 @@ use std::sync::Arc;
 pub struct Context {
     failures: FailureLog,
     security: Security,
-    sight: Sight,
-    seen: Arc<Mutex<Seen>>,
+    rebootstrap: Rebootstrap,
+    reported: Arc<Mutex<Reported>>,
 }
 
 /// What a client reported. Clones of its context share it.
 #[derive(Debug, Default)]
-struct Seen {
-    obstacle: Option<Obstacle>,
+struct Reported {
+    connect_failure: Option<ConnectFailure>,
 }
 
 /// Why there is no connection.
 #[derive(Debug)]
-struct Obstacle {
+struct ConnectFailure {
     is_refusal: bool,
     reason: String,
 }
 
 impl Context {
     pub(crate) fn new(failures: FailureLog, security: Security, bootstrap_servers: &str) -> Self {
-        Self { failures, security, sight: Sight::new(bootstrap_servers), seen: Arc::default() }
+        Self {
+            failures,
+            security,
+            rebootstrap: Rebootstrap::new(bootstrap_servers),
+            reported: Arc::default(),
+        }
     }
 
-    /// Helps the client of this context find Kafka again. To be called at least once a second while it is needed.
-    pub(crate) fn restore_sight<C: ClientContext>(&self, client: &Client<C>) {
-        self.sight.restore(client);
+    /// See [`Rebootstrap::run_if_needed`].
+    pub(crate) fn rebootstrap_if_needed<C: ClientContext>(&self, client: &Client<C>) {
+        self.rebootstrap.run_if_needed(client);
     }
 
     /// See [`Security::wait_for_token`].
@@ -51,18 +56,22 @@ impl Context {
     }
 
     /// Why the client could not connect, as far as it has reported that.
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        self.seen.lock().obstacle.as_ref().map(|obstacle| obstacle.reason.clone())
+    pub(crate) fn connect_failure(&self) -> Option<String> {
+        self.reported.lock().connect_failure.as_ref().map(|connect_failure| connect_failure.reason.clone())
     }
 
     /// The client is connected.
-    pub(crate) fn forget_obstacle(&self) {
-        self.seen.lock().obstacle = None;
+    pub(crate) fn clear_connect_failure(&self) {
+        self.reported.lock().connect_failure = None;
     }
 
     /// Whether Kafka has answered, and refused the client.
     pub(crate) fn is_refused(&self) -> bool {
-        self.seen.lock().obstacle.as_ref().is_some_and(|obstacle| obstacle.is_refusal)
+        self.reported
+            .lock()
+            .connect_failure
+            .as_ref()
+            .is_some_and(|connect_failure| connect_failure.is_refusal)
     }
 
     /// A refusal says more than the broken connection that follows it.
@@ -79,9 +88,12 @@ impl Context {
             Some(_) | None => return,
         };
         let is_refusal = !remedy.is_empty();
-        let mut seen = self.seen.lock();
-        if is_refusal || seen.obstacle.as_ref().is_none_or(|obstacle| !obstacle.is_refusal) {
-            seen.obstacle = Some(Obstacle { is_refusal, reason: format!("{reason}{remedy}") });
+        let mut reported = self.reported.lock();
+        if is_refusal
+            || reported.connect_failure.as_ref().is_none_or(|connect_failure| !connect_failure.is_refusal)
+        {
+            reported.connect_failure =
+                Some(ConnectFailure { is_refusal, reason: format!("{reason}{remedy}") });
         }
     }
 }
@@ -97,8 +109,8 @@ impl ClientContext for Context {
             RDKafkaLogLevel::Notice | RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug => false,
         };
         // CONFWARN complains about settings that were chosen on purpose.
-        let is_told = is_warning && facility != "CONFWARN" && self.failures == FailureLog::Clients;
-        if is_told && is_news(text) {
+        let is_logged = is_warning && facility != "CONFWARN" && self.failures == FailureLog::Clients;
+        if is_logged && should_log(text) {
             tracing::warn!(facility, text, "Kafka client event");
         } else {
             tracing::debug!(facility, text, "Kafka client event");
@@ -115,7 +127,7 @@ impl ClientContext for Context {
         );
         if is_harmless {
             tracing::trace!(reason, "Kafka client event");
-        } else if self.failures == FailureLog::Clients && is_news(reason) {
+        } else if self.failures == FailureLog::Clients && should_log(reason) {
             tracing::warn!(%error, reason, "Kafka client event");
         } else {
             tracing::debug!(%error, reason, "Kafka client event");

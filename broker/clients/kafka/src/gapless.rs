@@ -114,9 +114,9 @@ impl<R: RecordReports> GaplessProducer<R> {
         Ok((Self { client, _ending: Ending(ending) }, ProducerEnd(ended)))
     }
 
-    /// As [`crate::meet_leader`].
-    pub fn meet_leader(&self, topic: &str, partition: i32) {
-        crate::meet_leader(self.client.client(), topic, partition);
+    /// As [`crate::connect_to_leader`].
+    pub fn connect_to_leader(&self, topic: &str, partition: i32) {
+        crate::connect_to_leader(self.client.client(), topic, partition);
     }
 
     /// Takes a copy of `record`. Never waits.
@@ -177,7 +177,7 @@ fn poll_until_ending<R: RecordReports>(producer: &BaseProducer<Reporting<R>>, is
     let mut has_failed = false;
     while !is_ending.load(Ordering::Acquire) {
         producer.poll(POLL_MAX);
-        context.restore_sight(producer.client());
+        context.rebootstrap_if_needed(producer.client());
         // The error callback gets the code of the cause, so it cannot recognize a fatal error.
         if !has_failed && let Some((_, reason)) = producer.client().fatal_error() {
             has_failed = true;

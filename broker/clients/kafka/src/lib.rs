@@ -26,8 +26,8 @@ pub use admission::NotAdmitted;
 pub use bridge_consumer::{ExternalConsumer, GroupOffset, OffsetClient, OffsetError, Offsets};
 pub use check::{Outcome, StoreCheck};
 pub use consumer::{
-    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, end_offsets, meet_leader, restore_sight,
-    serve, watermark_probe, watermarks,
+    Consumer, Fetch, Isolation, ReaderOptions, assigned_consumer, connect_to_leader, end_offsets,
+    rebootstrap_if_needed, serve, watermark_probe, watermarks,
 };
 pub use context::Context;
 pub use external::{ExternalRecord, INVALID_BATCH, Timestamps};
@@ -41,8 +41,8 @@ pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, ask_leaders};
 pub use rights::missing_right;
 pub use security::{
-    AwsIam, AwsKey, Certificates, Credentials, FileError, Former, Identity, PrivateKey, Sasl, Secret,
-    Security, Tls, TokenSource, Unusable,
+    AwsIam, AwsKey, Certificates, Credentials, FileError, Identity, PreviousCredentials, PrivateKey, Sasl,
+    Secret, Security, Tls, TokenSource, Unusable,
 };
 pub use settings::{ClientSettings, FailureLog};
 pub use statistics::{Requests, Statistics};

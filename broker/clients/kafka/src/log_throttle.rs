@@ -5,39 +5,43 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the same is not told again.
-const SILENCE: Duration = Duration::from_secs(60);
-/// Most things that are remembered; beyond that everything is told.
-const REMEMBERED_MAX: usize = 256;
+/// The minimum time between two warnings with the same cause.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of tracked causes. Further causes are not throttled.
+const CAUSES_MAX: usize = 256;
 
-/// What the clients of this process have told lately.
-static TOLD: Mutex<News> = Mutex::new(News(BTreeMap::new()));
+/// Shared by all clients of the process.
+static THROTTLE: Mutex<LogThrottle> = Mutex::new(LogThrottle(BTreeMap::new()));
 
-struct News(BTreeMap<String, Instant>);
+struct LogThrottle(BTreeMap<String, Instant>);
 
-/// Whether no client of this process has said the same within the last minute.
-pub(crate) fn is_news(text: &str) -> bool {
-    TOLD.lock().is_news(Instant::now(), text)
+/// Whether no client of this process has logged the same cause within the last minute.
+pub(crate) fn should_log(text: &str) -> bool {
+    THROTTLE.lock().should_log(Instant::now(), text)
 }
 
-impl News {
-    fn is_news(&mut self, now: Instant, text: &str) -> bool {
-        self.0.retain(|_, told| now - *told < SILENCE);
+impl LogThrottle {
+    fn should_log(&mut self, now: Instant, text: &str) -> bool {
+        self.0.retain(|_, logged_at| now - *logged_at < REPEAT_INTERVAL);
         let cause = cause(text);
         if self.0.contains_key(cause) {
             return false;
         }
-        if self.0.len() < REMEMBERED_MAX {
+        if self.0.len() < CAUSES_MAX {
             self.0.insert(cause.to_owned(), now);
         }
         true
     }
 }
 
-/// The text without who says it and after how long: `[thrd:b:9092/1]: b:9092/1: Connect to … failed: … (after 3ms in …)`.
+/// Removes the source and the duration: `[thrd:b:9092/1]: b:9092/1: Connect to … failed: … (after 3ms in …)`.
 fn cause(text: &str) -> &str {
-    let said = text.split_once("]: ").filter(|_| text.starts_with("[thrd:")).map_or(text, |(_, said)| said);
-    let cause = said.split_once(": ").filter(|(who, _)| who.contains('/')).map_or(said, |(_, cause)| cause);
+    let message =
+        text.split_once("]: ").filter(|_| text.starts_with("[thrd:")).map_or(text, |(_, message)| message);
+    let cause = message
+        .split_once(": ")
+        .filter(|(source, _)| source.contains('/'))
+        .map_or(message, |(_, cause)| cause);
     cause.split_once(" (after ").map_or(cause, |(cause, _)| cause)
 }
 
@@ -46,25 +50,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_cause_is_told_once_a_minute_whichever_client_meets_it() {
+    fn a_cause_is_logged_once_a_minute_across_all_clients() {
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        let mut news = News(BTreeMap::new());
-        let refused = |who: &str, millis: u32| {
+        let mut throttle = LogThrottle(BTreeMap::new());
+        let refused = |source: &str, millis: u32| {
             format!(
-                "[thrd:{who}]: {who}: Connect to ipv4#10.0.0.7:9092 failed: Connection refused (after {millis}ms in \
+                "[thrd:{source}]: {source}: Connect to ipv4#10.0.0.7:9092 failed: Connection refused (after {millis}ms in \
                  state CONNECT)"
             )
         };
 
-        assert!(news.is_news(at(0), &refused("kafka:9092/bootstrap", 0)));
-        assert!(!news.is_news(at(1), &refused("kafka:9092/1", 3)));
+        assert!(throttle.should_log(at(0), &refused("kafka:9092/bootstrap", 0)));
+        assert!(!throttle.should_log(at(1), &refused("kafka:9092/1", 3)));
         assert!(
-            !news.is_news(at(59), "kafka:9092/1: Connect to ipv4#10.0.0.7:9092 failed: Connection refused")
+            !throttle
+                .should_log(at(59), "kafka:9092/1: Connect to ipv4#10.0.0.7:9092 failed: Connection refused")
         );
         assert!(
-            news.is_news(at(59), "kafka:9092/1: Connect to ipv4#10.0.0.8:9092 failed: Connection refused")
+            throttle
+                .should_log(at(59), "kafka:9092/1: Connect to ipv4#10.0.0.8:9092 failed: Connection refused")
         );
-        assert!(news.is_news(at(60), &refused("kafka:9092/1", 0)));
+        assert!(throttle.should_log(at(60), &refused("kafka:9092/1", 0)));
     }
 }

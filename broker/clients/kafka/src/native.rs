@@ -61,7 +61,7 @@ pub(crate) struct TopicRefusal {
 /// Passes what the client has reported to its context. Call it before each request.
 pub(crate) fn serve(client: &Client<Context>) {
     let context = client.context();
-    context.restore_sight(client);
+    context.rebootstrap_if_needed(client);
     // SAFETY: the caller borrows the client, so it outlives the queue. An event is read before it is dropped.
     unsafe {
         let queue = native::rd_kafka_queue_get_main(client.native_ptr());

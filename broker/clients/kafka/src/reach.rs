@@ -27,9 +27,9 @@ pub fn ask_leaders(consumer: &Consumer, topic: &str, limit: Duration) -> Result<
     let deadline = Instant::now() + limit;
     let metadata = consumer.fetch_metadata(Some(topic), limit).map_err(|error| {
         serve(consumer);
-        NoAnswer::All { reason: consumer.context().obstacle().unwrap_or_else(|| error.to_string()) }
+        NoAnswer::All { reason: consumer.context().connect_failure().unwrap_or_else(|| error.to_string()) }
     })?;
-    consumer.context().forget_obstacle();
+    consumer.context().clear_connect_failure();
     let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
     let led = partitions.filter(|partition| partition.leader() >= 0);
     let one_of_each: BTreeMap<i32, i32> = led.map(|partition| (partition.leader(), partition.id())).collect();

@@ -51,7 +51,7 @@ struct Current {
 }
 
 /// Credentials that were replaced.
-pub struct Former(Option<Arc<Current>>);
+pub struct PreviousCredentials(Option<Arc<Current>>);
 
 impl fmt::Debug for Security {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,15 +107,15 @@ impl Security {
     }
 
     /// From here on new clients are made with `credentials`. Returns the former ones.
-    pub fn adopt(&self, credentials: Credentials) -> Former {
+    pub fn adopt(&self, credentials: Credentials) -> PreviousCredentials {
         let current = Current::new(credentials, &self.shared.clients);
         // Existing clients get their tokens from the new credentials, too.
         current.tokens.iter().for_each(Tokens::start);
-        Former(self.shared.current.lock().replace(Arc::new(current)))
+        PreviousCredentials(self.shared.current.lock().replace(Arc::new(current)))
     }
 
     /// Takes an [`adopt`](Self::adopt) back.
-    pub fn restore(&self, former: Former) {
+    pub fn restore(&self, former: PreviousCredentials) {
         *self.shared.current.lock() = former.0;
     }
 

@@ -11,49 +11,49 @@ use rdkafka::client::{Client, ClientContext};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Pause between two looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(400);
-/// Pause before a client that still sees nobody is told again, which changes nothing if it still has them. It doubles each
-/// time, because the client keeps each copy.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// The minimum time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(400);
+/// The delay before the bootstrap servers are added again to a client that still has no brokers. Adding them is
+/// harmless if the client still has them. The delay doubles each time, because the client keeps every copy.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 
-/// What one client sees of Kafka. Clones share it.
+/// The rebootstrap state of one client. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Sight {
+pub(crate) struct Rebootstrap {
     bootstrap_servers: Arc<str>,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug)]
 struct State {
-    looked: Option<Instant>,
+    checked_at: Option<Instant>,
     /// `None` while the client knows brokers.
-    told: Option<Told>,
+    last_attempt: Option<Attempt>,
 }
 
-/// The client was told the configured brokers and has not learned of any since, as far as anybody has looked.
+/// The bootstrap servers were added, and no check has found a broker since.
 #[derive(Debug, Clone, Copy)]
-struct Told {
+struct Attempt {
     at: Instant,
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Sight {
+impl Rebootstrap {
     pub(crate) fn new(bootstrap_servers: &str) -> Self {
         let state = Arc::new(Mutex::new(State::new(Instant::now())));
         Self { bootstrap_servers: bootstrap_servers.into(), state }
     }
 
-    /// Tells `client` where Kafka is if it knows no broker of it any more. To be called at least once a second while the
-    /// client is needed; it costs nothing to call it more often.
-    pub(crate) fn restore<C: ClientContext>(&self, client: &Client<C>) {
+    /// Adds the bootstrap servers to `client` if it has no brokers. Call it at least once a second while the client is
+    /// in use. More frequent calls are cheap.
+    pub(crate) fn run_if_needed<C: ClientContext>(&self, client: &Client<C>) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        if state.looked.is_some_and(|looked| now - looked < LOOK_PAUSE) {
+        if state.checked_at.is_some_and(|checked_at| now - checked_at < CHECK_INTERVAL) {
             return;
         }
-        state.looked = Some(now);
-        if state.is_lost(now, native::known_brokers(client)) {
+        state.checked_at = Some(now);
+        if state.is_due(now, native::known_brokers(client)) {
             tracing::debug!("Kafka client has no known brokers; adding the bootstrap servers again");
             native::add_brokers(client, &self.bootstrap_servers);
         }
@@ -61,23 +61,23 @@ impl Sight {
 }
 
 impl State {
-    /// A new client has been told.
+    /// The creation of a client counts as the first attempt.
     fn new(now: Instant) -> Self {
-        Self { looked: None, told: Some(Told { at: now, pause: FIRST_PAUSE }) }
+        Self { checked_at: None, last_attempt: Some(Attempt { at: now, backoff: INITIAL_BACKOFF }) }
     }
 
-    /// Whether a client that knows so many brokers has to be told the configured ones.
-    fn is_lost(&mut self, now: Instant, known_brokers: usize) -> bool {
+    /// Whether the bootstrap servers must be added. If so, records the attempt.
+    fn is_due(&mut self, now: Instant, known_brokers: usize) -> bool {
         if known_brokers > 0 {
-            self.told = None;
+            self.last_attempt = None;
             return false;
         }
-        let pause = match self.told {
-            Some(Told { at, pause }) if now - at < pause => return false,
-            Some(Told { pause, .. }) => 2 * pause,
-            None => FIRST_PAUSE,
+        let backoff = match self.last_attempt {
+            Some(Attempt { at, backoff }) if now - at < backoff => return false,
+            Some(Attempt { backoff, .. }) => 2 * backoff,
+            None => INITIAL_BACKOFF,
         };
-        self.told = Some(Told { at: now, pause });
+        self.last_attempt = Some(Attempt { at: now, backoff });
         true
     }
 }
@@ -87,18 +87,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_has_lost_all_brokers_is_told_at_once_and_then_with_growing_pauses() {
+    fn a_client_without_brokers_rebootstraps_at_once_and_then_with_backoff() {
         let began = Instant::now();
         let mut state = State::new(began);
-        let mut told = |seconds: std::ops::Range<u64>, known| {
-            let is_lost = |second: &u64| state.is_lost(began + Duration::from_secs(*second), known);
-            seconds.filter(is_lost).collect::<Vec<_>>()
+        let mut attempts = |seconds: std::ops::Range<u64>, known| {
+            let is_due = |second: &u64| state.is_due(began + Duration::from_secs(*second), known);
+            seconds.filter(is_due).collect::<Vec<_>>()
         };
 
-        assert_eq!(told(0..10, 0), [5], "it has not found Kafka yet");
-        assert!(told(10..20, 1).is_empty());
-        assert_eq!(told(20..60, 0), [20, 25, 35, 55]);
-        assert!(told(60..61, 3).is_empty());
-        assert_eq!(told(61..63, 0), [61]);
+        assert_eq!(attempts(0..10, 0), [5], "it has not found Kafka yet");
+        assert!(attempts(10..20, 1).is_empty());
+        assert_eq!(attempts(20..60, 0), [20, 25, 35, 55]);
+        assert!(attempts(60..61, 3).is_empty());
+        assert_eq!(attempts(61..63, 0), [61]);
     }
 }

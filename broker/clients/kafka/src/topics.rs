@@ -1,6 +1,6 @@
 //! Makes sure that the topics of a broker have the required settings, which are defined in `tidemill_contract::topics`.
 
-use crate::admin::{Admin, CreateError, DescribeError, LOOK_PAUSE};
+use crate::admin::{Admin, CreateError, DescribeError, POLL_INTERVAL};
 use crate::admission::NotAdmitted;
 use crate::settings::ClientSettings;
 use crate::transactions::TransactionalProducer;
@@ -150,7 +150,7 @@ pub async fn ensure_topics(
             // Each look may be answered by another Kafka broker, and the last one to hear of new topics takes a moment.
             let deadline = Instant::now() + READY_MAX;
             while !report.missing.is_empty() && Instant::now() < deadline {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 report = look().await?;
             }
         }

@@ -82,9 +82,9 @@ impl TransactionalProducer {
         Ok(Self { producer, stored })
     }
 
-    /// As [`crate::meet_leader`].
-    pub fn meet_leader(&self, topic: &str, partition: i32) {
-        crate::meet_leader(self.producer.client(), topic, partition);
+    /// As [`crate::connect_to_leader`].
+    pub fn connect_to_leader(&self, topic: &str, partition: i32) {
+        crate::connect_to_leader(self.producer.client(), topic, partition);
     }
 
     /// Fences every former producer with the same transactional id, and ends what it has left open. Blocks, at most about
@@ -106,7 +106,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// Begins a transaction and writes `records`. Blocks as long as Kafka confirms some of them within each `patience`.
+    /// Begins a transaction and writes `records`. Blocks as long as Kafka confirms some of them within each `stall_timeout`.
     ///
     /// # Errors
     ///
@@ -114,29 +114,29 @@ impl TransactionalProducer {
     pub fn write<'a>(
         &self,
         records: impl IntoIterator<Item = BaseRecord<'a, [u8], [u8]>>,
-        patience: Duration,
+        stall_timeout: Duration,
     ) -> KafkaResult<Stored> {
         *self.stored.lock() = Stored::default();
-        self.restore_sight();
+        self.rebootstrap_if_needed();
         self.producer.begin_transaction()?;
         for record in records {
-            self.send(record, patience)?;
+            self.send(record, stall_timeout)?;
         }
-        self.flush(patience)?;
+        self.flush(stall_timeout)?;
         Ok(std::mem::take(&mut *self.stored.lock()))
     }
 
-    /// Commits what was written. Blocks, at most about `patience`.
+    /// Commits what was written. Blocks, at most about `stall_timeout`.
     ///
     /// # Errors
     ///
     /// The transaction may or may not be stored. A new producer has to fence this one.
-    pub fn commit(&self, patience: Duration) -> KafkaResult<()> {
-        self.producer.commit_transaction(patience)
+    pub fn commit(&self, stall_timeout: Duration) -> KafkaResult<()> {
+        self.producer.commit_transaction(stall_timeout)
     }
 
-    fn send(&self, mut record: BaseRecord<'_, [u8], [u8]>, patience: Duration) -> KafkaResult<()> {
-        let deadline = Instant::now() + patience;
+    fn send(&self, mut record: BaseRecord<'_, [u8], [u8]>, stall_timeout: Duration) -> KafkaResult<()> {
+        let deadline = Instant::now() + stall_timeout;
         while let Err((error, refused)) = self.producer.send(record) {
             if error.rdkafka_error_code() != Some(RDKafkaErrorCode::QueueFull) || Instant::now() > deadline {
                 return Err(error);
@@ -147,17 +147,17 @@ impl TransactionalProducer {
         Ok(())
     }
 
-    fn restore_sight(&self) {
-        self.producer.context().context.restore_sight(self.producer.client());
+    fn rebootstrap_if_needed(&self) {
+        self.producer.context().context.rebootstrap_if_needed(self.producer.client());
     }
 
     /// Waits until everything sent is reported.
-    fn flush(&self, patience: Duration) -> KafkaResult<()> {
+    fn flush(&self, stall_timeout: Duration) -> KafkaResult<()> {
         let mut left = i32::MAX;
         let mut progress = Instant::now();
         loop {
             self.producer.poll(Duration::ZERO);
-            self.restore_sight();
+            self.rebootstrap_if_needed();
             let in_flight = self.producer.in_flight_count();
             if in_flight == 0 {
                 return Ok(());
@@ -167,7 +167,7 @@ impl TransactionalProducer {
             }
             if in_flight < left {
                 (left, progress) = (in_flight, Instant::now());
-            } else if progress.elapsed() > patience {
+            } else if progress.elapsed() > stall_timeout {
                 return Err(KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut));
             } else {
                 std::thread::sleep(FLUSH_PAUSE);
@@ -239,7 +239,7 @@ mod tests {
             let mut settings = ClientSettings::plaintext(kafka.bootstrap_servers());
             settings.further.insert(name.to_owned(), "50000".to_owned());
             let producer = TransactionalProducer::start(&settings, "state", 1_000, name).unwrap();
-            producer.meet_leader("state", 0);
+            producer.connect_to_leader("state", 0);
             producer.fence(timeout).unwrap();
 
             let stored = producer.write([BaseRecord::to("state").partition(0).payload(&b"x"[..])], timeout);

@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_kafka::{Consumer, Context, Fetch, Isolation, ReaderOptions, assigned_consumer, restore_sight};
+use tidemill_kafka::{
+    Consumer, Context, Fetch, Isolation, ReaderOptions, assigned_consumer, rebootstrap_if_needed,
+};
 use tokio::sync::Notify;
 
 /// Most consumers of one pool, which is the most readers of one partition at the same time.
@@ -27,12 +29,12 @@ const OWN_THREADS: usize = 4;
 const SERVE_PAUSE: Duration = Duration::from_millis(500);
 /// A consumer without readers ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Bound of asking how many Kafka brokers there are.
-const ASK_MAX: Duration = Duration::from_secs(5);
+/// The timeout of the request for the number of Kafka brokers.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the consumers of a topic have in common.
 #[derive(Debug, Clone)]
-pub(super) struct Reading {
+pub(super) struct ConsumerSettings {
     pub(super) topic: String,
     /// Kafka knows the clients as `tidemill-<role>`.
     pub(super) role: &'static str,
@@ -44,7 +46,7 @@ pub(super) struct Reading {
 /// The consumers that read one topic.
 pub(super) struct Consumers {
     settings: Arc<KafkaSettings>,
-    reading: Reading,
+    reading: ConsumerSettings,
     pool: Arc<Mutex<Pool>>,
     freed: Arc<Notify>,
     end: Arc<PoolEnd>,
@@ -53,9 +55,9 @@ pub(super) struct Consumers {
 /// Ends the consumers when no topic uses them any more.
 struct PoolEnd(Arc<Mutex<Pool>>);
 
-/// What a consumer can have once.
+/// A consumer can be assigned each of these only once.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct TopicPartition {
     topic: String,
     partition: Partition,
 }
@@ -79,7 +81,7 @@ pub(super) enum AttachError {
 }
 
 impl Consumers {
-    pub(super) fn new(settings: Arc<KafkaSettings>, reading: Reading) -> Self {
+    pub(super) fn new(settings: Arc<KafkaSettings>, reading: ConsumerSettings) -> Self {
         let pool = Arc::default();
         let end = Arc::new(PoolEnd(Arc::clone(&pool)));
         Self { settings, reading, pool, freed: Arc::new(Notify::new()), end }
@@ -89,7 +91,7 @@ impl Consumers {
     pub(super) fn of_topic(&self, topic: String) -> Self {
         Self {
             settings: Arc::clone(&self.settings),
-            reading: Reading { topic, ..self.reading },
+            reading: ConsumerSettings { topic, ..self.reading },
             pool: Arc::clone(&self.pool),
             freed: Arc::clone(&self.freed),
             end: Arc::clone(&self.end),
@@ -107,7 +109,7 @@ impl Consumers {
 
     /// Starts to fetch `partition` from `position`. Blocks shortly.
     pub(super) fn attach(&self, partition: Partition, position: Offset) -> Result<Attachment, AttachError> {
-        let place = Place { topic: self.reading.topic.clone(), partition };
+        let place = TopicPartition { topic: self.reading.topic.clone(), partition };
         let pooled = self.reserve(&place)?;
         let wake = Arc::new(Notify::new());
         // The queue is split off first, so that not one record goes to the shared queue.
@@ -134,7 +136,7 @@ impl Consumers {
         pool.consumers.iter().for_each(|pooled| pooled.is_retired.store(true, Ordering::SeqCst));
     }
 
-    fn reserve(&self, place: &Place) -> Result<Arc<Pooled>, AttachError> {
+    fn reserve(&self, place: &TopicPartition) -> Result<Arc<Pooled>, AttachError> {
         if let Some(pooled) = self.pool.lock().free(place) {
             return Ok(pooled);
         }
@@ -164,13 +166,13 @@ impl Consumers {
             }
             Arc::clone(pooled)
         };
-        let metadata = asked.consumer.fetch_metadata(Some(&self.reading.topic), ASK_MAX)?;
+        let metadata = asked.consumer.fetch_metadata(Some(&self.reading.topic), METADATA_TIMEOUT)?;
         let most = (THREADS_MAX / (metadata.brokers().len() + OWN_THREADS)).clamp(2, CONSUMERS_MAX);
         self.pool.lock().most = Some(most);
         Ok(most)
     }
 
-    fn start_consumer(&self, place: &Place) -> KafkaResult<Arc<Pooled>> {
+    fn start_consumer(&self, place: &TopicPartition) -> KafkaResult<Arc<Pooled>> {
         let options = ReaderOptions {
             role: self.reading.role,
             group: &super::consumer_group(&self.settings.topics.log()),
@@ -220,7 +222,7 @@ impl Pool {
     }
 
     /// Takes `place` in a consumer where it is free.
-    fn free(&self, place: &Place) -> Option<Arc<Pooled>> {
+    fn free(&self, place: &TopicPartition) -> Option<Arc<Pooled>> {
         self.serving().find(|pooled| pooled.used.lock().insert(place.clone())).map(Arc::clone)
     }
 }
@@ -229,7 +231,7 @@ impl Pool {
 struct Pooled {
     consumer: Arc<Consumer>,
     /// The partitions that are assigned. Places are taken under the lock of the pool.
-    used: Mutex<BTreeSet<Place>>,
+    used: Mutex<BTreeSet<TopicPartition>>,
     is_retired: AtomicBool,
     detached: Mutex<Detached>,
     wake: Condvar,
@@ -241,7 +243,7 @@ struct Pooled {
 /// was unassigned.
 #[derive(Default)]
 struct Detached {
-    queues: Vec<(Place, Option<PartitionQueue<Context>>)>,
+    queues: Vec<(TopicPartition, Option<PartitionQueue<Context>>)>,
     ended: bool,
 }
 
@@ -266,7 +268,7 @@ impl Pooled {
                 drop(queue);
                 self.unassign(&place);
             }
-            restore_sight(&self.consumer);
+            rebootstrap_if_needed(&self.consumer);
             while let Some(event) = self.consumer.poll(Duration::ZERO) {
                 match event {
                     // Every partition has a queue of its own.
@@ -289,7 +291,7 @@ impl Pooled {
         }
     }
 
-    fn unassign(&self, place: &Place) {
+    fn unassign(&self, place: &TopicPartition) {
         let unassigned =
             one(place, None).and_then(|partitions| self.consumer.incremental_unassign(&partitions));
         if let Err(error) = unassigned {
@@ -314,7 +316,7 @@ impl Pooled {
 /// A reader's place in a consumer. Dropped, it ends the fetch.
 pub(super) struct Attachment {
     pooled: Arc<Pooled>,
-    place: Place,
+    place: TopicPartition,
     queue: Option<PartitionQueue<Context>>,
     wake: Arc<Notify>,
 }
@@ -332,7 +334,7 @@ impl Attachment {
 
     /// Fetches from `position` on, without waiting. Records from before may still be in the queue.
     pub(super) fn seek(&self, position: Offset) -> KafkaResult<()> {
-        let Place { topic, partition } = &self.place;
+        let TopicPartition { topic, partition } = &self.place;
         self.pooled.consumer.seek(topic, partition.0.into(), kafka_offset(position), Duration::ZERO)
     }
 
@@ -364,7 +366,10 @@ impl Drop for Attachment {
 }
 
 /// A list of one partition, at `position` if given.
-fn one(Place { topic, partition }: &Place, position: Option<Offset>) -> KafkaResult<TopicPartitionList> {
+fn one(
+    TopicPartition { topic, partition }: &TopicPartition,
+    position: Option<Offset>,
+) -> KafkaResult<TopicPartitionList> {
     let mut partitions = TopicPartitionList::with_capacity(1);
     match position {
         Some(position) => {

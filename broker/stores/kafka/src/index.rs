@@ -10,7 +10,7 @@ mod record;
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
-use super::consumers::Reading;
+use super::consumers::ConsumerSettings;
 use super::source::Source;
 use block_cache::{BlockCache, Found, Piece, Range, Step};
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl KafkaIndex {
         clients: Arc<SharedClients>,
         closed: watch::Receiver<bool>,
     ) -> Self {
-        let reading = Reading {
+        let reading = ConsumerSettings {
             topic: settings.topics.index(),
             role: "index-reader",
             isolation: Isolation::Committed,

@@ -30,7 +30,7 @@ pub use metrics::KafkaMetrics;
 pub use producer::TopicWriter;
 use prometheus::Registry;
 use rdkafka::error::KafkaError;
-use reach::Reach;
+use reach::AvailabilityMonitor;
 use renewal::Renewal;
 use state::StateTopic;
 use std::sync::Arc;
@@ -147,7 +147,7 @@ pub struct KafkaStorage {
     logs: OpenLogs<KafkaLog>,
     retained: Arc<KafkaLog>,
     state: Arc<StateTopic>,
-    reach: Reach,
+    reach: AvailabilityMonitor,
     _renewal: Renewal,
     check: Arc<TopicCheck>,
     /// Checks the topics if Kafka was away at the start, and watches them.
@@ -200,7 +200,7 @@ impl KafkaStorage {
             Arc::clone(&check),
         ));
         let streams = StreamTopics::new(Arc::clone(&settings), Arc::clone(&clients), creation);
-        let reach = Reach::start(&settings, &clients);
+        let reach = AvailabilityMonitor::start(&settings, &clients);
         let mut checking = JoinSet::new();
         checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), Arc::clone(&clients), creation));
         Ok(Arc::new_cyclic(|storage| {

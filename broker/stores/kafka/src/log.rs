@@ -2,7 +2,7 @@
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
-use super::consumers::{Consumers, Reading};
+use super::consumers::{ConsumerSettings, Consumers};
 use super::direct::{DirectPath, Followers};
 use super::index::KafkaIndex;
 use super::producer::Appender;
@@ -49,7 +49,8 @@ impl KafkaLog {
         let appender = Appender::start(Arc::clone(settings), topic.clone(), clients.metrics().clone())?;
         let fetch_wait = if topic == settings.topics.retained() { RETAINED_FETCH_WAIT } else { FETCH_WAIT };
         // It is written without transactions.
-        let reading = Reading { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait };
+        let reading =
+            ConsumerSettings { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait };
         let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
         Ok(Self::new(appender, source, topics))
     }

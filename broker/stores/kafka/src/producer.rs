@@ -43,7 +43,7 @@ use tidemill_runtime::health::Trouble;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence, StoredRecord};
-use watch::Patience;
+use watch::StallTimeouts;
 
 /// The default timeout would repeat a large request indefinitely on a slow link. The pump still replaces a stalled
 /// producer, at growing intervals.
@@ -116,18 +116,18 @@ impl Appender {
         topic: String,
         metrics: KafkaMetrics,
     ) -> KafkaResult<Self> {
-        Self::with_patience(settings, topic, metrics, Patience::USUAL)
+        Self::with_timeouts(settings, topic, metrics, StallTimeouts::DEFAULT)
     }
 
-    fn with_patience(
+    fn with_timeouts(
         settings: Arc<KafkaSettings>,
         topic: String,
         metrics: KafkaMetrics,
-        patience: Patience,
+        timeouts: StallTimeouts,
     ) -> KafkaResult<Self> {
         let shared = Self::share(ProducerSettings::of_log(&settings), topic, metrics);
         let client = Client::start(&shared, 1)?;
-        Self::pump(shared, Some(client), patience)
+        Self::pump(shared, Some(client), timeouts)
     }
 
     /// Has no producer, and none of its threads, until it is released and has an append.
@@ -138,7 +138,7 @@ impl Appender {
     ) -> KafkaResult<Self> {
         let shared = Self::share(ProducerSettings::of_log(&settings), topic, metrics);
         shared.allows_large_batches.store(true, Ordering::Relaxed);
-        Self::pump(shared, None, Patience::USUAL)
+        Self::pump(shared, None, StallTimeouts::DEFAULT)
     }
 
     fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
@@ -171,12 +171,12 @@ impl Appender {
         })
     }
 
-    fn pump(shared: Arc<Shared>, client: Option<Arc<Client>>, patience: Patience) -> KafkaResult<Self> {
+    fn pump(shared: Arc<Shared>, client: Option<Arc<Client>>, timeouts: StallTimeouts) -> KafkaResult<Self> {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let pumped = Arc::clone(&shared);
         let run = move || {
             if let Some(client) = client.or_else(|| dormancy::wait_for_need(&pumped, &closing)) {
-                Pump::new(pumped, client, patience, closing).run();
+                Pump::new(pumped, client, timeouts, closing).run();
             }
         };
         let pump = std::thread::Builder::new()

@@ -17,13 +17,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// minutes to find them again by itself.
 const CLIENT_MAX: Duration = Duration::from_secs(10);
 
-/// What was last heard of Kafka. Dropped, it asks no more.
-pub(super) struct Reach {
+/// Probes Kafka until it is dropped, and keeps the last result.
+pub(super) struct AvailabilityMonitor {
     troubles: Arc<Troubles>,
     _asking: JoinSet<()>,
 }
 
-impl Reach {
+impl AvailabilityMonitor {
     /// Starts to ask.
     pub(super) fn start(settings: &Arc<KafkaSettings>, clients: &Arc<SharedClients>) -> Self {
         let troubles = Arc::<Troubles>::default();

@@ -1,7 +1,7 @@
 //! Reads one partition of a topic. A position that Kafka does not have is reported with the bounds; the reader never moves to
 //! another one by itself.
 
-use super::reader_slots::{ReaderSlot, Taken};
+use super::reader_slots::{Assignment, ReaderSlot};
 use super::source::Source;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,15 +19,15 @@ use tracing::warn;
 
 /// Records between two wanted ones from which on fetching elsewhere costs less than passing them over.
 const JUMP_MIN: Offset = 1_024;
-/// Records that one look at the queue passes over.
-const PASSED_MAX: usize = 8 * READ_RECORDS_MAX;
-/// How long a reader waits after Kafka had more than it gets, before it asks again.
-const LOOK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
-/// Most looks that find more before the consumer is replaced. Each replacement doubles them until the reader has caught
-/// up, so that a slow Kafka is not asked for the same records for ever.
-const PATIENCE_MAX: u32 = 32;
-/// Damaged answers in a row after which the damage is in Kafka and not on the way.
-const DAMAGED_MAX: u32 = 5;
+/// The maximum number of records that one poll skips.
+const SKIPPED_MAX: usize = 8 * READ_RECORDS_MAX;
+/// The delay before a lagging reader queries the end offset again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The upper limit of `overdue_limit`. Each replacement of the consumer doubles that value until the reader has caught
+/// up, so that a slow fetch is not restarted forever.
+const OVERDUE_LIMIT_MAX: u32 = 32;
+/// After this many consecutive checksum errors, the corruption is attributed to Kafka and not to the network.
+const CORRUPT_RESPONSES_MAX: u32 = 5;
 
 pub(super) struct KafkaReader {
     source: Arc<Source>,
@@ -37,12 +37,12 @@ pub(super) struct KafkaReader {
     slot: Arc<ReaderSlot>,
     /// The end was yielded, and no record since.
     end_yielded: bool,
-    /// The consumer has brought all records below. Transactions of other programs end with offsets that have none.
-    brought_to: Offset,
-    /// How often in a row Kafka may have more than the consumer brings.
-    patience: u32,
-    /// Damaged answers since the last record.
-    damaged: u32,
+    /// All records below this offset were fetched. Transactions of other programs end with offsets that have no record.
+    fetched_to: Offset,
+    /// The number of consecutive overdue checks that are tolerated before the consumer is replaced.
+    overdue_limit: u32,
+    /// Checksum errors since the last record.
+    corrupt_responses: u32,
     /// The status says that the partition cannot be read.
     is_troubled: bool,
     /// See [`Self::at_end`].
@@ -56,29 +56,29 @@ enum Polled {
     Failed(KafkaError),
     Nothing,
     /// Many records that are not wanted; there may be more.
-    Passed,
+    Skipped,
     /// Records that are needed were passed over by an earlier read.
     Beyond,
 }
 
-/// Whether a reader gets what there is.
+/// Detects a consumer that does not fetch available records.
 #[derive(Default)]
-struct Watch {
+struct StallDetector {
     next: Offset,
-    /// Looks in a row that found more in Kafka, while nothing came.
+    /// Consecutive checks that found unfetched records and no progress.
     overdue: u32,
     /// When the first of them was.
     late_since: Option<Instant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    /// There is nothing to bring.
-    Whole,
-    /// There may be more on its way.
-    Late,
-    /// The consumer does not bring what there is, since then.
-    Lost(Instant),
+enum FetchProgress {
+    /// All records were fetched.
+    CaughtUp,
+    /// A fetch may be in flight.
+    Lagging,
+    /// The consumer has not fetched the available records since this time.
+    Stalled(Instant),
 }
 
 impl KafkaReader {
@@ -90,9 +90,9 @@ impl KafkaReader {
             position,
             slot,
             end_yielded: false,
-            brought_to: 0,
-            patience: 1,
-            damaged: 0,
+            fetched_to: 0,
+            overdue_limit: 1,
+            corrupt_responses: 0,
             is_troubled: false,
             skips_bounds: false,
         }
@@ -132,31 +132,31 @@ impl KafkaReader {
     async fn read_on(&mut self, wanted: &[Offset]) -> Result<ReadEvent, ReadError> {
         let source = Arc::clone(&self.source);
         let slot = Arc::clone(&self.slot);
-        let _asked = source.slots.ask(&slot);
+        let _guard = source.slots.begin_read(&slot);
         let mut closed = source.closed();
         let from = wanted.first().map_or(self.position, |first| self.position.max(*first));
-        let mut watch = Watch::default();
+        let mut detector = StallDetector::default();
         loop {
             // An error means that the log is gone.
             if *closed.borrow() || closed.has_changed().is_err() {
                 slot.leave();
                 return Err(ReadError::Closed);
             }
-            let looked = slot.with(|taken| {
-                let polled = poll(taken, from, wanted);
-                (polled, taken.next, taken.end, Arc::clone(taken.attachment.wake()))
+            let looked = slot.with(|assignment| {
+                let polled = poll(assignment, from, wanted);
+                (polled, assignment.next, assignment.end, Arc::clone(assignment.attachment.wake()))
             });
             let Some((polled, next, known_end, wake)) = looked else {
                 self.acquire(from).await?;
                 continue;
             };
             if matches!(polled, Polled::End) {
-                self.brought_to = known_end;
+                self.fetched_to = known_end;
             }
             match polled {
                 Polled::Records(records) => {
                     self.position = records.last().map_or(self.position, |last| last.offset + 1);
-                    (self.end_yielded, self.damaged) = (false, 0);
+                    (self.end_yielded, self.corrupt_responses) = (false, 0);
                     return Ok(ReadEvent::Records(records));
                 }
                 Polled::Failed(error) => {
@@ -175,7 +175,7 @@ impl KafkaReader {
                     self.end_trouble();
                     continue;
                 }
-                Polled::Passed => {
+                Polled::Skipped => {
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -183,11 +183,11 @@ impl KafkaReader {
             }
             // A reader of another topic may have retired the consumer.
             slot.leave_if_retired();
-            watch.pass(next.max(self.brought_to));
+            detector.advance_to(next.max(self.fetched_to));
             tokio::select! {
                 () = wake.notified() => {}
                 _ = closed.wait_for(|closed| *closed) => {}
-                end = self.ask_end(&watch) => self.judge(&mut watch, end),
+                end = self.query_end(&detector) => self.check_progress(&mut detector, end),
             }
         }
     }
@@ -227,9 +227,10 @@ impl KafkaReader {
             Err(error) => return error,
         }
         if error.rdkafka_error_code() == Some(RDKafkaErrorCode::BadMessage) {
-            self.damaged += 1;
-            if self.damaged >= DAMAGED_MAX {
-                let reason = format!("Kafka returned data with a checksum mismatch {} times", self.damaged);
+            self.corrupt_responses += 1;
+            if self.corrupt_responses >= CORRUPT_RESPONSES_MAX {
+                let reason =
+                    format!("Kafka returned data with a checksum mismatch {} times", self.corrupt_responses);
                 return ReadError::Damaged { partition, offset: next, reason };
             }
         }
@@ -238,35 +239,35 @@ impl KafkaReader {
         ReadError::Unavailable { partition, reason: missing.unwrap_or(reason) }
     }
 
-    /// After a while, the end of the partition, if Kafka tells it. The reader also looks at its queue then: after a lost
-    /// wake-up a record would otherwise stay undelivered.
-    async fn ask_end(&self, watch: &Watch) -> Option<Offset> {
-        let pause = if watch.overdue == 0 { self.source.look_pause() } else { LOOK_AGAIN_PAUSE };
+    /// Waits, and then queries the end offset. The reader also polls its queue afterwards, because a lost wake-up would
+    /// otherwise leave a record undelivered.
+    async fn query_end(&self, detector: &StallDetector) -> Option<Offset> {
+        let pause = if detector.overdue == 0 { self.source.end_query_interval() } else { RECHECK_INTERVAL };
         tokio::time::sleep(pause).await;
-        let _turn = self.source.looks.acquire().await;
+        let _turn = self.source.end_queries.acquire().await;
         self.source.bounds(self.partition).await.ok().map(|bounds| bounds.end)
     }
 
-    /// Replaces a consumer that does not bring what Kafka has. Kafka's client can lose a partition that has no leader for a
-    /// moment (confluentinc/librdkafka#5430), and does not say so.
-    fn judge(&mut self, watch: &mut Watch, end: Option<Offset>) {
+    /// Replaces a stalled consumer. librdkafka can silently stop fetching a partition that briefly has no leader
+    /// (confluentinc/librdkafka#5430).
+    fn check_progress(&mut self, detector: &mut StallDetector, end: Option<Offset>) {
         let Some(end) = end else {
-            // Other troubles tell that Kafka does not answer.
-            watch.overdue = 0;
+            // Another health issue reports that Kafka is unavailable.
+            detector.overdue = 0;
             return;
         };
-        let since = match watch.judge(Instant::now(), end, self.patience) {
-            Verdict::Whole => {
-                self.patience = 1;
+        let since = match detector.check_progress(Instant::now(), end, self.overdue_limit) {
+            FetchProgress::CaughtUp => {
+                self.overdue_limit = 1;
                 return self.end_trouble();
             }
-            Verdict::Late => return,
-            Verdict::Lost(since) => since,
+            FetchProgress::Lagging => return,
+            FetchProgress::Stalled(since) => since,
         };
-        let (topic, partition, next) = (self.source.topic(), self.partition.0, watch.next);
+        let (topic, partition, next) = (self.source.topic(), self.partition.0, detector.next);
         warn!(topic, partition, next, end, "Kafka consumer stalled; recreating it");
         self.source.metrics().consumers_replaced.inc();
-        self.patience = (2 * self.patience).min(PATIENCE_MAX);
+        self.overdue_limit = (2 * self.overdue_limit).min(OVERDUE_LIMIT_MAX);
         self.source.slots.replace_consumer(&self.slot);
         self.report_trouble(since, format!("cannot fetch records from Kafka starting at offset {next}"));
     }
@@ -278,66 +279,66 @@ impl Drop for KafkaReader {
     }
 }
 
-impl Watch {
+impl StallDetector {
     /// The reader waits for the record at `next`.
-    fn pass(&mut self, next: Offset) {
+    fn advance_to(&mut self, next: Offset) {
         if next != self.next {
             *self = Self { next, ..Self::default() };
         }
     }
 
-    /// Kafka has everything below `end`. So many times in a row as `patience` says, it may still be on its way.
-    fn judge(&mut self, now: Instant, end: Offset, patience: u32) -> Verdict {
+    /// Compares the position with the end offset. Reports a stall after more than `overdue_limit` overdue checks.
+    fn check_progress(&mut self, now: Instant, end: Offset, overdue_limit: u32) -> FetchProgress {
         if end <= self.next {
             (self.overdue, self.late_since) = (0, None);
-            return Verdict::Whole;
+            return FetchProgress::CaughtUp;
         }
         let since = *self.late_since.get_or_insert(now);
         self.overdue += 1;
-        if self.overdue <= patience {
-            return Verdict::Late;
+        if self.overdue <= overdue_limit {
+            return FetchProgress::Lagging;
         }
         self.overdue = 0;
-        Verdict::Lost(since)
+        FetchProgress::Stalled(since)
     }
 }
 
 /// Takes as many records from the queue as fit into one event: all from `from` on, or those that are `wanted`. An error that
 /// follows them is returned by the next call.
-fn poll(taken: &mut Taken, from: Offset, wanted: &[Offset]) -> Polled {
-    if let Some(error) = taken.failure.take() {
+fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled {
+    if let Some(error) = assignment.failure.take() {
         return Polled::Failed(error);
     }
-    if taken.next > from {
+    if assignment.next > from {
         return Polled::Beyond;
     }
     let mut records: Vec<StoredRecord> = Vec::new();
     let (mut bytes, mut passed) = (0, 0);
-    while records.len() < READ_RECORDS_MAX && bytes < READ_BYTES_MAX && passed < PASSED_MAX {
-        let left = &wanted[wanted.partition_point(|offset| *offset < taken.next)..];
+    while records.len() < READ_RECORDS_MAX && bytes < READ_BYTES_MAX && passed < SKIPPED_MAX {
+        let left = &wanted[wanted.partition_point(|offset| *offset < assignment.next)..];
         let is_found = !records.is_empty();
         match left.first() {
             None if is_found && !wanted.is_empty() => break,
-            Some(next) if *next >= taken.next + JUMP_MIN && *next <= taken.end => {
+            Some(next) if *next >= assignment.next + JUMP_MIN && *next <= assignment.end => {
                 if is_found {
                     break;
                 }
-                if let Err(error) = taken.attachment.seek(*next) {
+                if let Err(error) = assignment.attachment.seek(*next) {
                     return Polled::Failed(error);
                 }
-                taken.next = *next;
+                assignment.next = *next;
             }
             None | Some(_) => {}
         }
-        let Some(event) = taken.attachment.queue().and_then(|queue| queue.poll(Duration::ZERO)) else {
+        let Some(event) = assignment.attachment.queue().and_then(|queue| queue.poll(Duration::ZERO)) else {
             break;
         };
         match event {
             Ok(message) => {
                 let offset = Offset::try_from(message.offset()).unwrap_or_default();
                 // Records below were fetched for an earlier position.
-                let is_new = offset >= taken.next;
-                taken.next = taken.next.max(offset + 1);
+                let is_new = offset >= assignment.next;
+                assignment.next = assignment.next.max(offset + 1);
                 // One that is missing is answered with what follows it.
                 if is_new && left.first().is_none_or(|wanted| offset >= *wanted) {
                     let record = stored(offset, &message);
@@ -349,19 +350,19 @@ fn poll(taken: &mut Taken, from: Offset, wanted: &[Offset]) -> Polled {
             }
             Err(KafkaError::PartitionEOF(_)) if !is_found => return Polled::End,
             Err(KafkaError::PartitionEOF(_)) => {
-                taken.end = taken.next;
+                assignment.end = assignment.next;
                 break;
             }
             Err(error) if !is_found => return Polled::Failed(error),
             Err(error) => {
-                taken.failure = Some(error);
+                assignment.failure = Some(error);
                 break;
             }
         }
     }
     match records.is_empty() {
         false => Polled::Records(records),
-        true if passed == PASSED_MAX => Polled::Passed,
+        true if passed == SKIPPED_MAX => Polled::Skipped,
         true => Polled::Nothing,
     }
 }

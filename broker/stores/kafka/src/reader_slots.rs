@@ -23,16 +23,16 @@ pub(super) struct ReaderSlots {
     clock: AtomicU64,
 }
 
-/// Where a reader sits, if it does.
+/// The current assignment of a reader, if it has one.
 #[derive(Default)]
 pub(super) struct ReaderSlot {
-    taken: Mutex<Option<Taken>>,
+    assignment: Mutex<Option<Assignment>>,
     /// When the last read ended, on the clock of [`ReaderSlots`]; 0 during a read.
     left_at: AtomicU64,
 }
 
-/// What a seated reader has.
-pub(super) struct Taken {
+/// A partition that is assigned to a consumer for one reader.
+pub(super) struct Assignment {
     pub(super) attachment: Attachment,
     /// Everything that was fetched from below this offset was taken from the queue.
     pub(super) next: Offset,
@@ -42,8 +42,8 @@ pub(super) struct Taken {
     pub(super) failure: Option<KafkaError>,
 }
 
-/// Keeps a slot from being given away during a read.
-pub(super) struct Asked<'a> {
+/// Prevents the eviction of a slot during a read.
+pub(super) struct ReadGuard<'a> {
     slots: &'a ReaderSlots,
     slot: &'a ReaderSlot,
 }
@@ -58,7 +58,7 @@ impl ReaderSlots {
         self.consumers.keep_one();
     }
 
-    /// A place for one more reader of `partition`, not seated yet.
+    /// Registers a reader of `partition`, without an assignment.
     pub(super) fn add(&self, partition: Partition) -> Arc<ReaderSlot> {
         let slot = Arc::new(ReaderSlot::default());
         let mut slots = self.of_partition.lock();
@@ -68,9 +68,9 @@ impl ReaderSlots {
         slot
     }
 
-    pub(super) fn ask<'a>(&'a self, slot: &'a ReaderSlot) -> Asked<'a> {
+    pub(super) fn begin_read<'a>(&'a self, slot: &'a ReaderSlot) -> ReadGuard<'a> {
         slot.left_at.store(0, Ordering::SeqCst);
-        Asked { slots: self, slot }
+        ReadGuard { slots: self, slot }
     }
 
     /// Gives a reader a slot. If none is free, it takes the one whose reader has been idle for longest.
@@ -90,7 +90,8 @@ impl ReaderSlots {
             let attaching = tokio::task::spawn_blocking(move || consumers.attach(partition, position));
             match attaching.await.map_err(|_| ReadError::Closed)? {
                 Ok(attachment) => {
-                    *slot.taken.lock() = Some(Taken { attachment, next: position, end, failure: None });
+                    *slot.assignment.lock() =
+                        Some(Assignment { attachment, next: position, end, failure: None });
                     // A consumer that was retired meanwhile may have been overlooked here.
                     if !slot.leave_if_retired() {
                         return Ok(());
@@ -112,7 +113,7 @@ impl ReaderSlots {
 
     /// Replaces the consumer of one reader, and thereby of all that share it.
     pub(super) fn replace_consumer(&self, slot: &ReaderSlot) {
-        slot.with(|taken| taken.attachment.retire());
+        slot.with(|assignment| assignment.attachment.retire());
         self.leave_retired();
     }
 
@@ -127,7 +128,7 @@ impl ReaderSlots {
         let slots = self.of_partition.lock();
         let slots = slots.get(&partition).into_iter().flatten().filter_map(Weak::upgrade);
         let left =
-            slots.filter(|slot| slot.left_at.load(Ordering::SeqCst) > 0 && slot.taken.lock().is_some());
+            slots.filter(|slot| slot.left_at.load(Ordering::SeqCst) > 0 && slot.assignment.lock().is_some());
         if let Some(longest) = left.min_by_key(|slot| slot.left_at.load(Ordering::SeqCst)) {
             longest.leave();
         }
@@ -135,20 +136,20 @@ impl ReaderSlots {
 }
 
 impl ReaderSlot {
-    /// Looks at what the reader has, if it is seated.
-    pub(super) fn with<T>(&self, look: impl FnOnce(&mut Taken) -> T) -> Option<T> {
-        self.taken.lock().as_mut().map(look)
+    /// Calls the function with the reader's assignment, if it has one.
+    pub(super) fn with<T>(&self, look: impl FnOnce(&mut Assignment) -> T) -> Option<T> {
+        self.assignment.lock().as_mut().map(look)
     }
 
     /// Gives the slot up. A read that waits takes another one.
     pub(super) fn leave(&self) {
-        if let Some(taken) = self.taken.lock().take() {
-            taken.attachment.wake().notify_one();
+        if let Some(assignment) = self.assignment.lock().take() {
+            assignment.attachment.wake().notify_one();
         }
     }
 
     pub(super) fn leave_if_retired(&self) -> bool {
-        let is_retired = self.with(|taken| taken.attachment.is_retired()) == Some(true);
+        let is_retired = self.with(|assignment| assignment.attachment.is_retired()) == Some(true);
         if is_retired {
             self.leave();
         }
@@ -156,7 +157,7 @@ impl ReaderSlot {
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         let now = self.slots.clock.fetch_add(1, Ordering::SeqCst);
         self.slot.left_at.store(now, Ordering::SeqCst);

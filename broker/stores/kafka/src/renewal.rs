@@ -8,10 +8,10 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Time between two looks at the files.
-const LOOK_PAUSE: Duration = Duration::from_secs(10);
+/// The interval for reading the files.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Looks at the files until it is dropped.
+/// Polls the files until it is dropped.
 pub(super) struct Renewal {
     _looking: JoinSet<()>,
 }
@@ -34,11 +34,13 @@ async fn run(storage: Weak<KafkaStorage>) {
     // Told once, and again when it is another problem.
     let mut told = None;
     loop {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(storage) = storage.upgrade() else { return };
         // The runtime is shutting down if nothing was looked at.
-        let Ok(looked) = tokio::task::spawn_blocking(move || look(&storage)).await else { return };
-        match looked {
+        let Ok(reloaded) = tokio::task::spawn_blocking(move || reload_credentials(&storage)).await else {
+            return;
+        };
+        match reloaded {
             Ok(Clients::Current) => told = None,
             Ok(Clients::Renewed) => {
                 told = None;
@@ -58,14 +60,14 @@ async fn run(storage: Weak<KafkaStorage>) {
 }
 
 /// Adopts what has changed, if Kafka lets a client in with it. Blocks.
-fn look(storage: &KafkaStorage) -> Result<Clients, String> {
+fn reload_credentials(storage: &KafkaStorage) -> Result<Clients, String> {
     let client = &storage.settings.client;
     let Some(credentials) = client.changed_credentials(Some(&storage.settings.topics.log()))? else {
         return Ok(Clients::Current);
     };
     let former = client.security.adopt(credentials);
     storage.renew().map_err(|error| {
-        // So that the next look tries again.
+        // The next poll retries.
         client.security.restore(former);
         error.to_string()
     })?;

@@ -2,7 +2,7 @@
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
-use super::consumers::{Consumers, Reading};
+use super::consumers::{ConsumerSettings, Consumers};
 use super::metrics::KafkaMetrics;
 use super::reader::KafkaReader;
 use super::reader_slots::ReaderSlots;
@@ -17,14 +17,12 @@ use tidemill_runtime::health::Troubles;
 use tidemill_store::{Bounds, ReadError};
 use tokio::sync::{Semaphore, watch};
 
-/// Readers that ask at the same time whether Kafka has more than their consumer brings. While Kafka does not answer, each
-/// holds a thread for some seconds.
-const LOOKS_MAX: usize = 4;
-/// How long a reader that gets nothing waits before it asks.
-const LOOK_PAUSE: Duration = Duration::from_secs(2);
-/// The least time for each partition between two such questions of its reader: they cost next to nothing, but all partitions
-/// may be silent at the same time.
-const LOOK_SHARE: Duration = Duration::from_millis(20);
+/// The maximum number of concurrent end offset queries. While Kafka is unavailable, each blocks a thread for seconds.
+const END_QUERIES_MAX: usize = 4;
+/// How long an idle reader waits before it queries the end offset.
+const END_QUERY_INTERVAL: Duration = Duration::from_secs(2);
+/// Scales that interval with the number of partitions. A query is cheap, but all partitions can be idle at once.
+const END_QUERY_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(20);
 /// How long a read waits for a topic that may just be being created.
 const RELEASE_MAX: Duration = Duration::from_secs(2);
 
@@ -34,8 +32,8 @@ pub(super) struct Source {
     clients: Arc<SharedClients>,
     watermarks: Arc<SharedQuery<KafkaResult<(i64, i64)>>>,
     pub(super) slots: ReaderSlots,
-    pub(super) looks: Semaphore,
-    look_pause: Duration,
+    pub(super) end_queries: Semaphore,
+    end_query_interval: Duration,
     /// Partitions that cannot be read now.
     pub(super) troubles: Troubles,
     /// True when the log is closed for good.
@@ -46,7 +44,7 @@ impl Source {
     pub(super) fn new(
         settings: &Arc<KafkaSettings>,
         clients: Arc<SharedClients>,
-        reading: Reading,
+        reading: ConsumerSettings,
         closed: watch::Receiver<bool>,
     ) -> Self {
         Self::of(settings, clients, Consumers::new(Arc::clone(settings), reading), closed)
@@ -78,8 +76,9 @@ impl Source {
             clients,
             watermarks: SharedQuery::new(query),
             slots: ReaderSlots::new(consumers),
-            looks: Semaphore::new(LOOKS_MAX),
-            look_pause: LOOK_PAUSE.max(LOOK_SHARE * u32::from(settings.partitioning.partition_count())),
+            end_queries: Semaphore::new(END_QUERIES_MAX),
+            end_query_interval: END_QUERY_INTERVAL
+                .max(END_QUERY_INTERVAL_PER_PARTITION * u32::from(settings.partitioning.partition_count())),
             troubles: Troubles::default(),
             closed,
         }
@@ -98,8 +97,8 @@ impl Source {
     }
 
     /// How long a reader that gets nothing waits before it asks whether there is more.
-    pub(super) fn look_pause(&self) -> Duration {
-        self.look_pause
+    pub(super) fn end_query_interval(&self) -> Duration {
+        self.end_query_interval
     }
 
     pub(super) fn closed(&self) -> watch::Receiver<bool> {

@@ -36,12 +36,12 @@ const CLAIM_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     /// A client that makes no progress for so long is replaced. It can have lost a partition for good when Kafka was frozen.
-    standstill: Duration,
+    stall_timeout: Duration,
     /// After so long no further attempt is made for a commit.
     commit: Duration,
 }
 
-const LIMITS: Limits = Limits { standstill: Duration::from_secs(5), commit: Duration::from_secs(15) };
+const LIMITS: Limits = Limits { stall_timeout: Duration::from_secs(5), commit: Duration::from_secs(15) };
 
 /// What all groups of a storage share.
 pub(super) struct StateTopic {
@@ -139,8 +139,8 @@ fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {
     metrics.state_records.inc_by(loaded.records);
     metrics.state_load.observe(seconds);
     tracing::debug!(group, records = loaded.records, keys = loaded.entries.len(), seconds, "state loaded");
-    let places = std::mem::take(&mut loaded.places);
-    Ok((loaded, Owner::new(topic, places, claim.producer, renewals)))
+    let positions = std::mem::take(&mut loaded.positions);
+    Ok((loaded, Owner::new(topic, positions, claim.producer, renewals)))
 }
 
 fn first_claim(topic: &GroupTopic) -> Result<Claim, OpenError> {

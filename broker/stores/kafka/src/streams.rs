@@ -3,7 +3,7 @@
 
 use super::KafkaSettings;
 use super::clients::SharedClients;
-use super::consumers::{Consumers, Reading};
+use super::consumers::{ConsumerSettings, Consumers};
 use super::direct::DirectPath;
 use super::log::KafkaLog;
 use parking_lot::Mutex;
@@ -27,8 +27,8 @@ const FETCH_WAIT: Duration = Duration::from_millis(50);
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 /// The same at one that is.
 const WATCH_PAUSE: Duration = Duration::from_secs(5);
-/// Topics that are looked at together; the others wait. Each look holds a thread.
-const LOOKS_MAX: usize = 4;
+/// The maximum number of concurrent topic inspections. Each blocks a thread, and further ones wait.
+const INSPECTIONS_MAX: usize = 4;
 
 /// Starts the logs of streams, and looks after their topics.
 pub(super) struct StreamTopics {
@@ -43,7 +43,7 @@ struct Access {
     settings: Arc<KafkaSettings>,
     clients: Arc<SharedClients>,
     creation: TopicCreation,
-    looks: Semaphore,
+    inspections: Semaphore,
 }
 
 struct Watch {
@@ -52,8 +52,8 @@ struct Watch {
     task: JoinSet<()>,
 }
 
-/// What Kafka says of a topic.
-struct Look {
+/// The result of a topic inspection.
+struct TopicStatus {
     id: Option<TopicId>,
     /// Why it is not as it must be, or why that is unknown.
     problem: Option<String>,
@@ -67,14 +67,15 @@ impl StreamTopics {
     ) -> Self {
         // Each stream puts its own topic in.
         let topic = String::new();
-        let reading = Reading {
+        let reading = ConsumerSettings {
             topic,
             role: "stream-reader",
             isolation: Isolation::Uncommitted,
             fetch_wait: FETCH_WAIT,
         };
         let consumers = Consumers::new(Arc::clone(&settings), reading);
-        let kafka = Arc::new(Access { settings, clients, creation, looks: Semaphore::new(LOOKS_MAX) });
+        let kafka =
+            Arc::new(Access { settings, clients, creation, inspections: Semaphore::new(INSPECTIONS_MAX) });
         Self { kafka, consumers, is_only_writer: Arc::default(), watches: Mutex::default() }
     }
 
@@ -126,7 +127,7 @@ impl Access {
         let mut closings = log.closings();
         let (mut creation, mut pause, mut served_id) = (self.creation, CHECK_PAUSE, None);
         loop {
-            let Look { id, problem } = self.look(&topic, creation).await;
+            let TopicStatus { id, problem } = self.inspect_topic(&topic, creation).await;
             if served_id.is_some() && id.is_some() && served_id != id {
                 // Its offsets begin anew: readers would pass over records, and a trim would delete unread ones.
                 let reason = format!(
@@ -150,10 +151,10 @@ impl Access {
         }
     }
 
-    async fn look(&self, topic: &Topic, mut creation: TopicCreation) -> Look {
-        let _turn = self.looks.acquire().await;
+    async fn inspect_topic(&self, topic: &Topic, mut creation: TopicCreation) -> TopicStatus {
+        let _turn = self.inspections.acquire().await;
         let KafkaSettings { client, topics, .. } = &*self.settings;
-        let unknown = |problem| Look { id: None, problem: Some(problem) };
+        let unknown = |problem| TopicStatus { id: None, problem: Some(problem) };
         loop {
             let observed = match self.clients.admin().describe(from_ref(&topic.name)).await {
                 Ok(observed) => observed,
@@ -162,7 +163,7 @@ impl Access {
             let problem = TopicsError::check(client, &compare_topics(from_ref(topic), &observed)).err();
             if problem.is_none() || creation == TopicCreation::Check {
                 let id = observed.into_values().next().and_then(|observed| observed.id);
-                return Look { id, problem: problem.map(|error| error.to_string()) };
+                return TopicStatus { id, problem: problem.map(|error| error.to_string()) };
             }
             if let Err(error) = ensure_topics(client, topics, from_ref(topic), creation).await {
                 return unknown(error.to_string());

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How long topics may be wrong once Kafka answers. After an outage, somebody may just be creating or changing them.
-const WRONG_MAX: Duration = Duration::from_secs(60);
+/// How long the topics may be invalid after Kafka responds. After an outage, they may still be created or changed.
+const MISMATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Calls the function that an append ends with.
 type Answer = Box<dyn FnOnce() + Send>;
@@ -130,7 +130,7 @@ impl TopicCheck {
             match error {
                 TopicsError::Unavailable { .. } => wrong_since = None,
                 TopicsError::Forbidden { .. } | TopicsError::Create { .. } | TopicsError::Refused { .. } => {
-                    if wrong_since.get_or_insert_with(Instant::now).elapsed() > WRONG_MAX {
+                    if wrong_since.get_or_insert_with(Instant::now).elapsed() > MISMATCH_TIMEOUT {
                         return Err(reason);
                     }
                 }

@@ -9,7 +9,7 @@ use tidemill_kafka::{TopicsError, TrimError};
 use tidemill_runtime::health::{Affected, Trouble, Troubles};
 use tokio::time::{MissedTickBehavior, interval};
 
-const LOOK_PAUSE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two checks of DeleteRecords while it works.
 const TRIM_CHECK_PAUSE: Duration = Duration::from_secs(60);
 /// How long DeleteRecords may fail with a retriable error before that is reported.
@@ -20,11 +20,11 @@ const TRIM_FAILURE_MAX: Duration = Duration::from_secs(300);
 pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, troubles: &Troubles) -> String {
     let wanted = desired_topics(&settings.topics, settings.topic_numbers());
     let names: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
-    let mut looks = interval(LOOK_PAUSE);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut trimming = TrimCheck::default();
     loop {
-        looks.tick().await;
+        polls.tick().await;
         if let Err(error @ (IdError::Replaced { .. } | IdError::RetainedReplaced { .. })) =
             clients.confirm_topics().await
         {

@@ -50,7 +50,7 @@ impl PlainConsumer {
         for partition in 0..PARTITIONS {
             partitions.add_partition_offset(&topic.name, partition, Offset::Offset(0))?;
         }
-        tidemill_kafka::meet_leader(client.client(), &topic.name, 0);
+        tidemill_kafka::connect_to_leader(client.client(), &topic.name, 0);
         client.assign(&partitions)?;
         Ok(Self { client, arrivals: Arrivals::new(), ended: BTreeSet::new() })
     }

@@ -2,7 +2,7 @@
 
 use super::{Outcome, StoreCheck, TIMEOUT, UNREACHABLE};
 use crate::{
-    Admin, Fetch, Isolation, ReaderOptions, TransactionalProducer, assigned_consumer, meet_leader,
+    Admin, Fetch, Isolation, ReaderOptions, TransactionalProducer, assigned_consumer, connect_to_leader,
     missing_right, watermark_probe, watermarks,
 };
 use rdkafka::consumer::Consumer as _;
@@ -38,7 +38,7 @@ impl StoreCheck<'_> {
         let log = &topics[0].name;
         let payload = vec![0; self.numbers.maximum_packet_bytes as usize];
         let written = self.producer().and_then(|producer| {
-            producer.meet_leader(log, 0);
+            producer.connect_to_leader(log, 0);
             let records = topics.iter().map(|topic| record(&topic.name, &payload));
             let committed = producer.write(records, TIMEOUT).and_then(|_| producer.commit(TIMEOUT));
             let remedy = "check the in-sync replicas, or reduce limits.maximumPacketBytes";
@@ -91,7 +91,7 @@ impl StoreCheck<'_> {
         };
         let read = || -> KafkaResult<_> {
             let consumer = assigned_consumer(&self.settings, options)?;
-            meet_leader(consumer.client(), topic, 0);
+            connect_to_leader(consumer.client(), topic, 0);
             let mut assignment = TopicPartitionList::new();
             assignment.add_partition_offset(topic, 0, start)?;
             consumer.assign(&assignment)?;

@@ -15,8 +15,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long a client may wait for the very first token. A request takes at most 10 s.
 const FIRST_MAX: Duration = Duration::from_secs(11);
-/// A token that is valid for less is not given out: connecting takes a while. A newer one is there long before.
-const LEFT_MIN: Duration = Duration::from_secs(1);
+/// A token with less remaining lifetime is not used, because connecting takes time. It is refreshed long before.
+const REMAINING_LIFETIME_MIN: Duration = Duration::from_secs(1);
 /// Pauses between requests.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ impl Tokens {
     pub(super) fn login(&self) -> Option<Login> {
         let state = self.state.lock();
         let token = match &state.token {
-            Some(token) if left(token) > LEFT_MIN => Ok(token.clone()),
+            Some(token) if left(token) > REMAINING_LIFETIME_MIN => Ok(token.clone()),
             Some(_) | None => Err(state.failure.clone()?),
         };
         let extensions = match &self.source {

@@ -75,7 +75,7 @@ impl CursorProducer {
             // A transaction waits this long if Kafka has not completed the previous one.
             .set("retry.backoff.ms", "5");
         let producer = TransactionalProducer::create(client, config, id)?;
-        producer.meet_leader(cursor_topic, 0);
+        producer.connect_to_leader(cursor_topic, 0);
         producer.fence(*timeout)?;
         // Only now can no earlier producer change the cursor.
         let mut query = TopicPartitionList::new();
@@ -104,7 +104,7 @@ impl CursorProducer {
     ) -> Result<(), TransactionError> {
         let client = &self.producer.producer;
         let commit = || {
-            self.producer.restore_sight();
+            self.producer.rebootstrap_if_needed();
             client.begin_transaction()?;
             self.send(records, timestamps)?;
             let mut offsets = TopicPartitionList::new();

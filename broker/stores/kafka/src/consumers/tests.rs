@@ -12,7 +12,7 @@ impl Scene {
         let cluster = MockCluster::new(kafka_brokers).unwrap();
         cluster.create_topic("t.log", 2, 1).unwrap();
         let settings = KafkaSettings::of_mock(&cluster.bootstrap_servers());
-        let reading = Reading {
+        let reading = ConsumerSettings {
             topic: "t.log".to_owned(),
             role: "test",
             isolation: Isolation::Uncommitted,

@@ -9,10 +9,10 @@ use tidemill_core::queue::queue_index::Block;
 use tidemill_store::queue_index::BLOCKS_BYTES_MAX;
 
 /// An offset in the index topic.
-pub(super) type Place = u64;
+pub(super) type IndexOffset = u64;
 
-/// Places from which on a range is halved. A shorter one is read from its beginning.
-const HALVED_MIN: Place = 64;
+/// The minimum length of a range for a binary search. A shorter range is read sequentially.
+const BINARY_SEARCH_MIN: IndexOffset = 64;
 /// Pieces after which all are forgotten. They are some thousand records each.
 const PIECES_MAX: usize = 4_096;
 /// Bytes of blocks that are kept because they were written here, at least one.
@@ -23,7 +23,7 @@ const RECENT_BYTES_MAX: usize = 512 << 10;
 pub(super) struct Piece {
     pub(super) blocks: Vec<Block>,
     /// Behind the last record that was read.
-    pub(super) next: Place,
+    pub(super) next: IndexOffset,
     /// The topic ended here.
     pub(super) is_last: bool,
 }
@@ -31,9 +31,9 @@ pub(super) struct Piece {
 /// Where a piece is to be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Range {
-    pub(super) at: Place,
+    pub(super) at: IndexOffset,
     /// What is at or behind this place is known.
-    pub(super) until: Place,
+    pub(super) until: IndexOffset,
     /// [`BlockCache::overflows`] when this was asked for.
     overflows: u64,
 }
@@ -52,13 +52,13 @@ pub(super) enum Step {
 pub(super) struct Found {
     pub(super) blocks: Vec<Block>,
     /// No block before this place ends behind the offset that was searched for.
-    pub(super) place: Place,
+    pub(super) place: IndexOffset,
 }
 
 /// A piece that was read once.
-struct Known {
-    at: Place,
-    next: Place,
+struct CachedPiece {
+    at: IndexOffset,
+    next: IndexOffset,
     /// First offset of its first block; the highest number if it has none, which happens only at the end of the topic.
     first: Offset,
     /// End of its last block.
@@ -71,11 +71,11 @@ struct Known {
 
 #[derive(Default)]
 pub(super) struct BlockCache {
-    bounds: Option<(Place, Place)>,
+    bounds: Option<(IndexOffset, IndexOffset)>,
     /// In the order of their places.
-    pieces: Vec<Known>,
+    pieces: Vec<CachedPiece>,
     /// The piece that was read last.
-    newest: Place,
+    newest: IndexOffset,
     /// The latest blocks that were written here. There are no others from the first of them on.
     recent: VecDeque<Block>,
     /// How often [`Self::recent`] was too long. Then it no longer follows what was read from the topic.
@@ -88,7 +88,7 @@ pub(super) struct BlockCache {
 
 impl BlockCache {
     /// The topic has places from `start` to `end`.
-    pub(super) fn measure(&mut self, start: Place, end: Place) {
+    pub(super) fn measure(&mut self, start: IndexOffset, end: IndexOffset) {
         self.bounds = Some((start, end));
     }
 
@@ -124,7 +124,7 @@ impl BlockCache {
     }
 
     /// The topic was trimmed up to `place`.
-    pub(super) fn trim(&mut self, floor: Offset, place: Place) {
+    pub(super) fn trim(&mut self, floor: Offset, place: IndexOffset) {
         self.trimmed = Some(floor);
         self.pieces.retain(|piece| piece.at >= place);
         if let Some((start, _)) = &mut self.bounds {
@@ -158,14 +158,14 @@ impl BlockCache {
             Some(next) if next.at > low => next.at,
             Some(next) if next.first == Offset::MAX => return self.end(next.at, from),
             Some(next) => return self.answer(next, from),
-            None => Place::MAX,
+            None => IndexOffset::MAX,
         };
         let distance = until.min(end.max(low)) - low;
-        let at = if distance > HALVED_MIN { low + distance / 2 } else { low };
+        let at = if distance > BINARY_SEARCH_MIN { low + distance / 2 } else { low };
         Step::Read(self.range(at, until))
     }
 
-    fn answer(&self, piece: &Known, from: Offset) -> Step {
+    fn answer(&self, piece: &CachedPiece, from: Offset) -> Step {
         if piece.blocks.is_empty() {
             return Step::Read(self.range(piece.at, piece.next));
         }
@@ -173,11 +173,11 @@ impl BlockCache {
     }
 
     /// The topic has no such block; those that were written here since may be.
-    fn end(&self, place: Place, from: Offset) -> Step {
+    fn end(&self, place: IndexOffset, from: Offset) -> Step {
         Step::Found(Found { blocks: above(&self.recent, from), place })
     }
 
-    fn range(&self, at: Place, until: Place) -> Range {
+    fn range(&self, at: IndexOffset, until: IndexOffset) -> Range {
         Range { at, until, overflows: self.overflows }
     }
 
@@ -209,7 +209,7 @@ impl BlockCache {
         }
         let is_last = is_last || former.is_some_and(|former| former.next == next && former.is_last);
         self.newest = range.at;
-        self.pieces.insert(index, Known { at: range.at, next, first, end, is_last, blocks });
+        self.pieces.insert(index, CachedPiece { at: range.at, next, first, end, is_last, blocks });
     }
 
     /// Bytes of the blocks that were read.

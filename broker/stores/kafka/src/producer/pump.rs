@@ -2,7 +2,7 @@
 
 use super::inquiry::Inquiry;
 use super::signals::{Cause, Phase};
-use super::watch::{Pace, Patience, Standstill, Watch};
+use super::watch::{Pace, StallTimeouts, Standstill, Watch};
 use super::{Client, Shared};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,10 +16,10 @@ use tokio::sync::watch::Sender;
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Pause between two looks at what is on its way.
 const REPORTS_PAUSE: Duration = Duration::from_millis(5);
-/// How long a renewed producer has to finish what is on its way. What it does not finish is appended twice.
-const RENEWAL_MAX: Duration = Duration::from_secs(2);
-/// The same for one that failed or is stuck, for the partitions that still go on.
-const FAREWELL_MAX: Duration = Duration::from_millis(100);
+/// How long a producer may flush before new credentials replace it. Unconfirmed records are appended again.
+const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same limit for a failed or stalled producer, whose other partitions can still make progress.
+const FAILURE_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 /// Pauses between producers that fail. What Kafka refuses for now, for want of a permission, say, is tried so often.
 const FAILURE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 /// Pauses between producers that stand still. If the next one does not go on either, it is not the client's fault.
@@ -50,10 +50,10 @@ impl Pump {
     pub(super) fn new(
         shared: Arc<Shared>,
         client: Arc<Client>,
-        patience: Patience,
+        timeouts: StallTimeouts,
         closed: Sender<bool>,
     ) -> Self {
-        let watch = Watch::new(patience, shared.lanes.len());
+        let watch = Watch::new(timeouts, shared.lanes.len());
         Self {
             shared,
             client,
@@ -63,7 +63,7 @@ impl Pump {
             standstills: Pace::new(STANDSTILL_PAUSES[0], STANDSTILL_PAUSES[1]),
             watch,
             inquiry: None,
-            tick: patience.standstill / 5,
+            tick: timeouts.standstill / 5,
             size_forgotten: None,
             close_ends: None,
             closed,
@@ -125,15 +125,15 @@ impl Pump {
         }
         let standstills = self.watch.standstills(now);
         self.shared.findings.lock().note(&standstills);
-        let farewell = match &self.cause {
-            Some(Cause::Renewed) => RENEWAL_MAX,
-            Some(Cause::Failed { .. }) => FAREWELL_MAX,
-            Some(Cause::InvalidRecord) => return self.replace(now, FAREWELL_MAX),
+        let flush_timeout = match &self.cause {
+            Some(Cause::Renewed) => RENEWAL_FLUSH_TIMEOUT,
+            Some(Cause::Failed { .. }) => FAILURE_FLUSH_TIMEOUT,
+            Some(Cause::InvalidRecord) => return self.replace(now, FAILURE_FLUSH_TIMEOUT),
             None => return self.look_for_standstill(now, &standstills),
         };
         if self.failures.is_due(now) {
             self.failures.replaced(now);
-            self.replace(now, farewell);
+            self.replace(now, flush_timeout);
         }
     }
 
@@ -151,7 +151,7 @@ impl Pump {
             );
             self.shared.has_stalled.store(true, Ordering::Relaxed);
             self.standstills.replaced(now);
-            self.replace(now, FAREWELL_MAX);
+            self.replace(now, FAILURE_FLUSH_TIMEOUT);
         } else if self.inquiry.is_none() {
             let suspects = standstills.iter().filter(|standstill| !standstill.is_taking);
             let suspects: Vec<_> = suspects.map(|standstill| standstill.partition).collect();
@@ -162,8 +162,8 @@ impl Pump {
         }
     }
 
-    /// Lets the next producer append what the last one has not stored within `farewell`.
-    fn replace(&mut self, now: Instant, farewell: Duration) {
+    /// Lets the next producer append what the last one has not stored within `flush_timeout`.
+    fn replace(&mut self, now: Instant, flush_timeout: Duration) {
         self.former.retain(|former| !former.has_come());
         if self.former.len() >= FORMER_MAX {
             tracing::error!(
@@ -181,7 +181,7 @@ impl Pump {
             }
         };
         self.shared.signals.retire(self.client.number);
-        self.detach(farewell);
+        self.detach(flush_timeout);
         let last = std::mem::replace(&mut self.client, next);
         self.former.push(last.end.clone());
         // Before the next one gets anything: the last one still sends what it has.
@@ -203,11 +203,11 @@ impl Pump {
         }
     }
 
-    /// Takes all partitions away from the client, and what it does not store within `farewell`.
-    fn detach(&self, farewell: Duration) {
+    /// Takes all partitions away from the client, and what it does not store within `flush_timeout`.
+    fn detach(&self, flush_timeout: Duration) {
         let lanes = &self.shared.lanes;
         lanes.iter().for_each(|lane| lane.lock().client = None);
-        let ends = Instant::now() + farewell;
+        let ends = Instant::now() + flush_timeout;
         while Instant::now() < ends && lanes.iter().any(|lane| lane.lock().queue.is_with_client()) {
             std::thread::sleep(REPORTS_PAUSE);
         }

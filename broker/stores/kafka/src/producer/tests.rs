@@ -19,16 +19,16 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        Self::with_patience(Patience::USUAL)
+        Self::with_timeouts(StallTimeouts::DEFAULT)
     }
 
-    fn with_patience(patience: Patience) -> Self {
+    fn with_timeouts(timeouts: StallTimeouts) -> Self {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("t.log", 2, 1).unwrap();
         let settings = KafkaSettings::of_mock(&cluster.bootstrap_servers());
         let metrics = KafkaMetrics::new();
         let (settings, topic) = (Arc::new(settings), "t.log".to_owned());
-        let appender = Appender::with_patience(settings, topic, metrics.clone(), patience).unwrap();
+        let appender = Appender::with_timeouts(settings, topic, metrics.clone(), timeouts).unwrap();
         Self { cluster, metrics, appender }
     }
 
@@ -92,7 +92,7 @@ fn what_a_failed_producer_has_not_stored_is_appended_by_the_next_one() {
 #[test]
 fn a_producer_that_stands_still_while_kafka_answers_is_replaced() {
     let millis = Duration::from_millis;
-    let scene = Scene::with_patience(Patience {
+    let scene = Scene::with_timeouts(StallTimeouts {
         standstill: millis(200),
         recovery: millis(100),
         failover: millis(300),

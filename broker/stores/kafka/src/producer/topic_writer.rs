@@ -3,7 +3,7 @@
 use super::Appender;
 use super::queue::Content;
 use super::settings::ProducerSettings;
-use super::watch::Patience;
+use super::watch::StallTimeouts;
 use crate::metrics::KafkaMetrics;
 use rdkafka::error::KafkaResult;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl TopicWriter {
             is_external: true,
         };
         let shared = Appender::share(settings, topic.to_owned(), KafkaMetrics::new());
-        Appender::pump(shared, None, Patience::USUAL).inspect(Appender::release).map(Self)
+        Appender::pump(shared, None, StallTimeouts::DEFAULT).inspect(Appender::release).map(Self)
     }
 
     /// Never blocks, and calls `done` on another thread. `Refused` means that the record can never be written.

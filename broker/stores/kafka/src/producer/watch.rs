@@ -4,20 +4,20 @@
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
 
-/// How patient the watch is.
+/// The timeouts that detect a stalled producer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
-    /// Without progress for so long, Kafka is asked about a partition.
+pub(super) struct StallTimeouts {
+    /// After this time without progress, the broker queries the state of the partition.
     pub(super) standstill: Duration,
-    /// So long the client has to go on after Kafka answers again. It needs up to 2 s to connect.
+    /// The time in which the client must resume after Kafka responds again. It needs up to 2 s to connect.
     pub(super) recovery: Duration,
-    /// So long Kafka itself may keep appends waiting that the client has sent to a leader that answers: when a replica stops,
-    /// Kafka waits for about 10 s before it goes on without it.
+    /// How long a responsive leader may delay appends. When a replica stops, Kafka waits about 10 s before it continues
+    /// without that replica.
     pub(super) failover: Duration,
 }
 
-impl Patience {
-    pub(super) const USUAL: Self = Self {
+impl StallTimeouts {
+    pub(super) const DEFAULT: Self = Self {
         standstill: Duration::from_secs(2),
         recovery: Duration::from_millis(2_500),
         failover: Duration::from_secs(15),
@@ -26,7 +26,7 @@ impl Patience {
 
 /// Where each partition with waiting appends stands.
 pub(super) struct Watch {
-    patience: Patience,
+    timeouts: StallTimeouts,
     partitions: Vec<Option<Standing>>,
 }
 
@@ -49,8 +49,8 @@ pub(super) struct Standstill {
 }
 
 impl Watch {
-    pub(super) fn new(patience: Patience, partitions: usize) -> Self {
-        Self { patience, partitions: vec![None; partitions] }
+    pub(super) fn new(timeouts: StallTimeouts, partitions: usize) -> Self {
+        Self { timeouts, partitions: vec![None; partitions] }
     }
 
     /// Notes the oldest append that waits in each partition.
@@ -65,7 +65,7 @@ impl Watch {
 
     /// The partitions that stand still. Kafka is to be asked about those to which it does not take appends.
     pub(super) fn standstills(&self, now: Instant) -> Vec<Standstill> {
-        let standing = self.standing().filter(|(_, it)| now - it.since >= self.patience.standstill);
+        let standing = self.standing().filter(|(_, it)| now - it.since >= self.timeouts.standstill);
         let standstill = |(partition, it): (Partition, Standing)| Standstill {
             partition,
             since: it.since,
@@ -86,7 +86,7 @@ impl Watch {
     /// The partition that stands still for longest although the producer had time to go on since Kafka takes appends to it.
     /// The producer knows no leader of those in `leaderless`, so that it is not Kafka that lets them wait.
     pub(super) fn stuck(&self, now: Instant, leaderless: &[i32]) -> Option<(Partition, Duration)> {
-        let Patience { recovery, failover, .. } = self.patience;
+        let StallTimeouts { recovery, failover, .. } = self.timeouts;
         let is_stuck = |(partition, it): &(Partition, Standing)| {
             let is_lost = leaderless.contains(&partition.0.into());
             (is_lost || now - it.since >= failover)
@@ -146,7 +146,7 @@ mod tests {
     fn a_producer_is_stuck_if_it_does_not_go_on_after_kafka_answers_again() {
         let began = Instant::now();
         let at = |seconds| began + seconds * SECOND;
-        let mut watch = Watch::new(Patience::USUAL, 3);
+        let mut watch = Watch::new(StallTimeouts::DEFAULT, 3);
         let asked = [Partition(1), Partition(2)];
         watch.look(at(0), [None, Some(7), Some(8)].into_iter());
         assert!(watch.standstills(at(1)).is_empty());
@@ -168,7 +168,7 @@ mod tests {
     fn a_producer_that_has_sent_its_records_is_spared_while_kafka_waits_for_a_replica_that_stopped() {
         let began = Instant::now();
         let at = |seconds| began + seconds * SECOND;
-        let mut watch = Watch::new(Patience::USUAL, 1);
+        let mut watch = Watch::new(StallTimeouts::DEFAULT, 1);
         watch.look(at(0), [Some(7)].into_iter());
 
         watch.answered(at(2), &[Partition(0)], &[Partition(0)]);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::KafkaSettings;
 use crate::clients::SharedClients;
-use crate::consumers::Reading;
+use crate::consumers::ConsumerSettings;
 use crate::log::KafkaLog;
 use crate::topic_check::TopicCheck;
 use rdkafka::mocking::MockCluster;
@@ -28,7 +28,7 @@ impl Scene {
             Arc::new(TopicCheck::passed()),
         )
         .unwrap();
-        let reading = Reading {
+        let reading = ConsumerSettings {
             topic: "t.log".to_owned(),
             role: "test",
             isolation: Isolation::Uncommitted,
@@ -77,15 +77,19 @@ async fn a_reader_whose_consumer_has_lost_the_partition_goes_on_in_another_one()
 fn a_consumer_is_lost_when_kafka_has_more_time_and_again_and_nothing_comes() {
     let began = Instant::now();
     let at = |seconds| began + Duration::from_secs(seconds);
-    let mut watch = Watch::default();
-    watch.pass(7);
+    let mut detector = StallDetector::default();
+    detector.advance_to(7);
 
-    assert_eq!(watch.judge(at(0), 7, 1), Verdict::Whole);
-    assert_eq!(watch.judge(at(2), 9, 1), Verdict::Late);
-    assert_eq!(watch.judge(at(3), 9, 1), Verdict::Lost(at(2)));
-    assert_eq!(watch.judge(at(4), 9, 2), Verdict::Late, "the next consumer has more time");
-    assert_eq!(watch.judge(at(5), 9, 2), Verdict::Late);
-    assert_eq!(watch.judge(at(6), 9, 2), Verdict::Lost(at(2)), "nothing has come since");
-    watch.pass(8);
-    assert_eq!(watch.judge(at(7), 9, 1), Verdict::Late, "something came");
+    assert_eq!(detector.check_progress(at(0), 7, 1), FetchProgress::CaughtUp);
+    assert_eq!(detector.check_progress(at(2), 9, 1), FetchProgress::Lagging);
+    assert_eq!(detector.check_progress(at(3), 9, 1), FetchProgress::Stalled(at(2)));
+    assert_eq!(
+        detector.check_progress(at(4), 9, 2),
+        FetchProgress::Lagging,
+        "the next consumer has more time"
+    );
+    assert_eq!(detector.check_progress(at(5), 9, 2), FetchProgress::Lagging);
+    assert_eq!(detector.check_progress(at(6), 9, 2), FetchProgress::Stalled(at(2)), "nothing has come since");
+    detector.advance_to(8);
+    assert_eq!(detector.check_progress(at(7), 9, 1), FetchProgress::Lagging, "something came");
 }

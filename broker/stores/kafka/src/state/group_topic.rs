@@ -98,7 +98,7 @@ impl GroupTopic {
             Some(stamp) => stamp.partitions.into(),
             None => {
                 let metadata =
-                    self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.standstill);
+                    self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.stall_timeout);
                 let metadata = metadata.map_err(|error| error.to_string())?;
                 let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
                 topic
@@ -144,7 +144,7 @@ impl GroupTopic {
         let bytes_max = settings.message_bytes_max();
         let producer = TransactionalProducer::start(&settings.client, "state", bytes_max, &transactional_id)?;
         if let Some(partition) = self.partitions.keys().next() {
-            producer.meet_leader(&self.name, partition.0.into());
+            producer.connect_to_leader(&self.name, partition.0.into());
         }
         Ok(producer)
     }
@@ -160,8 +160,8 @@ impl GroupTopic {
         let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));
         let markers: BTreeMap<_, _> = self.partitions.keys().map(marker).collect();
         let records = markers.iter().map(|(partition, key)| self.record(*partition, key, None));
-        let stored = producer.write(records, self.state.limits.standstill)?;
-        producer.commit(self.state.limits.standstill)?;
+        let stored = producer.write(records, self.state.limits.stall_timeout)?;
+        producer.commit(self.state.limits.stall_timeout)?;
         Ok(Claim { producer, markers, stored })
     }
 

@@ -2,7 +2,7 @@
 
 use super::group_topic::{Claim, GroupTopic, close};
 use super::stamp::{Stamp, stamped_key};
-use super::succession::Place;
+use super::succession::OwnerPosition;
 use super::tail::Tail;
 use bytes::Bytes;
 use rdkafka::Offset as KafkaOffset;
@@ -17,8 +17,8 @@ use tidemill_core::partition::Partition;
 use tidemill_kafka::{Consumer, missing_right};
 use tidemill_store::state::{StateEntry, StateWrite};
 
-/// A load may take as long as it needs, but not without a record for so long.
-const STANDSTILL_MAX: Duration = Duration::from_secs(30);
+/// A load has no overall timeout, but fails after this time without a record.
+const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Pause before another client goes on.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Most threads that read for one load.
@@ -31,7 +31,7 @@ pub(super) struct Loaded {
     pub(super) stored_ms: BTreeMap<Partition, u64>,
     /// As of [`OpenedGroup::of_other_log`](tidemill_store::state::OpenedGroup::of_other_log).
     pub(super) of_other_log: Vec<Partition>,
-    pub(super) places: BTreeMap<Partition, Place>,
+    pub(super) positions: BTreeMap<Partition, OwnerPosition>,
     /// Records that were read.
     pub(super) records: u64,
 }
@@ -64,19 +64,19 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
     let mut parts: Vec<Part> = claim.partitions().map(Part::new).collect();
     let mut records = 0;
     let mut progress = Instant::now();
-    let mut standstill = topic.state().limits.standstill;
-    while let Err(error) = read(topic, claim, &mut parts, standstill) {
+    let mut stall_timeout = topic.state().limits.stall_timeout;
+    while let Err(error) = read(topic, claim, &mut parts, stall_timeout) {
         if let Some(missing) = missing_right(&error.to_string(), "Read", topic.name()) {
             return Err(missing);
         }
         let read = parts.iter().map(|part| part.records).sum();
         if read > records {
             (records, progress) = (read, Instant::now());
-        } else if progress.elapsed() > STANDSTILL_MAX {
+        } else if progress.elapsed() > STALL_TIMEOUT_MAX {
             return Err(format!("{error}{}", topic.open_transaction().unwrap_or_default()));
         }
         // On a slow link a new client may need longer for its first record.
-        standstill = STANDSTILL_MAX.min(2 * standstill);
+        stall_timeout = STALL_TIMEOUT_MAX.min(2 * stall_timeout);
         tracing::debug!(%error, group = topic.group().0, records, "continuing to load the state with a new Kafka client");
         std::thread::sleep(RETRY_PAUSE);
     }
@@ -95,16 +95,17 @@ pub(super) fn check_stamps(topic: &GroupTopic, parts: &[Part]) -> Result<Loaded,
         }
     }
     let records = parts.iter().map(|part| part.records).sum();
-    let places = parts.iter().filter_map(|part| Some((part.partition, Place::opened_at(part.marker_at?))));
-    let places = places.collect();
+    let positions =
+        parts.iter().filter_map(|part| Some((part.partition, OwnerPosition::opened_at(part.marker_at?))));
+    let positions = positions.collect();
     let stored_ms = parts.iter().map(|part| (part.partition, part.stored_ms)).collect();
-    Ok(Loaded { entries: Vec::new(), stored_ms, of_other_log, places, records })
+    Ok(Loaded { entries: Vec::new(), stored_ms, of_other_log, positions, records })
 }
 
 /// Reads all parts to their ends with one client.
-fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], standstill: Duration) -> KafkaResult<()> {
+fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], stall_timeout: Duration) -> KafkaResult<()> {
     let consumer = topic.start_reader()?;
-    let read = in_parallel(parts, |part| part.read(topic, &consumer, claim, standstill));
+    let read = in_parallel(parts, |part| part.read(topic, &consumer, claim, stall_timeout));
     close(consumer);
     read
 }
@@ -146,13 +147,13 @@ impl Part {
         topic: &GroupTopic,
         consumer: &Arc<Consumer>,
         claim: &Claim,
-        standstill: Duration,
+        stall_timeout: Duration,
     ) -> KafkaResult<()> {
         if self.marker_at.is_some() {
             return Ok(());
         }
         self.read_to_marker(
-            &Tail::attach(consumer, topic.name(), self.partition, self.next, standstill)?,
+            &Tail::attach(consumer, topic.name(), self.partition, self.next, stall_timeout)?,
             claim,
         )
     }

@@ -4,7 +4,7 @@
 //! client that has lost a partition for good, an answer that never came, a transaction that took Kafka too long.
 
 use super::group_topic::GroupTopic;
-use super::succession::{Failure, Place, check_behind, claim_again};
+use super::succession::{Failure, OwnerPosition, check_not_truncated, claim_again};
 use crate::index::Pause;
 use bytes::Bytes;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -36,7 +36,7 @@ pub(super) struct CommitReply {
 
 pub(super) struct Owner {
     topic: GroupTopic,
-    places: BTreeMap<Partition, Place>,
+    positions: BTreeMap<Partition, OwnerPosition>,
     /// `None` after an error.
     producer: Option<TransactionalProducer>,
     /// The [`StateTopic::renewals`](super::StateTopic::renewals) that the producer was made after.
@@ -54,13 +54,13 @@ impl Owner {
     /// Takes a producer that has fenced all former ones, and was made after so many `renewals`.
     pub(super) fn new(
         topic: GroupTopic,
-        places: BTreeMap<Partition, Place>,
+        positions: BTreeMap<Partition, OwnerPosition>,
         producer: TransactionalProducer,
         renewals: u64,
     ) -> Self {
         Self {
             topic,
-            places,
+            positions,
             producer: Some(producer),
             renewals,
             unsettled: Vec::new(),
@@ -141,9 +141,9 @@ impl Owner {
         let records = records.chain(blocks.iter().map(|block| index.record(block)));
         match self.transact(&producer, records) {
             Ok(stored) => {
-                for (partition, place) in &mut self.places {
+                for (partition, position) in &mut self.positions {
                     if let Some(offsets) = stored.offsets(self.topic.name(), partition.0.into()) {
-                        place.known_to = *offsets.end();
+                        position.known_to = *offsets.end();
                     }
                 }
                 self.producer = Some(producer);
@@ -167,14 +167,14 @@ impl Owner {
         producer: &TransactionalProducer,
         records: impl Iterator<Item = BaseRecord<'a, [u8], [u8]>>,
     ) -> Result<Stored, Failure> {
-        let patience = self.topic.state().limits.standstill;
-        let stored = producer.write(records, patience)?;
+        let stall_timeout = self.topic.state().limits.stall_timeout;
+        let stored = producer.write(records, stall_timeout)?;
         if stored.is_incomplete {
             // Without its offsets a producer that is made later could not tell these records from those of another owner.
             return Err(KafkaError::MessageProduction(RDKafkaErrorCode::DuplicateSequenceNumber).into());
         }
-        check_behind(&self.topic, &self.places, &stored)?;
-        producer.commit(patience)?;
+        check_not_truncated(&self.topic, &self.positions, &stored)?;
+        producer.commit(stall_timeout)?;
         Ok(stored)
     }
 
@@ -184,7 +184,7 @@ impl Owner {
         if let Some(producer) = self.producer.take().filter(|_| self.renewals == renewals) {
             return Ok(producer);
         }
-        let producer = claim_again(&self.topic, &mut self.places, &self.unsettled)?;
+        let producer = claim_again(&self.topic, &mut self.positions, &self.unsettled)?;
         self.unsettled.clear();
         self.renewals = renewals;
         Ok(producer)

@@ -88,8 +88,8 @@ impl Clients {
         let renewals = topic.state().renewals();
         let (producer, consumer) = (topic.start_producer()?, topic.start_reader()?);
         let attach = |partition| {
-            let (from, standstill) = (rdkafka::Offset::Beginning, topic.state().limits.standstill);
-            Ok((Part::new(partition), Tail::attach(&consumer, topic.name(), partition, from, standstill)?))
+            let (from, stall_timeout) = (rdkafka::Offset::Beginning, topic.state().limits.stall_timeout);
+            Ok((Part::new(partition), Tail::attach(&consumer, topic.name(), partition, from, stall_timeout)?))
         };
         let parts = partitions.into_iter().map(attach).collect::<KafkaResult<_>>()?;
         Ok(Self { topic, producer, renewals, parts, consumer, has_read_all: false })
@@ -124,7 +124,7 @@ impl Clients {
         let mut loaded = check_stamps(&topic, &parts).map_err(|reason| unavailable(group, reason))?;
         topic.state().clients.metrics().state_records.inc_by(loaded.records);
         let changes = parts.iter_mut().flat_map(Part::take_changes).collect();
-        let owner = Owner::new(topic, std::mem::take(&mut loaded.places), claim.producer, renewals);
+        let owner = Owner::new(topic, std::mem::take(&mut loaded.positions), claim.producer, renewals);
         Ok((changes, start_writer(loaded, owner)?))
     }
 }

@@ -12,16 +12,16 @@ use tidemill_core::state::key::StateKey;
 use tidemill_kafka::{Stored, TransactionalProducer};
 use tidemill_store::state::StateWrite;
 
-/// What an owner knows of one partition.
+/// The position of an owner in one partition of the state topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct OwnerPosition {
     /// The offset of its first marker. Of two owners the one with the higher offset is the later one.
     since: i64,
     /// Up to here it has read or written every record.
     pub(super) known_to: i64,
 }
 
-impl Place {
+impl OwnerPosition {
     pub(super) fn opened_at(marker: i64) -> Self {
         Self { since: marker, known_to: marker }
     }
@@ -56,20 +56,21 @@ impl From<KafkaError> for Failure {
 /// learning the outcome.
 pub(super) fn claim_again(
     topic: &GroupTopic,
-    places: &mut BTreeMap<Partition, Place>,
+    positions: &mut BTreeMap<Partition, OwnerPosition>,
     unsettled: &[StateWrite],
 ) -> Result<TransactionalProducer, Failure> {
     let own = unsettled.iter().map(|write| (write.partition, &write.key[..], write.value.as_deref()));
     let own: HashSet<Written<'_>> = own.collect();
     let consumer = topic.start_reader()?;
-    let watch = |(partition, place): (&Partition, &Place)| {
-        let from = rdkafka::Offset::Offset(place.known_to + 1);
-        let tail = Tail::attach(&consumer, topic.name(), *partition, from, topic.state().limits.standstill)?;
-        Ok(Watch { partition: *partition, place: *place, tail, own: &own })
+    let scan = |(partition, position): (&Partition, &OwnerPosition)| {
+        let from = rdkafka::Offset::Offset(position.known_to + 1);
+        let tail =
+            Tail::attach(&consumer, topic.name(), *partition, from, topic.state().limits.stall_timeout)?;
+        Ok(SuccessorScan { partition: *partition, position: *position, tail, own: &own })
     };
-    let watches = places.iter().map(watch).collect::<KafkaResult<Vec<_>>>()?;
+    let scans = positions.iter().map(scan).collect::<KafkaResult<Vec<_>>>()?;
     // First without a claim, which would fence a later owner and so disturb it.
-    let too_short = match watches.iter().try_for_each(|watch| watch.look(None).map(drop)) {
+    let too_short = match scans.iter().try_for_each(|scan| scan.read_to(None).map(drop)) {
         Ok(()) => None,
         // A former leader may say so, too; only the claim shows it.
         Err(Failure::Kafka(error))
@@ -79,38 +80,38 @@ pub(super) fn claim_again(
         }
         Err(failure) => return Err(failure),
     };
-    let claim = topic.claim(|partition| places.get(&partition).map(|place| place.since))?;
-    check_behind(topic, places, &claim.stored)?;
+    let claim = topic.claim(|partition| positions.get(&partition).map(|position| position.since))?;
+    check_not_truncated(topic, positions, &claim.stored)?;
     if let Some(error) = too_short {
         return Err(error.into());
     }
-    let ends = watches.iter().map(|watch| watch.look(claim.marker(watch.partition)));
+    let ends = scans.iter().map(|scan| scan.read_to(claim.marker(scan.partition)));
     let ends = ends.collect::<Result<Vec<_>, _>>()?;
-    for (place, end) in places.values_mut().zip(ends) {
-        place.known_to = end;
+    for (position, end) in positions.values_mut().zip(ends) {
+        position.known_to = end;
     }
-    drop(watches);
+    drop(scans);
     close(consumer);
     Ok(claim.producer)
 }
 
-/// Checks that what was `stored` is behind all that the owner knows. Changes to a state that is gone would pass for a whole
-/// one.
-pub(super) fn check_behind(
+/// Checks that the `stored` offsets are above all offsets that the owner knows. Otherwise the topic was truncated, and
+/// the next owner would load the later changes as if they were the complete state.
+pub(super) fn check_not_truncated(
     topic: &GroupTopic,
-    places: &BTreeMap<Partition, Place>,
+    positions: &BTreeMap<Partition, OwnerPosition>,
     stored: &Stored,
 ) -> Result<(), Failure> {
     let topic = topic.name();
-    for (Partition(partition), place) in places {
+    for (Partition(partition), position) in positions {
         if let Some(end) = stored.offsets(topic, (*partition).into()).map(|offsets| *offsets.start())
-            && end <= place.known_to
+            && end <= position.known_to
         {
             tracing::error!(
                 topic,
                 partition,
                 end,
-                known_to = place.known_to,
+                known_to = position.known_to,
                 "state topic lost committed records"
             );
             return Err(Failure::Lost);
@@ -122,28 +123,28 @@ pub(super) fn check_behind(
 /// A record of the state.
 type Written<'a> = (Partition, &'a [u8], Option<&'a [u8]>);
 
-/// Reads what came behind an owner's last record.
-struct Watch<'a> {
+/// Searches the records after an owner's last record for those of a later owner.
+struct SuccessorScan<'a> {
     partition: Partition,
-    place: Place,
+    position: OwnerPosition,
     tail: Tail,
     own: &'a HashSet<Written<'a>>,
 }
 
-impl Watch<'_> {
-    /// Reads on to `marker`, or without one to where Kafka shows an end. Returns the last known offset.
-    fn look(&self, marker: Option<&[u8]>) -> Result<i64, Failure> {
+impl SuccessorScan<'_> {
+    /// Reads up to `marker`, or to the reported end if there is none. Returns the last known offset.
+    fn read_to(&self, marker: Option<&[u8]>) -> Result<i64, Failure> {
         let mut has_successor = false;
         let visit = |record: &BorrowedMessage<'_>| {
             let key = record.key().unwrap_or_default();
             let is_own = || self.own.contains(&(self.partition, key, record.payload()));
-            has_successor |= self.place.is_of_successor(record.offset(), key, is_own);
+            has_successor |= self.position.is_of_successor(record.offset(), key, is_own);
         };
         let end = match marker {
             Some(marker) => self.tail.read_to_marker(marker, visit)?,
             None => {
                 self.tail.read_to_end(visit)?;
-                self.place.known_to
+                self.position.known_to
             }
         };
         if has_successor { Err(Failure::Superseded) } else { Ok(end) }
@@ -157,18 +158,18 @@ mod tests {
 
     #[test]
     fn a_later_owner_is_known_by_its_marker_or_by_any_record_of_the_state() {
-        let place = Place { since: 100, known_to: 150 };
+        let position = OwnerPosition { since: 100, known_to: 150 };
         let of = |since, is_own| {
             let key = marker::encode(Nonce::random(), since);
-            place.is_of_successor(160, &key, || is_own)
+            position.is_of_successor(160, &key, || is_own)
         };
 
         assert!(of(None, false), "somebody opened the group");
         assert!(of(Some(120), false), "a later owner has a new producer");
         assert!(!of(Some(90), false), "an earlier owner does not know yet that it is over");
         assert!(!of(Some(100), false), "an own attempt");
-        assert!(place.is_of_successor(160, b"\x01key", || false));
-        assert!(!place.is_of_successor(160, b"\x01key", || true));
-        assert!(!place.is_of_successor(160, b"hello", || false), "another program wrote it");
+        assert!(position.is_of_successor(160, b"\x01key", || false));
+        assert!(!position.is_of_successor(160, b"\x01key", || true));
+        assert!(!position.is_of_successor(160, b"hello", || false), "another program wrote it");
     }
 }

@@ -8,7 +8,7 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
-use tidemill_kafka::{Consumer, Context, meet_leader, restore_sight};
+use tidemill_kafka::{Consumer, Context, connect_to_leader, rebootstrap_if_needed};
 
 /// Bound of one wait for a record.
 const POLL_MAX: Duration = Duration::from_millis(100);
@@ -18,19 +18,19 @@ const FETCHED_MAX: usize = 100_000;
 pub(super) struct Tail {
     consumer: Arc<Consumer>,
     queue: PartitionQueue<Context>,
-    standstill: Duration,
+    stall_timeout: Duration,
 }
 
 impl Tail {
-    /// Starts to fetch `partition` at `from`. Each wait for a record ends with an error after `standstill`.
+    /// Starts to fetch `partition` at `from`. Each wait for a record ends with an error after `stall_timeout`.
     pub(super) fn attach(
         consumer: &Arc<Consumer>,
         topic: &str,
         partition: Partition,
         from: rdkafka::Offset,
-        standstill: Duration,
+        stall_timeout: Duration,
     ) -> KafkaResult<Self> {
-        meet_leader(consumer.client(), topic, partition.0.into());
+        connect_to_leader(consumer.client(), topic, partition.0.into());
         let mut assigned = TopicPartitionList::with_capacity(1);
         assigned.add_partition_offset(topic, partition.0.into(), from)?;
         // The queue is split off first, so that not one record goes to the shared queue.
@@ -38,7 +38,7 @@ impl Tail {
             .split_partition_queue(topic, partition.0.into())
             .ok_or_else(|| KafkaError::Subscription(topic.to_owned()))?;
         consumer.incremental_assign(&assigned)?;
-        Ok(Self { consumer: Arc::clone(consumer), queue, standstill })
+        Ok(Self { consumer: Arc::clone(consumer), queue, stall_timeout })
     }
 
     /// Reads until the record with the key `marker`; returns its offset. Only this shows the end: a Kafka broker that was
@@ -80,7 +80,7 @@ impl Tail {
 
     /// Handles the events that concern no single partition. Connections come and go.
     fn serve_client(&self) {
-        restore_sight(&self.consumer);
+        rebootstrap_if_needed(&self.consumer);
         while let Some(event) = self.consumer.poll(Duration::ZERO) {
             if let Err(error) = event {
                 tracing::debug!(%error, "Kafka consumer error while reading the state");
@@ -100,7 +100,7 @@ impl Tail {
                 None => {}
             }
             self.serve_client();
-            if waiting.get_or_insert_with(Instant::now).elapsed() + POLL_MAX > self.standstill {
+            if waiting.get_or_insert_with(Instant::now).elapsed() + POLL_MAX > self.stall_timeout {
                 return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut));
             }
         }

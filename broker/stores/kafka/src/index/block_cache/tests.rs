@@ -3,8 +3,8 @@ use bytes::Bytes;
 
 /// A partition of the index topic. Every third place has no record, as where a transaction ended.
 struct Topic {
-    start: Place,
-    blocks: Vec<(Place, Block)>,
+    start: IndexOffset,
+    blocks: Vec<(IndexOffset, Block)>,
     reads: usize,
 }
 
@@ -19,7 +19,7 @@ impl Topic {
         Self { start: 0, blocks: (0..count).map(block).collect(), reads: 0 }
     }
 
-    fn end(&self) -> Place {
+    fn end(&self) -> IndexOffset {
         self.blocks.last().map_or(self.start, |(place, _)| place + 2)
     }
 

@@ -34,7 +34,7 @@ impl Scene {
     }
 
     fn patient() -> Self {
-        Self::new(Limits { standstill: Duration::from_secs(5), commit: Duration::from_secs(30) })
+        Self::new(Limits { stall_timeout: Duration::from_secs(5), commit: Duration::from_secs(30) })
     }
 
     fn topic(&self) -> GroupTopic {
@@ -122,10 +122,10 @@ fn a_renewed_producer_goes_on_where_the_former_one_was() {
 fn a_load_waits_longer_when_no_client_gets_its_first_record_in_time() {
     let mut scene = Scene::patient();
     let claim = scene.topic().claim(|_| None).unwrap();
-    Arc::get_mut(&mut scene.state).unwrap().limits.standstill = Duration::from_millis(150);
+    Arc::get_mut(&mut scene.state).unwrap().limits.stall_timeout = Duration::from_millis(150);
     scene.cluster.broker_round_trip_time(1, Duration::from_millis(250)).unwrap();
 
-    assert_eq!(load(&scene.topic(), &claim).unwrap().places.len(), 2);
+    assert_eq!(load(&scene.topic(), &claim).unwrap().positions.len(), 2);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn nothing_is_committed_to_a_state_that_has_lost_what_its_owner_knows() {
     for is_renewed in [false, true] {
         let scene = Scene::patient();
         let (_, mut owner) = scene.take_over();
-        owner.places.get_mut(&Partition(0)).unwrap().known_to += 100;
+        owner.positions.get_mut(&Partition(0)).unwrap().known_to += 100;
         if is_renewed {
             scene.state.renew();
         }
