@@ -7,9 +7,9 @@ mod space;
 mod trims;
 
 use super::clean_stop::{self, CleanStop};
-use super::disk::Shares;
+use super::disk::DiskBudget;
 use super::durability::{Durability, Unsynced};
-use super::format::{Before, Frame, FrameBody, Place, RunKind, encode_frame};
+use super::format::{BatchPosition, Frame, FrameBody, PriorBatches, RunKind, encode_frame};
 use super::log::{Inner, LossRequest, TrimRequest};
 use super::metrics::CountedBytes;
 use super::segment::{PlacedRecord, Segment};
@@ -29,7 +29,7 @@ struct Stopped;
 pub(super) struct Committer {
     log: Arc<Inner>,
     active: Arc<Segment>,
-    shares: Shares,
+    budget: DiskBudget,
     unsynced: Unsynced,
     /// Of the last batch in the active segment.
     batch: u32,
@@ -68,8 +68,8 @@ impl Work {
     }
 }
 
-/// A batch that is laid out.
-struct Laid {
+/// A batch whose frames are encoded.
+struct EncodedBatch {
     /// Places of appends, then of copies.
     records: Vec<PlacedRecord>,
     appends: Vec<Append>,
@@ -84,12 +84,12 @@ struct Append {
 }
 
 impl Committer {
-    pub(super) fn new(log: Arc<Inner>, resume: Resume, shares: Shares, durability: Durability) -> Self {
+    pub(super) fn new(log: Arc<Inner>, resume: Resume, budget: DiskBudget, durability: Durability) -> Self {
         let Resume { active, batch, next, floors } = resume;
         Self {
             log,
             active,
-            shares,
+            budget,
             unsynced: Unsynced::new(durability),
             batch,
             next,
@@ -169,7 +169,7 @@ impl Committer {
             self.remove_segments()?;
         }
         self.end_copying()?;
-        if self.active.bytes() >= self.shares.segment_bytes {
+        if self.active.bytes() >= self.budget.segment_bytes {
             self.roll(&[])?;
         }
         self.give_up(losses)?;
@@ -181,26 +181,26 @@ impl Committer {
         if work.frames() == 0 {
             return Ok(());
         }
-        let laid = self.lay_out(work);
+        let encoded = self.encode_batch(work);
         let mut written = self.write();
         if written.is_ok() && self.unsynced.durability() == Durability::Fsync {
             written = self.sync();
         }
         if let Err(stopped) = written {
-            self.refuse_laid(laid);
+            self.refuse_batch(encoded);
             return Err(stopped);
         }
-        self.publish(laid)
+        self.publish(encoded)
     }
 
     /// Gives every append its offset and lays out the batch.
-    fn lay_out(&mut self, work: Work) -> Laid {
+    fn encode_batch(&mut self, work: Work) -> EncodedBatch {
         self.frames.clear();
         let append_time_ms = now_ms();
         let mut batch = Batch {
             begin: self.active.bytes(),
             number: self.batch.wrapping_add(1),
-            before: if self.unsynced.is_empty() { Before::Synced } else { Before::Unsynced },
+            before: if self.unsynced.is_empty() { PriorBatches::Synced } else { PriorBatches::Unsynced },
             left: work.frames(),
             segment: &self.active,
             frames: &mut self.frames,
@@ -222,7 +222,7 @@ impl Committer {
         for trim in &work.trims {
             batch.add(trim.partition, trim.floor, FrameBody::Floor, RunKind::Own);
         }
-        Laid { records, appends, trims: work.trims }
+        EncodedBatch { records, appends, trims: work.trims }
     }
 
     /// Writes the batch behind the committed part. Waits while the disk is full; a partial write is cut off.
@@ -264,8 +264,8 @@ impl Committer {
     }
 
     /// Makes the batch readable, then answers its appends and trims.
-    fn publish(&mut self, laid: Laid) -> Result<(), Stopped> {
-        let Laid { records, appends, trims } = laid;
+    fn publish(&mut self, encoded: EncodedBatch) -> Result<(), Stopped> {
+        let EncodedBatch { records, appends, trims } = encoded;
         self.batch = self.batch.wrapping_add(1);
         let end = self.active.bytes() + self.frames.len() as u64;
         self.active.publish(end, records.iter().copied());
@@ -298,12 +298,12 @@ impl Committer {
         }
     }
 
-    fn refuse_laid(&self, laid: Laid) {
-        for append in laid.appends {
+    fn refuse_batch(&self, encoded: EncodedBatch) {
+        for append in encoded.appends {
             self.log.intake.congestion.remove(1, append.record.bytes.len());
             (append.done)(Err(AppendError::Closed));
         }
-        refuse_trims(laid.trims);
+        refuse_trims(encoded.trims);
     }
 }
 
@@ -312,7 +312,7 @@ struct Batch<'a> {
     /// Where it begins in the segment.
     begin: u64,
     number: u32,
-    before: Before,
+    before: PriorBatches,
     /// Frames that are still to come.
     left: usize,
     segment: &'a Segment,
@@ -324,7 +324,7 @@ impl Batch<'_> {
         let begin = self.frames.len();
         let position = u32::try_from(self.begin + begin as u64)
             .expect("a segment is closed long before its positions are used up");
-        let place = if self.left == 1 { Place::LastOfBatch } else { Place::Within };
+        let place = if self.left == 1 { BatchPosition::LastOfBatch } else { BatchPosition::Within };
         self.left = self.left.saturating_sub(1);
         let frame = Frame { partition, offset, batch: self.number, body };
         encode_frame(self.frames, &self.segment.header, &frame, place, self.before);

@@ -7,7 +7,7 @@
 //! at most an eighth of a segment is copied for seven eighths that are freed. So for each byte appended at most a
 //! quarter of a byte is copied in the long run, and while the disk is short at most one.
 
-use super::segments::Census;
+use super::segments::SpaceUsage;
 
 /// With no more sealed segments than this nothing is copied: they will probably be trimmed soon.
 const SEALED_MIN: usize = 4;
@@ -29,43 +29,43 @@ pub(super) enum Space {
 }
 
 /// Whether the oldest segment is to be copied.
-pub(super) fn is_worth_it(census: &Census, space: Space) -> bool {
+pub(super) fn should_copy(usage: &SpaceUsage, space: Space) -> bool {
     let at_most = |part: u64, share: u64, whole: u64| part.saturating_mul(share) <= whole;
     let (sealed_min, segment_share, log_share) = match space {
         Space::Ample => (SEALED_MIN, SEGMENT_SHARE, LOG_SHARE),
         Space::Short => (0, SHARE_SHORT, SHARE_SHORT),
         Space::Full => return false,
     };
-    census.sealed > sealed_min
-        && (at_most(census.oldest_live_bytes, segment_share, census.oldest_bytes)
-            || at_most(census.live_bytes, log_share, census.bytes))
+    usage.sealed > sealed_min
+        && (at_most(usage.oldest_live_bytes, segment_share, usage.oldest_bytes)
+            || at_most(usage.live_bytes, log_share, usage.bytes))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn census(sealed: usize, live_bytes: u64, oldest_live_bytes: u64) -> Census {
-        Census { sealed, bytes: 1_000, live_bytes, oldest_bytes: 160, oldest_live_bytes }
+    fn usage(sealed: usize, live_bytes: u64, oldest_live_bytes: u64) -> SpaceUsage {
+        SpaceUsage { sealed, bytes: 1_000, live_bytes, oldest_bytes: 160, oldest_live_bytes }
     }
 
     #[test]
     fn the_oldest_of_more_than_four_sealed_segments_is_copied_when_little_of_it_or_of_the_log_is_live() {
         let cases = [
-            (census(4, 20, 20), Space::Ample, false),
-            (census(5, 900, 20), Space::Ample, true),
-            (census(5, 900, 21), Space::Ample, false),
-            (census(5, 200, 160), Space::Ample, true),
-            (census(5, 201, 160), Space::Ample, false),
-            (census(1, 900, 80), Space::Short, true),
-            (census(1, 500, 160), Space::Short, true),
-            (census(1, 501, 81), Space::Short, false),
-            (census(0, 0, 0), Space::Short, false),
-            (census(9, 0, 0), Space::Full, false),
+            (usage(4, 20, 20), Space::Ample, false),
+            (usage(5, 900, 20), Space::Ample, true),
+            (usage(5, 900, 21), Space::Ample, false),
+            (usage(5, 200, 160), Space::Ample, true),
+            (usage(5, 201, 160), Space::Ample, false),
+            (usage(1, 900, 80), Space::Short, true),
+            (usage(1, 500, 160), Space::Short, true),
+            (usage(1, 501, 81), Space::Short, false),
+            (usage(0, 0, 0), Space::Short, false),
+            (usage(9, 0, 0), Space::Full, false),
         ];
 
-        for (census, space, expected) in cases {
-            assert_eq!(is_worth_it(&census, space), expected, "{census:?} {space:?}");
+        for (usage, space, expected) in cases {
+            assert_eq!(should_copy(&usage, space), expected, "{usage:?} {space:?}");
         }
     }
 }

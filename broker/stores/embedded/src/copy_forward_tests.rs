@@ -141,7 +141,7 @@ async fn while_the_disk_is_short_more_is_copied() {
     let before = scene.segments();
     assert_eq!(before[0], scene.segment(1), "so few segments are left in peace");
 
-    scene.disk.plan.lock().available = Some(Shares::of(u64::MAX).reserved_bytes + 1);
+    scene.disk.plan.lock().available = Some(DiskBudget::of(u64::MAX).reserved_bytes + 1);
     fill_and_trim(&log, 30).await;
 
     until_segments(&scene, 3).await;
@@ -260,7 +260,7 @@ fn cut_unsynced(scene: &Scene, kept: u64) {
 async fn run(durability: Durability, is_short: bool, steps: Vec<Step>) -> u64 {
     let mut scene = Scene::with_segments_of(700);
     scene.durability = durability;
-    scene.disk.plan.lock().available = is_short.then(|| Shares::of(u64::MAX).reserved_bytes + 1);
+    scene.disk.plan.lock().available = is_short.then(|| DiskBudget::of(u64::MAX).reserved_bytes + 1);
     let may_lose = durability != Durability::Fsync;
     let mut model = Model::default();
     let mut log = scene.open();

@@ -38,16 +38,16 @@ impl Read for FileAt<'_> {
     }
 }
 
-/// How much of a disk the log takes at once and leaves free.
+/// The segment size, and the disk space that the log leaves free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shares {
+pub(super) struct DiskBudget {
     /// A segment is sealed when it has so many bytes. Before that its space cannot be given back.
     pub(super) segment_bytes: u64,
     /// Appends wait while less is free, so that the state can still be written: without it nothing could be trimmed.
     pub(super) reserved_bytes: u64,
 }
 
-impl Shares {
+impl DiskBudget {
     /// What is in the last segment is read at the start: some milliseconds.
     const SEGMENT_BYTES_MAX: u64 = 16 << 20;
     const SEGMENT_BYTES_MIN: u64 = 1 << 20;
@@ -113,10 +113,19 @@ mod tests {
 
     #[test]
     fn a_small_disk_is_shared_so_that_trimmed_segments_make_the_space_that_is_waited_for() {
-        assert_eq!(Shares::of(u64::MAX), Shares { segment_bytes: 16 << 20, reserved_bytes: 64 << 20 });
-        assert_eq!(Shares::of(512 << 20), Shares { segment_bytes: 16 << 20, reserved_bytes: 64 << 20 });
-        assert_eq!(Shares::of(80 << 20), Shares { segment_bytes: 10 << 20, reserved_bytes: 24 << 20 });
-        assert_eq!(Shares::of(0), Shares { segment_bytes: 1 << 20, reserved_bytes: 24 << 20 });
+        assert_eq!(
+            DiskBudget::of(u64::MAX),
+            DiskBudget { segment_bytes: 16 << 20, reserved_bytes: 64 << 20 }
+        );
+        assert_eq!(
+            DiskBudget::of(512 << 20),
+            DiskBudget { segment_bytes: 16 << 20, reserved_bytes: 64 << 20 }
+        );
+        assert_eq!(
+            DiskBudget::of(80 << 20),
+            DiskBudget { segment_bytes: 10 << 20, reserved_bytes: 24 << 20 }
+        );
+        assert_eq!(DiskBudget::of(0), DiskBudget { segment_bytes: 1 << 20, reserved_bytes: 24 << 20 });
         assert!(SystemDisk.size(Path::new("/")).unwrap() >= SystemDisk.available(Path::new("/")).unwrap());
     }
 }

@@ -100,7 +100,7 @@ async fn below_the_reserve_appends_wait_and_nothing_is_copied() {
     for _ in 0..8 {
         append(&*log, PARTITION, &[7; 100]);
     }
-    scene.disk.plan.lock().available = Some(Shares::of(u64::MAX).reserved_bytes - 1);
+    scene.disk.plan.lock().available = Some(DiskBudget::of(u64::MAX).reserved_bytes - 1);
 
     log.trim(PARTITION, 8).await.unwrap();
     let waiting = start(&*log, PARTITION, b"waiting");

@@ -1,6 +1,6 @@
 //! A log of the tests on a disk that fails as told.
 
-use super::disk::{Disk, Shares};
+use super::disk::{Disk, DiskBudget};
 use super::segment::segment_path;
 use super::*;
 use bytes::Bytes;
@@ -106,19 +106,19 @@ impl Disk for FaultyDisk {
 pub(super) struct Scene {
     temporary: tempfile::TempDir,
     pub(super) disk: Arc<FaultyDisk>,
-    shares: Shares,
+    budget: DiskBudget,
     pub(super) durability: Durability,
 }
 
 impl Scene {
     pub(super) fn new() -> Self {
-        Self::with_segments_of(Shares::of(u64::MAX).segment_bytes)
+        Self::with_segments_of(DiskBudget::of(u64::MAX).segment_bytes)
     }
 
     pub(super) fn with_segments_of(segment_bytes: u64) -> Self {
-        let shares = Shares { segment_bytes, ..Shares::of(u64::MAX) };
+        let budget = DiskBudget { segment_bytes, ..DiskBudget::of(u64::MAX) };
         let durability = Durability::Fsync;
-        Self { temporary: tempfile::tempdir().unwrap(), disk: Arc::default(), shares, durability }
+        Self { temporary: tempfile::tempdir().unwrap(), disk: Arc::default(), budget, durability }
     }
 
     pub(super) fn data(&self) -> PathBuf {
@@ -128,7 +128,7 @@ impl Scene {
     pub(super) fn try_open(&self) -> Result<OpenScene, OpenStorageError> {
         let directory = DataDirectory::lock(&self.data()).unwrap();
         let disk = Arc::clone(&self.disk);
-        EmbeddedStorage::open_with(&directory, partitioning(), self.durability, disk, self.shares)
+        EmbeddedStorage::open_with(&directory, partitioning(), self.durability, disk, self.budget)
             .map(OpenScene::new)
     }
 

@@ -6,8 +6,8 @@ mod header;
 mod segment_index;
 
 pub(super) use frame::{
-    Before, FRAME_PREFIX, Frame, FrameBody, Place, body_length, decode_frame, encode_frame, is_plausible,
-    locate_frame,
+    BatchPosition, FRAME_PREFIX, Frame, FrameBody, PriorBatches, body_length, decode_frame, encode_frame,
+    is_plausible, locate_frame,
 };
 pub(super) use header::{Base, Layout, SegmentHeader};
 pub(super) use segment_index::{IndexHeader, IndexRun, Run, RunKind, encode_index};

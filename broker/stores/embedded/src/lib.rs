@@ -32,11 +32,11 @@ pub use metrics::EmbeddedMetrics;
 pub use open::OpenStorageError;
 
 use committer::Committer;
-use disk::{Disk, Shares, SystemDisk};
+use disk::{Disk, DiskBudget, SystemDisk};
 use futures::future::BoxFuture;
 use health::Health;
 use log::{EmbeddedLog, Inner};
-use offset_skips::Leaps;
+use offset_skips::OffsetSkips;
 use open::{
     Opened, check_completeness, check_partitioning, create_log_directory, open_segments,
     remove_stream_directory,
@@ -75,7 +75,7 @@ struct LogParts {
     partitioning: Partitioning,
     durability: Durability,
     disk: Arc<dyn Disk>,
-    shares: Shares,
+    budget: DiskBudget,
     health: Arc<Health>,
     metrics: EmbeddedMetrics,
     state: Arc<StateStore>,
@@ -113,7 +113,7 @@ impl EmbeddedStorage {
         let path = directory.path();
         let size =
             disk.size(path).map_err(|source| OpenStorageError::Io { path: path.to_owned(), source })?;
-        Self::open_with(directory, partitioning, durability, Arc::new(disk), Shares::of(size))
+        Self::open_with(directory, partitioning, durability, Arc::new(disk), DiskBudget::of(size))
     }
 
     /// Switches a directory that was opened to the storage format `wanted`, unless it has a newer one. Returns its format.
@@ -133,7 +133,7 @@ impl EmbeddedStorage {
         partitioning: Partitioning,
         durability: Durability,
         disk: Arc<dyn Disk>,
-        shares: Shares,
+        budget: DiskBudget,
     ) -> Result<Arc<Self>, OpenStorageError> {
         check_partitioning(directory.path(), partitioning)?;
         check_completeness(directory.path())?;
@@ -148,7 +148,7 @@ impl EmbeddedStorage {
         };
         let state = Arc::new(StateStore::open(directory.path().join("state"), state)?);
         let occupancy = Arc::new(Occupancy { health: Arc::clone(&health), directory: directory.clone() });
-        let parts = LogParts { partitioning, durability, disk, shares, health, metrics, state, occupancy };
+        let parts = LogParts { partitioning, durability, disk, budget, health, metrics, state, occupancy };
         let logs = OpenLogs::new(parts.open_log(&LogId::Cluster, partitioning)?);
         Ok(Arc::new(Self { logs, stream_files: Mutex::default(), parts }))
     }
@@ -181,21 +181,22 @@ impl LogParts {
             open_segments(&path, id, partitioning, &self.disk, &self.metrics)?;
         let partitions = bounds.len();
         let intake = Intake::new(partitioning, RECORD_BYTES_MAX);
-        let (leaps, spared_bytes) = match id {
-            LogId::Cluster => (Leaps::default(), None),
+        let (offset_skips, spared_bytes) = match id {
+            LogId::Cluster => (OffsetSkips::default(), None),
             LogId::Stream(_) => {
                 intake.hold();
                 clean_stop::remove(&path)
                     .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
-                // The oldest segment can begin behind a leap. Those offsets were not trimmed: a reader there has missed nothing.
+                // The oldest segment can start after skipped offsets. They were not trimmed, so a reader there has
+                // missed nothing.
                 for (bounds, floor) in bounds.iter_mut().zip(&resume.floors) {
                     if bounds.start - floor >= LEAP {
                         bounds.start = *floor;
                     }
                 }
-                let leaps = Leaps::open(&path, partitioning, self.durability)
+                let offset_skips = OffsetSkips::open(&path, partitioning, self.durability)
                     .map_err(|source| OpenStorageError::Io { path: path.clone(), source })?;
-                (leaps, Some(self.shares.spared_by_streams()))
+                (offset_skips, Some(self.budget.spared_by_streams()))
             }
         };
         let inner = Arc::new(Inner {
@@ -203,7 +204,7 @@ impl LogParts {
             disk: Arc::clone(&self.disk),
             health: Arc::clone(&self.health),
             intake,
-            leaps,
+            offset_skips,
             spared_bytes,
             trims: Mutex::default(),
             losses: Mutex::default(),
@@ -213,7 +214,7 @@ impl LogParts {
             is_deleted: watch::Sender::new(false),
             is_finished: watch::Sender::new(false),
         });
-        let committer = Committer::new(Arc::clone(&inner), resume, self.shares, self.durability);
+        let committer = Committer::new(Arc::clone(&inner), resume, self.budget, self.durability);
         let committer = std::thread::Builder::new()
             .name("tidemill-log".to_owned())
             .spawn(move || committer.run())

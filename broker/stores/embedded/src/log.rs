@@ -5,7 +5,7 @@ use super::disk::Disk;
 use super::durability::Durability;
 use super::health::Health;
 use super::metrics::EmbeddedMetrics;
-use super::offset_skips::Leaps;
+use super::offset_skips::OffsetSkips;
 use super::reader::EmbeddedReader;
 use super::segments::Segments;
 use super::state::StateStore;
@@ -21,8 +21,8 @@ use tidemill_store::{AppendDone, Bounds, BuildRecord, LEAP, Log, LogReader, Loss
 use tidemill_store::{Capabilities, LocalRecovery};
 use tokio::sync::{oneshot, watch};
 
-/// Offsets are contiguous, but for those that were lost with the power ([`Log::give_up`], [`Log::leap`]). An append is
-/// done when the [`Durability`] of the storage says so. While the disk is full appends wait and the log is congested.
+/// Offsets are contiguous, except for those that [`tidemill_store::LocalRecovery`] skips after a possible loss. The
+/// [`Durability`] determines when an append completes. While the disk is full, appends wait and the log is congested.
 pub(super) struct EmbeddedLog {
     pub(super) inner: Arc<Inner>,
     committer: Option<JoinHandle<()>>,
@@ -38,7 +38,7 @@ pub(super) struct Inner {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) health: Arc<Health>,
     pub(super) intake: Intake,
-    pub(super) leaps: Leaps,
+    pub(super) offset_skips: OffsetSkips,
     /// Free bytes that the appends of a stream leave to sessions.
     pub(super) spared_bytes: Option<u64>,
     /// Floors that wait for the committer; bounded by their callers, who wait too.
@@ -58,7 +58,7 @@ pub(super) struct Inner {
 pub(super) struct LossRequest {
     pub(super) partition: Partition,
     pub(super) until: Offset,
-    /// `None` for a leap: nothing is known to be lost.
+    /// `None` for a precautionary skip, where no loss is known.
     pub(super) loss: Option<Loss>,
     pub(super) reply: oneshot::Sender<Result<(), ReadError>>,
 }
@@ -215,7 +215,7 @@ impl LocalRecovery for EmbeddedLog {
         known_end: Offset,
     ) -> BoxFuture<'static, Result<(), ReadError>> {
         let inner = Arc::clone(&self.inner);
-        let synced = inner.leaps.is_due(partition).then(|| self.sync_state());
+        let synced = inner.offset_skips.is_due(partition).then(|| self.sync_state());
         Box::pin(async move {
             let Some(synced) = synced else { return Ok(()) };
             synced.await?;

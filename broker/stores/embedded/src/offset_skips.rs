@@ -9,19 +9,19 @@ use std::path::{Path, PathBuf};
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_runtime::data_directory::sync_directory;
 
-/// An empty file beside the segments. It is there from the first run without `fsync` until all partitions have leapt in one
-/// with it.
+/// An empty marker file next to the segments. A run without `fsync` creates it. A run with `fsync` removes it when all
+/// partitions have skipped their offsets.
 pub(super) const UNSYNCED_FILE: &str = "unsynced";
 
 #[derive(Default)]
-pub(super) struct Leaps {
+pub(super) struct OffsetSkips {
     due: Mutex<BTreeSet<Partition>>,
-    /// The file, if it goes with the last leap.
-    outdated: Option<PathBuf>,
+    /// The marker file, if the last skip removes it.
+    marker_to_remove: Option<PathBuf>,
 }
 
-impl Leaps {
-    /// Reads what earlier runs left in `directory`, and leaves word of this one.
+impl OffsetSkips {
+    /// Reads the marker file in `directory`, and creates it if this run does not use `fsync`.
     pub(super) fn open(
         directory: &Path,
         partitioning: Partitioning,
@@ -34,25 +34,25 @@ impl Leaps {
             BTreeSet::new()
         });
         if durability == Durability::Fsync {
-            return Ok(Self { due, outdated: Some(path) });
+            return Ok(Self { due, marker_to_remove: Some(path) });
         }
         File::create(&path)?.sync_all()?;
         sync_directory(directory)?;
-        Ok(Self { due, outdated: None })
+        Ok(Self { due, marker_to_remove: None })
     }
 
     pub(super) fn is_due(&self, partition: Partition) -> bool {
         self.due.lock().contains(&partition)
     }
 
-    /// The leap of `partition` is on the disk.
-    pub(super) fn note_done(&self, partition: Partition) {
+    /// Records that the skip of `partition` is durable.
+    pub(super) fn mark_done(&self, partition: Partition) {
         let mut due = self.due.lock();
         if due.remove(&partition)
             && due.is_empty()
-            && let Some(path) = &self.outdated
+            && let Some(path) = &self.marker_to_remove
         {
-            // A file that stays costs one more leap.
+            // If this fails, the next run only skips offsets again.
             let _ = std::fs::remove_file(path);
         }
     }

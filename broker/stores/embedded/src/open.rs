@@ -9,7 +9,7 @@ use super::format::{
 };
 use super::metrics::EmbeddedMetrics;
 use super::offset_skips::UNSYNCED_FILE;
-use super::recovery::{Rest, Scan, scan};
+use super::recovery::{Scan, SegmentEnd, scan};
 use super::salvage::salvage;
 use super::segment::Segment;
 use super::segments::Segments;
@@ -283,18 +283,20 @@ fn restore_index(
     let file = segment.file().map_err(io)?;
     let found = scan(disk, &file, &segment.header).map_err(io)?;
     let reason = match found.rest {
-        Rest::Nothing => {
+        SegmentEnd::Nothing => {
             segment.restore(found.bytes, found.runs);
             return segment.seal(metrics).map_err(io);
         }
-        Rest::Torn | Rest::Unsynced { .. } | Rest::Damaged { .. } if *log != LogId::Cluster => {
+        SegmentEnd::Torn | SegmentEnd::Unsynced { .. } | SegmentEnd::Damaged { .. }
+            if *log != LogId::Cluster =>
+        {
             segment.restore(segment.bytes(), salvage(segment, disk).map_err(io)?.0);
             return segment.seal(metrics).map_err(io);
         }
-        Rest::Torn => {
+        SegmentEnd::Torn => {
             format!("at position {}: a batch is incomplete, and later segments follow", found.bytes)
         }
-        Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
+        SegmentEnd::Unsynced { position, fault } | SegmentEnd::Damaged { position, fault } => {
             format!("at position {position}: {fault}, and later records follow")
         }
     };
@@ -312,19 +314,19 @@ fn resume(active: &Arc<Segment>, log: &LogId, disk: &dyn Disk) -> Result<(Resume
     let stop = active.path.parent().and_then(clean_stop::read);
     let was_complete = stop.is_some_and(|stop| stop.segment == active.header.number && stop.bytes > end);
     let is_corrupt = *log != LogId::Cluster
-        && (matches!(rest, Rest::Damaged { .. }) || (was_complete && rest != Rest::Nothing));
+        && (matches!(rest, SegmentEnd::Damaged { .. }) || (was_complete && rest != SegmentEnd::Nothing));
     match rest {
-        Rest::Nothing => {}
-        Rest::Torn | Rest::Unsynced { .. } | Rest::Damaged { .. } if is_corrupt => {
+        SegmentEnd::Nothing => {}
+        SegmentEnd::Torn | SegmentEnd::Unsynced { .. } | SegmentEnd::Damaged { .. } if is_corrupt => {
             tracing::error!(segment = %active.path.display(), ?rest, "segment is corrupt; its intact records stay readable");
             (runs, floors) = salvage(active, disk).map_err(io)?;
             end = active.bytes();
         }
-        Rest::Torn => {
+        SegmentEnd::Torn => {
             tracing::warn!(segment = %active.path.display(), end, "truncating an incomplete batch");
             file.set_len(end).map_err(io)?;
         }
-        Rest::Unsynced { position, fault } => {
+        SegmentEnd::Unsynced { position, fault } => {
             let cut = active.bytes() - end;
             tracing::error!(
                 segment = %active.path.display(), end, position, %fault, cut,
@@ -332,7 +334,7 @@ fn resume(active: &Arc<Segment>, log: &LogId, disk: &dyn Disk) -> Result<(Resume
             );
             file.set_len(end).map_err(io)?;
         }
-        Rest::Damaged { position, fault } => {
+        SegmentEnd::Damaged { position, fault } => {
             let reason = format!("at position {position}: {fault}, and later records follow");
             return Err(OpenStorageError::Damaged { path: active.path.clone(), reason });
         }

@@ -30,7 +30,7 @@ async fn what_the_segment_has_and_the_partition_not_yet_is_not_read() {
             .unwrap();
     bounds[usize::from(PARTITION.0)].end = 3;
     let log = Arc::new(Inner {
-        leaps: offset_skips::Leaps::default(),
+        offset_skips: offset_skips::OffsetSkips::default(),
         spared_bytes: None,
         is_deleted: watch::Sender::new(false),
         directory,

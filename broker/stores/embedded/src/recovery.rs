@@ -2,8 +2,8 @@
 
 use super::disk::{Disk, FileAt};
 use super::format::{
-    Before, FRAME_PREFIX, FormatFault, Frame, FrameBody, Place, RunKind, SegmentHeader, body_length,
-    is_plausible, locate_frame,
+    BatchPosition, FRAME_PREFIX, FormatFault, Frame, FrameBody, PriorBatches, RunKind, SegmentHeader,
+    body_length, is_plausible, locate_frame,
 };
 use super::segment::{PlacedRecord, Runs};
 use std::fs::File;
@@ -24,12 +24,12 @@ pub(super) struct Scan {
     pub(super) batch: u32,
     /// End of the last whole batch.
     pub(super) bytes: u64,
-    pub(super) rest: Rest,
+    pub(super) rest: SegmentEnd,
 }
 
 /// What follows the last whole batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum SegmentEnd {
     /// Nothing.
     Nothing,
     /// A batch that was being written when the broker ended. If every batch is synced before it is answered, none of its
@@ -52,7 +52,7 @@ pub(super) fn scan(disk: &dyn Disk, file: &File, header: &SegmentHeader) -> io::
             floors: header.bases.iter().map(|base| base.floor).collect(),
             batch: 0,
             bytes: begin,
-            rest: Rest::Nothing,
+            rest: SegmentEnd::Nothing,
         },
         pending: Vec::new(),
     };
@@ -68,16 +68,16 @@ pub(super) fn scan(disk: &dyn Disk, file: &File, header: &SegmentHeader) -> io::
         };
         if let Err(fault) = fault {
             scanner.found.rest = match what_follows(disk, file, &scanner, position)? {
-                None => Rest::Torn,
-                Some(Before::Unsynced) => Rest::Unsynced { position, fault },
-                Some(Before::Synced) => Rest::Damaged { position, fault },
+                None => SegmentEnd::Torn,
+                Some(PriorBatches::Unsynced) => SegmentEnd::Unsynced { position, fault },
+                Some(PriorBatches::Synced) => SegmentEnd::Damaged { position, fault },
             };
             return Ok(scanner.found);
         }
         position += bytes.len() as u64;
     }
     if scanner.found.bytes < length {
-        scanner.found.rest = Rest::Torn;
+        scanner.found.rest = SegmentEnd::Torn;
     }
     Ok(scanner.found)
 }
@@ -110,13 +110,19 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    fn take(&mut self, frame: Frame, place: Place, position: u64, length: usize) -> Result<(), FormatFault> {
+    fn take(
+        &mut self,
+        frame: Frame,
+        place: BatchPosition,
+        position: u64,
+        length: usize,
+    ) -> Result<(), FormatFault> {
         if frame.batch != self.found.batch.wrapping_add(1) {
             return Err(FormatFault::Value { field: "batch" });
         }
         let at = u32::try_from(position).map_err(|_| FormatFault::Value { field: "position" })?;
         self.pending.push((frame, at, length as u64));
-        if place == Place::LastOfBatch {
+        if place == BatchPosition::LastOfBatch {
             self.take_batch()?;
             self.found.bytes = position + length as u64;
         }
@@ -153,7 +159,7 @@ fn what_follows(
     file: &File,
     scanner: &Scanner<'_>,
     position: u64,
-) -> io::Result<Option<Before>> {
+) -> io::Result<Option<PriorBatches>> {
     let mut rest = Vec::new();
     FileAt { disk, file, position }.read_to_end(&mut rest)?;
     let unfinished = scanner.found.batch.saturating_add(1);
@@ -165,10 +171,10 @@ fn what_follows(
         if is_plausible(bytes, scanner.header, later.clone())
             && let Ok(placed) = locate_frame(bytes, scanner.header)
         {
-            if placed.before == Before::Synced {
-                return Ok(Some(Before::Synced));
+            if placed.before == PriorBatches::Synced {
+                return Ok(Some(PriorBatches::Synced));
             }
-            follows = Some(Before::Unsynced);
+            follows = Some(PriorBatches::Unsynced);
         }
     }
     Ok(follows)

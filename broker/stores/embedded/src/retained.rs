@@ -38,8 +38,8 @@ const VERSION_BYTES: usize = size_of::<RetainedVersion>();
 const BATCH_CHANGES: usize = 1_024;
 /// Bytes after which a commit takes no further change.
 const BATCH_BYTES: usize = 4 << 20;
-/// What nobody waits for is committed at the latest after this time, or when a commit is full.
-const LAZY: Duration = Duration::from_millis(100);
+/// The maximum delay of a change that no caller waits for. A full batch is committed earlier.
+const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// A change on its way.
 pub(super) struct Change {
@@ -102,7 +102,7 @@ impl Waiting {
         if self.awaited > 0 || self.changes.len() >= BATCH_CHANGES {
             return Some(now);
         }
-        self.lazy_since.map(|since| since + LAZY)
+        self.lazy_since.map(|since| since + LAZY_COMMIT_DELAY)
     }
 
     /// The oldest, as many as fit into one commit; none during a pause.

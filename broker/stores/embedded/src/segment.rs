@@ -9,7 +9,7 @@ use super::OpenStorageError;
 use super::disk::{Disk, FileAt};
 use super::format::{Base, FormatFault, IndexHeader, IndexRun, Run, RunKind, SegmentHeader, encode_index};
 use super::metrics::EmbeddedMetrics;
-use super::recovery::{Rest, Scan, scan};
+use super::recovery::{Scan, SegmentEnd, scan};
 use super::segments::live_part;
 use parking_lot::RwLock;
 use std::fs::{File, OpenOptions};
@@ -34,7 +34,7 @@ pub(super) struct Segment {
 struct Written {
     bytes: u64,
     /// Records and bytes of each partition that were appended here.
-    own: Vec<Share>,
+    own: Vec<PartitionUsage>,
     /// What was copied here, once it is not written any more.
     copied: Vec<CopiedHere>,
     /// Where the records are, until that is in the index file.
@@ -56,7 +56,7 @@ impl Written {
 
 /// Records of one partition and the bytes of their frames.
 #[derive(Debug, Clone, Copy, Default)]
-struct Share {
+struct PartitionUsage {
     count: u64,
     bytes: u64,
 }
@@ -136,8 +136,11 @@ impl Runs {
         self.own.iter().chain(&self.copied)
     }
 
-    fn shares(&self) -> Vec<Share> {
-        self.own.iter().map(|run| Share { count: run.positions.len() as u64, bytes: run.bytes }).collect()
+    fn shares(&self) -> Vec<PartitionUsage> {
+        self.own
+            .iter()
+            .map(|run| PartitionUsage { count: run.positions.len() as u64, bytes: run.bytes })
+            .collect()
     }
 }
 
@@ -221,7 +224,7 @@ impl Segment {
         if header.number != number {
             return Err(damaged("the segment number in the header does not match the file name".to_owned()));
         }
-        let own = vec![Share::default(); partitions];
+        let own = vec![PartitionUsage::default(); partitions];
         let written = RwLock::new(Written { bytes, own, copied: Vec::new(), runs: None });
         let file = RwLock::new(Some(Arc::new(file)));
         Ok(Self { header, path, file, disk: Arc::clone(disk), written })
@@ -296,7 +299,7 @@ impl Segment {
         let (own, copied): (Vec<_>, _) = header.runs.into_iter().partition(|run| run.kind == RunKind::Own);
         for run in own {
             let share = &mut written.own[usize::from(run.partition.0)];
-            *share = Share { count: run.count.into(), bytes: run.bytes };
+            *share = PartitionUsage { count: run.count.into(), bytes: run.bytes };
         }
         written.copied = copied.iter().map(CopiedHere::of).collect();
         true
@@ -309,9 +312,9 @@ impl Segment {
         let file = self.file().map_err(io)?;
         let Scan { runs, bytes, rest, .. } = scan(&*self.disk, &file, &self.header).map_err(io)?;
         match rest {
-            Rest::Nothing => {}
-            Rest::Torn => return Err(self.damaged(bytes, FormatFault::Short)),
-            Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
+            SegmentEnd::Nothing => {}
+            SegmentEnd::Torn => return Err(self.damaged(bytes, FormatFault::Short)),
+            SegmentEnd::Unsynced { position, fault } | SegmentEnd::Damaged { position, fault } => {
                 return Err(self.damaged(position, fault));
             }
         }

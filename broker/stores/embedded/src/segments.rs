@@ -23,9 +23,9 @@ pub(super) enum Found {
     Gone,
 }
 
-/// How much of the log is needed.
+/// The total and live bytes of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Census {
+pub(super) struct SpaceUsage {
     /// Segments that are not written any more.
     pub(super) sealed: usize,
     /// Bytes of all segments.
@@ -134,27 +134,27 @@ impl Segments {
     }
 
     /// Counts what is needed above `floors`.
-    pub(super) fn census(&self, floors: &[Offset]) -> Census {
-        let mut census = Census { sealed: self.list.len().saturating_sub(1), ..Census::default() };
-        let Some(oldest) = self.oldest() else { return census };
+    pub(super) fn usage(&self, floors: &[Offset]) -> SpaceUsage {
+        let mut usage = SpaceUsage { sealed: self.list.len().saturating_sub(1), ..SpaceUsage::default() };
+        let Some(oldest) = self.oldest() else { return usage };
         for segment in &self.list {
             let live = segment.own_live_bytes(floors);
-            census.bytes += segment.bytes();
-            census.live_bytes += live;
+            usage.bytes += segment.bytes();
+            usage.live_bytes += live;
             if Arc::ptr_eq(segment, oldest) {
-                census.oldest_bytes = segment.bytes();
-                census.oldest_live_bytes += live;
+                usage.oldest_bytes = segment.bytes();
+                usage.oldest_live_bytes += live;
             }
         }
         for ((partition, copies), floor) in (0..).map(Partition).zip(&self.copies).zip(floors) {
             for (_, run) in copies.within(*floor, oldest.base(partition).offset) {
-                census.live_bytes += run.bytes;
+                usage.live_bytes += run.bytes;
                 if run.segment == oldest.header.number {
-                    census.oldest_live_bytes += run.bytes;
+                    usage.oldest_live_bytes += run.bytes;
                 }
             }
         }
-        census
+        usage
     }
 }
 

@@ -188,7 +188,7 @@ struct Committer {
 /// Commits that share one write and one sync. The last value of a key counts: fjall gives all entries of a batch the
 /// same number, so a key may be in it only once.
 #[derive(Default)]
-struct Gathered {
+struct CommitBatch {
     writes: BTreeMap<Vec<u8>, Option<Bytes>>,
     index: Vec<IndexWrite>,
     replies: Vec<oneshot::Sender<CommitOutcome>>,
@@ -216,7 +216,7 @@ impl Committer {
     fn work(&mut self, jobs: VecDeque<Job>, retained: Vec<Change>) {
         let retained = self.retained.admit(retained, &self.queue, &*self.parts.disk);
         self.parts.retained_waits_for_space.set(self.retained.is_full().into());
-        let mut gathered = Gathered { retained, ..Gathered::default() };
+        let mut gathered = CommitBatch { retained, ..CommitBatch::default() };
         for job in jobs {
             match job {
                 Job::Commit { group, generation, commit: Commit { writes, index }, reply } => {
@@ -260,8 +260,8 @@ impl Committer {
     }
 
     /// Commits and answers.
-    fn commit(&mut self, gathered: Gathered) {
-        let Gathered { writes, index, replies, retained } = gathered;
+    fn commit(&mut self, gathered: CommitBatch) {
+        let CommitBatch { writes, index, replies, retained } = gathered;
         let has_writes = !writes.is_empty();
         let stored = if !has_writes && index.is_empty() && retained.is_empty() {
             Some(0)

@@ -40,7 +40,7 @@ fn batch_ends(segment: &[u8]) -> Vec<u64> {
     while at < segment.len() {
         let placed = format::decode_frame(&segment[at..], &header).unwrap();
         at += placed.length;
-        if placed.place == format::Place::LastOfBatch {
+        if placed.place == format::BatchPosition::LastOfBatch {
             ends.push(at as u64);
         }
     }

@@ -1,7 +1,7 @@
 //! Copies what is still needed of the oldest segment to the one that is written, some of it in each turn.
 
 use super::super::copies::CopiedRun;
-use super::super::copy_forward::{Space, is_worth_it};
+use super::super::copy_forward::{Space, should_copy};
 use super::super::format::RunKind;
 use super::super::segment::{PlacedRecord, Positions, Segment, SegmentFault};
 use super::{Committer, Stopped};
@@ -37,11 +37,11 @@ impl Committer {
     pub(super) fn plan_copying(&mut self) {
         let log = Arc::clone(&self.log);
         let segments = log.segments.read();
-        let census = segments.census(&self.floors);
-        log.metrics.count_bytes(&mut self.counted, census.bytes, census.live_bytes);
+        let usage = segments.usage(&self.floors);
+        log.metrics.count_bytes(&mut self.counted, usage.bytes, usage.live_bytes);
         let Some((oldest, _)) = segments.oldest_sealed() else { return };
         let is_planned = self.copying.is_some() || self.uncopyable == Some(oldest.header.number);
-        if is_planned || !is_worth_it(&census, self.space()) {
+        if is_planned || !should_copy(&usage, self.space()) {
             return;
         }
         let copies = segments.live_copies(oldest.header.number, &self.floors);

@@ -52,7 +52,7 @@ impl Committer {
     /// Continues partitions above the offsets that the state knows and the log has lost, or may have.
     pub(super) fn give_up(&mut self, losses: Vec<LossRequest>) -> Result<(), Stopped> {
         let mut skipped = Vec::new();
-        let mut leapt = Vec::new();
+        let mut skipped_unsynced = Vec::new();
         let mut replies = Vec::new();
         for LossRequest { partition, until, loss, reply } in losses {
             let Some(tail) = self.log.tails.get(usize::from(partition.0)) else { continue };
@@ -61,7 +61,7 @@ impl Committer {
                 // The caller may have stopped waiting.
                 let _ = reply.send(Ok(()));
             } else if loss.is_none() {
-                leapt.push(partition);
+                skipped_unsynced.push(partition);
                 skipped.push((partition, until));
                 replies.push(reply);
             } else if loss == Some(Loss::Foreseen) && self.unsynced.durability() == Durability::Fsync {
@@ -89,7 +89,7 @@ impl Committer {
                 let index = usize::from(partition.0);
                 self.log.tails[index].skip(self.next[index]);
             }
-            leapt.into_iter().for_each(|partition| self.log.leaps.note_done(partition));
+            skipped_unsynced.into_iter().for_each(|partition| self.log.offset_skips.mark_done(partition));
         }
         for reply in replies {
             let _ = reply.send(if rolled.is_ok() { Ok(()) } else { Err(ReadError::Closed) });

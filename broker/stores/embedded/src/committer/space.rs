@@ -48,7 +48,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Keeps the appends of a stream waiting while the space that is left belongs to sessions. Trims and leaps go on.
+    /// Blocks the appends of a stream while the remaining space is reserved for sessions. Trims and offset skips
+    /// continue.
     pub(super) fn spare_space(&mut self) -> Result<(), Stopped> {
         let Some(spared) = self.log.spared_bytes else { return Ok(()) };
         let log = Arc::clone(&self.log);
@@ -69,7 +70,7 @@ impl Committer {
 
     /// How much is free. A file system that does not tell is written to until it refuses.
     pub(super) fn space(&self) -> Space {
-        let reserved = self.shares.reserved_bytes;
+        let reserved = self.budget.reserved_bytes;
         match self.log.disk.available(&self.log.directory) {
             Ok(free) if free < reserved => Space::Full,
             Ok(free) if free < reserved.saturating_add(self.log.spared_bytes.unwrap_or(reserved)) => {

@@ -42,14 +42,14 @@ pub(in super::super) struct Frame {
 
 /// Whether a frame ends its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Place {
+pub(in super::super) enum BatchPosition {
     Within,
     LastOfBatch,
 }
 
 /// Whether everything before a batch was synced when the batch was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Before {
+pub(in super::super) enum PriorBatches {
     Synced,
     /// Not known: a power cut may have taken an earlier batch and left this one.
     Unsynced,
@@ -59,8 +59,8 @@ pub(in super::super) enum Before {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Placed {
     pub(in super::super) frame: Frame,
-    pub(in super::super) place: Place,
-    pub(in super::super) before: Before,
+    pub(in super::super) place: BatchPosition,
+    pub(in super::super) before: PriorBatches,
     /// Bytes of the whole frame.
     pub(in super::super) length: usize,
 }
@@ -70,16 +70,16 @@ pub(in super::super) fn encode_frame(
     bytes: &mut Vec<u8>,
     header: &SegmentHeader,
     frame: &Frame,
-    place: Place,
-    before: Before,
+    place: BatchPosition,
+    before: PriorBatches,
 ) {
     let Layout::Compact { created_ms } = header.layout else {
         unreachable!("a segment of an earlier layout is not written to")
     };
     let begin = bytes.len();
     bytes.put_u64_le(0);
-    let last = if place == Place::LastOfBatch { LAST_OF_BATCH } else { 0 };
-    let unsynced = if before == Before::Unsynced { UNSYNCED } else { 0 };
+    let last = if place == BatchPosition::LastOfBatch { LAST_OF_BATCH } else { 0 };
+    let unsynced = if before == PriorBatches::Unsynced { UNSYNCED } else { 0 };
     let kind = match frame.body {
         FrameBody::Record { .. } => RECORD,
         FrameBody::Copy { .. } => COPY,
@@ -202,12 +202,12 @@ fn decode_body(
     body: &[u8],
     header: &SegmentHeader,
     record: impl Fn(&[u8]) -> Bytes,
-) -> Result<(Frame, Place, Before), FormatFault> {
+) -> Result<(Frame, BatchPosition, PriorBatches), FormatFault> {
     let mut fields = Fields(body);
     let FrontFields { kind, partition, batch } = FrontFields::read(&mut fields, header.layout)?;
     let base = header.base(partition).ok_or(FormatFault::Value { field: "partition" })?;
-    let place = if kind & LAST_OF_BATCH == 0 { Place::Within } else { Place::LastOfBatch };
-    let before = if kind & UNSYNCED == 0 { Before::Synced } else { Before::Unsynced };
+    let place = if kind & LAST_OF_BATCH == 0 { BatchPosition::Within } else { BatchPosition::LastOfBatch };
+    let before = if kind & UNSYNCED == 0 { PriorBatches::Synced } else { PriorBatches::Unsynced };
     let (offset, body) = match (kind & !(LAST_OF_BATCH | UNSYNCED), header.layout) {
         (RECORD, Layout::Fixed) => {
             let (offset, append_time_ms) = (fields.u64()?, fields.u64()?);

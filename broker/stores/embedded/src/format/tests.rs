@@ -29,16 +29,16 @@ fn frame(partition: u16, offset: u64, body: FrameBody) -> Frame {
     Frame { partition: Partition(partition), offset, batch: 2, body }
 }
 
-fn frames() -> Vec<(Frame, Place, Before)> {
+fn frames() -> Vec<(Frame, BatchPosition, PriorBatches)> {
     let bytes = Bytes::from_static(b"hi");
     let record = FrameBody::Record { append_time_ms: CREATED_MS + 300, bytes: bytes.clone() };
     let early = FrameBody::Record { append_time_ms: CREATED_MS - 1, bytes: bytes.clone() };
     let copy = FrameBody::Copy { append_time_ms: CREATED_MS - 70_000, bytes };
     vec![
-        (frame(1, 300, record), Place::Within, Before::Synced),
-        (frame(0, 5, early), Place::Within, Before::Unsynced),
-        (frame(0, 4, copy), Place::Within, Before::Synced),
-        (frame(0, 4, FrameBody::Floor), Place::LastOfBatch, Before::Synced),
+        (frame(1, 300, record), BatchPosition::Within, PriorBatches::Synced),
+        (frame(0, 5, early), BatchPosition::Within, PriorBatches::Unsynced),
+        (frame(0, 4, copy), BatchPosition::Within, PriorBatches::Synced),
+        (frame(0, 4, FrameBody::Floor), BatchPosition::LastOfBatch, PriorBatches::Synced),
     ]
 }
 
@@ -50,7 +50,7 @@ fn encode_frames(header: &SegmentHeader) -> Vec<u8> {
     bytes
 }
 
-fn decode_frames(mut bytes: &[u8], header: &SegmentHeader) -> Vec<(Frame, Place, Before)> {
+fn decode_frames(mut bytes: &[u8], header: &SegmentHeader) -> Vec<(Frame, BatchPosition, PriorBatches)> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {
         let placed = decode_frame(bytes, header).unwrap();
@@ -74,8 +74,8 @@ fn version_1_of_a_segment_is_still_read() {
         0f000000 099e88ce 82 0000 02000000 0400000000000000";
     let record = FrameBody::Record { append_time_ms: CREATED_MS, bytes: Bytes::from_static(b"hi") };
     let expected = [
-        (frame(1, 300, record), Place::Within, Before::Synced),
-        (frame(0, 4, FrameBody::Floor), Place::LastOfBatch, Before::Synced),
+        (frame(1, 300, record), BatchPosition::Within, PriorBatches::Synced),
+        (frame(0, 4, FrameBody::Floor), BatchPosition::LastOfBatch, PriorBatches::Synced),
     ];
     assert_eq!(decode_frames(&unhex(stored), &salted), expected);
 }
@@ -245,7 +245,7 @@ proptest! {
         };
         let frame = Frame { partition: Partition(1), offset, batch, body };
         let mut encoded = Vec::new();
-        encode_frame(&mut encoded, &compact(), &frame, Place::Within, Before::Unsynced);
+        encode_frame(&mut encoded, &compact(), &frame, BatchPosition::Within, PriorBatches::Unsynced);
 
         let placed = decode_frame(&encoded, &compact()).unwrap();
 

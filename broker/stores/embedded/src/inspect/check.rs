@@ -4,7 +4,7 @@ use super::super::clean_stop;
 use super::super::format::decode_partitioning;
 use super::super::open::list_logs;
 use super::super::segment::{index_path, segment_path};
-use super::segment::{Standing, Survey};
+use super::segment::{CheckProgress, SegmentContext};
 use super::{InspectError, Inspection, Listing, LogFiles};
 use std::path::{Path, PathBuf};
 use tidemill_core::partition::{Offset, Partition};
@@ -129,7 +129,7 @@ impl LogFiles {
     /// Reads every file of the log; answers where its partitions stand.
     fn check(&self, report: &mut Report) -> Result<Vec<PartitionReport>, InspectError> {
         let listing = self.list()?;
-        let mut survey = Survey::of(&self.id);
+        let mut progress = CheckProgress::of(&self.id);
         let stop = clean_stop::read(&self.directory);
         if let Some(stop) =
             stop.filter(|stop| listing.segments.last().is_none_or(|last| *last < stop.segment))
@@ -137,7 +137,7 @@ impl LogFiles {
             report.add(&self.directory, Condition::Damaged, format!("segment {} is missing", stop.segment));
         }
         for (index, number) in listing.segments.iter().enumerate() {
-            if let Some(before) = survey.number.filter(|before| before + 1 < *number) {
+            if let Some(before) = progress.number.filter(|before| before + 1 < *number) {
                 let missing = match (before + 1, number - 1) {
                     (first, last) if first == last => format!("segment {first} is missing"),
                     (first, last) => format!("segments {first} to {last} are missing"),
@@ -147,12 +147,12 @@ impl LogFiles {
             let segment = self.open_segment(*number)?;
             let is_last = index + 1 == listing.segments.len();
             let stopped_at = stop.filter(|stop| stop.segment == *number).map_or(0, |stop| stop.bytes);
-            let standing = Standing { is_last, stopped_at, has_index: listing.indexes.contains(number) };
-            survey.check(&segment, standing, report)?;
+            let context = SegmentContext { is_last, stopped_at, has_index: listing.indexes.contains(number) };
+            progress.check(&segment, context, report)?;
         }
-        survey.report_missing(&self.directory, report);
+        progress.report_missing(&self.directory, report);
         report_others(&listing, &self.directory, report);
-        Ok(survey.partitions)
+        Ok(progress.partitions)
     }
 }
 

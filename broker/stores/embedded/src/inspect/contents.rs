@@ -1,6 +1,6 @@
 //! What of a segment can be read, before and behind damage.
 
-use super::super::format::{Before, FormatFault, Frame, FrameBody, RunKind, SegmentHeader};
+use super::super::format::{FormatFault, Frame, FrameBody, PriorBatches, RunKind, SegmentHeader};
 use super::walk::{Step, Walk};
 use std::ops::Range;
 use tidemill_core::partition::{Offset, Partition};
@@ -44,7 +44,7 @@ impl Contents {
         for step in Walk::new(bytes, header) {
             match step {
                 Step::Frame(range, frame, before) => {
-                    contents.has_unsynced |= before == Before::Unsynced;
+                    contents.has_unsynced |= before == PriorBatches::Unsynced;
                     if let Err(fault) = contents.take(header, &frame, range.start) {
                         contents.damages.push((range, fault));
                     }

@@ -2,7 +2,7 @@
 
 use super::super::copies::{CopiedRun, Copies};
 use super::super::format::{FormatFault, Frame, FrameBody, SegmentHeader, decode_partitioning};
-use super::super::recovery::{Rest, scan};
+use super::super::recovery::{SegmentEnd, scan};
 use super::walk::{Step, Walk};
 use super::{InspectError, Inspection, LogFiles, SegmentFile, disk, reader};
 use bytes::Bytes;
@@ -156,7 +156,7 @@ impl LogFiles {
         reader(&file, 0).read_to_end(&mut bytes).map_err(io)?;
         if let (true, Ok(header)) = (is_last, &header) {
             let found = scan(disk(), &file, header).map_err(io)?;
-            if matches!(found.rest, Rest::Torn | Rest::Unsynced { .. }) {
+            if matches!(found.rest, SegmentEnd::Torn | SegmentEnd::Unsynced { .. }) {
                 // Cut off at the next start: it was never told to anybody, or lost with the power.
                 bytes.truncate(usize::try_from(found.bytes).unwrap_or(usize::MAX));
             }

@@ -2,7 +2,7 @@
 
 use super::super::copies::{CopiedRun, Copies};
 use super::super::format::{IndexHeader, RunKind, SegmentHeader};
-use super::super::recovery::{Rest, Scan, scan};
+use super::super::recovery::{Scan, SegmentEnd, scan};
 use super::super::segment::{index_path, read_index_header};
 use super::check::{Condition, FileReport, PartitionReport, Report};
 use super::contents::Contents;
@@ -19,9 +19,9 @@ use tidemill_store::logs::LogId;
 /// Damaged places of one segment that are named; more are only counted.
 const PLACES_MAX: usize = 20;
 
-/// What the segments have that were checked so far.
+/// The accumulated results of the segments that were checked.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct CheckProgress {
     /// Number of the last one.
     pub(super) number: Option<u64>,
     /// Where the log stands behind it.
@@ -33,28 +33,28 @@ pub(super) struct Survey {
     copies: BTreeMap<Partition, Copies>,
     /// A power cut can have taken records that were acknowledged.
     has_unsynced: bool,
-    can_leap: bool,
+    can_skip_offsets: bool,
 }
 
 /// Where a segment is in the log.
 #[derive(Clone, Copy)]
-pub(super) struct Standing {
+pub(super) struct SegmentContext {
     pub(super) is_last: bool,
     /// Its length when the broker stopped; 0 if that is unknown.
     pub(super) stopped_at: u64,
     pub(super) has_index: bool,
 }
 
-impl Survey {
+impl CheckProgress {
     pub(super) fn of(log: &LogId) -> Self {
-        Self { can_leap: *log != LogId::Cluster, ..Self::default() }
+        Self { can_skip_offsets: *log != LogId::Cluster, ..Self::default() }
     }
 
     /// Checks the next segment.
     pub(super) fn check(
         &mut self,
         segment: &SegmentFile,
-        standing: Standing,
+        context: SegmentContext,
         report: &mut Report,
     ) -> Result<(), InspectError> {
         let is_oldest = self.number.replace(segment.number).is_none();
@@ -75,9 +75,9 @@ impl Survey {
         let found = scan(disk(), &segment.file, header).map_err(io)?;
         let mut bytes = Vec::new();
         reader(&segment.file, 0).read_to_end(&mut bytes).map_err(io)?;
-        let is_cut = standing.is_last
-            && found.bytes >= standing.stopped_at
-            && matches!(found.rest, Rest::Torn | Rest::Unsynced { .. });
+        let is_cut = context.is_last
+            && found.bytes >= context.stopped_at
+            && matches!(found.rest, SegmentEnd::Torn | SegmentEnd::Unsynced { .. });
         if is_cut {
             bytes.truncate(usize::try_from(found.bytes).unwrap_or(usize::MAX));
         }
@@ -93,8 +93,8 @@ impl Survey {
         } else {
             judge(&found, &contents, length, &mut notes)
         };
-        let truncation = (length < standing.stopped_at)
-            .then(|| format!("truncated: it had {} bytes when the broker stopped", standing.stopped_at));
+        let truncation = (length < context.stopped_at)
+            .then(|| format!("truncated: it had {} bytes when the broker stopped", context.stopped_at));
         for note in self.breaks(header).into_iter().chain(truncation) {
             condition = Condition::Damaged;
             notes.push(note);
@@ -108,8 +108,8 @@ impl Survey {
                 .filter(|entry| entry.kind == RunKind::Copied)
                 .map(|entry| (entry.partition, entry.offset, 1)),
         );
-        if !standing.is_last {
-            self.check_index(segment, header, &contents, length, standing, report)?;
+        if !context.is_last {
+            self.check_index(segment, header, &contents, length, context, report)?;
         }
         self.is_damaged = condition == Condition::Damaged;
         self.has_unsynced |= contents.has_unsynced;
@@ -145,11 +145,11 @@ impl Survey {
         header: &SegmentHeader,
         contents: &Contents,
         length: u64,
-        standing: Standing,
+        context: SegmentContext,
         report: &mut Report,
     ) -> Result<(), InspectError> {
         let path = index_path(&segment.path);
-        if !standing.has_index {
+        if !context.has_index {
             let note = "missing; rebuilt from the segment at the next start";
             report.add(&path, Condition::Unfinished, note);
             return Ok(());
@@ -194,7 +194,7 @@ impl Survey {
                 continue;
             }
             let offsets = format!("partition {}: offsets {floor} to {}", partition.0, first - 1);
-            if self.has_unsynced || (self.can_leap && first - floor >= LEAP) {
+            if self.has_unsynced || (self.can_skip_offsets && first - floor >= LEAP) {
                 // Which offsets were given up is only known as long as the segment is there that was begun then.
                 let note = format!(
                     "{offsets} are absent: skipped after a power failure, unless a segment was removed"
@@ -211,11 +211,11 @@ impl Survey {
 fn describe_tail(found: &Scan, length: u64) -> String {
     let (end, behind) = (found.bytes, length.saturating_sub(found.bytes));
     match &found.rest {
-        Rest::Unsynced { position, fault } => format!(
+        SegmentEnd::Unsynced { position, fault } => format!(
             "at byte {position}: {fault}; later data was not synced before a power failure: {behind} \
              bytes starting at byte {end} are discarded at the next start"
         ),
-        Rest::Torn | Rest::Nothing | Rest::Damaged { .. } => format!(
+        SegmentEnd::Torn | SegmentEnd::Nothing | SegmentEnd::Damaged { .. } => format!(
             "torn tail: the batch at byte {end} is incomplete; {behind} bytes are discarded at the next start"
         ),
     }
@@ -240,9 +240,9 @@ fn judge(found: &Scan, contents: &Contents, length: u64, notes: &mut Vec<String>
     }
     // Each frame fits, but not all of them together.
     let (position, fault) = match &found.rest {
-        Rest::Nothing => return Condition::Whole,
-        Rest::Torn => (found.bytes, "a batch is incomplete".to_owned()),
-        Rest::Unsynced { position, fault } | Rest::Damaged { position, fault } => {
+        SegmentEnd::Nothing => return Condition::Whole,
+        SegmentEnd::Torn => (found.bytes, "a batch is incomplete".to_owned()),
+        SegmentEnd::Unsynced { position, fault } | SegmentEnd::Damaged { position, fault } => {
             (*position, fault.to_string())
         }
     };

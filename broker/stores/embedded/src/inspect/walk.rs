@@ -1,12 +1,12 @@
 //! Goes through the frames of a segment, over damage as well.
 
-use super::super::format::{Before, FormatFault, Frame, SegmentHeader, decode_frame, is_plausible};
+use super::super::format::{FormatFault, Frame, PriorBatches, SegmentHeader, decode_frame, is_plausible};
 use std::ops::Range;
 
 /// What is at a place of a segment.
 pub(in super::super) enum Step {
     /// A frame that fits.
-    Frame(Range<u64>, Frame, Before),
+    Frame(Range<u64>, Frame, PriorBatches),
     /// Bytes that do not fit.
     Damage(Range<u64>, FormatFault),
 }

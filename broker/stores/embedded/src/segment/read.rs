@@ -45,8 +45,8 @@ impl Positions {
     }
 
     /// Where to read: everything from `offset` on, or of that only what is `wanted`.
-    pub(in super::super) fn pick(&self, offset: Offset, wanted: Option<&[Offset]>) -> Vec<Pick> {
-        let pick = |offset: Offset| Some(Pick { offset, position: self.position(offset)? });
+    pub(in super::super) fn pick(&self, offset: Offset, wanted: Option<&[Offset]>) -> Vec<RecordLocation> {
+        let pick = |offset: Offset| Some(RecordLocation { offset, position: self.position(offset)? });
         match wanted {
             None => (offset..).map_while(pick).take(READ_RECORDS_MAX).collect(),
             Some(wanted) => {
@@ -59,7 +59,7 @@ impl Positions {
 
 /// A record to read.
 #[derive(Debug, Clone, Copy)]
-pub(in super::super) struct Pick {
+pub(in super::super) struct RecordLocation {
     offset: Offset,
     position: u32,
 }
@@ -140,7 +140,7 @@ impl Segment {
     pub(in super::super) fn read(
         &self,
         partition: Partition,
-        picks: &[Pick],
+        picks: &[RecordLocation],
     ) -> Result<Vec<StoredRecord>, SegmentFault> {
         let file = self.file().map_err(|source| SegmentFault::Io { path: self.path.clone(), source })?;
         let mut records = Vec::new();
@@ -176,10 +176,10 @@ impl Segment {
     }
 
     /// The bytes from the first position on: records that begin within a window and near each other, the first one whole.
-    fn read_window(&self, file: &File, picks: &[Pick]) -> Result<Vec<u8>, SegmentFault> {
+    fn read_window(&self, file: &File, picks: &[RecordLocation]) -> Result<Vec<u8>, SegmentFault> {
         let begin = picks[0].position;
         let mut last = begin;
-        for Pick { position, .. } in picks {
+        for RecordLocation { position, .. } in picks {
             if position - begin >= WINDOW_BYTES || position - last > WINDOW_GAP_MAX {
                 break;
             }
@@ -213,7 +213,7 @@ impl Segment {
     fn decode_record(
         &self,
         bytes: &[u8],
-        Pick { offset, position }: Pick,
+        RecordLocation { offset, position }: RecordLocation,
         partition: Partition,
     ) -> Result<StoredRecord, SegmentFault> {
         let placed =
