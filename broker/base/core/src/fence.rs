@@ -24,10 +24,10 @@ pub const TOPIC: &str = "$SYS/fence";
 pub const ATTEMPTS_MAX: usize = 2_048;
 /// How long a fence is obeyed.
 const LIFETIME_MS: u64 = 24 * 3_600 * 1_000;
-/// Attempts and brokers that the fences of one partition name. Beyond that the oldest fence is forgotten.
-const NAMED_MAX: usize = 65_536;
+/// The maximum number of fenced attempts and brokers in one partition. Above it, the oldest fence is removed.
+const TARGETS_MAX: usize = 65_536;
 
-/// What counts for nobody behind a place in the log.
+/// Selects the records that are invalid after the offset of the fence.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fence {
     /// Records with these ids.
@@ -59,7 +59,7 @@ impl Fence {
     }
 
     fn encode(&self) -> Bytes {
-        let mut writer = Writer::versioned(STATE_VERSION, 8 + 16 * self.named().count());
+        let mut writer = Writer::versioned(STATE_VERSION, 8 + 16 * self.targets().count());
         writer.number(self.attempts.len() as u64);
         self.attempts.iter().for_each(|id| writer.u128(*id));
         writer.number(self.brokers.len() as u64);
@@ -78,26 +78,26 @@ impl Fence {
         reader.finish().map(|()| fence)
     }
 
-    fn named(&self) -> impl Iterator<Item = Named> + '_ {
+    fn targets(&self) -> impl Iterator<Item = Target> + '_ {
         self.attempts
             .iter()
             .copied()
-            .map(Named::Attempt)
-            .chain(self.brokers.iter().copied().map(Named::Broker))
+            .map(Target::Attempt)
+            .chain(self.brokers.iter().copied().map(Target::Broker))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Named {
+enum Target {
     Attempt(u128),
     Broker(Incarnation),
 }
 
 #[derive(Debug)]
-struct Standing {
+struct ActiveFence {
     fence: Fence,
     since_ms: u64,
-    /// Offset of the last record that it has stopped; 0 if none.
+    /// The offset of the last record that this fence invalidated; 0 if none.
     stopped: Offset,
 }
 
@@ -106,8 +106,8 @@ struct Standing {
 /// Invariant: `first` has what the fences name, each with the offset of the only one that names it.
 #[derive(Debug, Default)]
 pub struct Fences {
-    by_offset: BTreeMap<Offset, Standing>,
-    first: BTreeMap<Named, Offset>,
+    by_offset: BTreeMap<Offset, ActiveFence>,
+    first: BTreeMap<Target, Offset>,
     changed: BTreeSet<Offset>,
 }
 
@@ -115,17 +115,17 @@ impl Fences {
     /// Takes the next record of the partition. Returns whether it counts; a fence itself does not.
     pub fn follow(&mut self, offset: Offset, record: &Record, now_ms: u64) -> bool {
         if let Some(mut fence) = Fence::of_record(record) {
-            fence.attempts.retain(|id| !self.first.contains_key(&Named::Attempt(*id)));
-            fence.brokers.retain(|broker| !self.first.contains_key(&Named::Broker(*broker)));
+            fence.attempts.retain(|id| !self.first.contains_key(&Target::Attempt(*id)));
+            fence.brokers.retain(|broker| !self.first.contains_key(&Target::Broker(*broker)));
             if fence != Fence::default() {
-                self.add(offset, Standing { fence, since_ms: now_ms, stopped: 0 });
+                self.add(offset, ActiveFence { fence, since_ms: now_ms, stopped: 0 });
                 self.changed.insert(offset);
             }
             return false;
         }
-        let Some(at) = self.stopper(offset, record) else { return true };
-        if let Some(standing) = self.by_offset.get_mut(&at) {
-            standing.stopped = offset;
+        let Some(at) = self.invalidating_fence(offset, record) else { return true };
+        if let Some(active) = self.by_offset.get_mut(&at) {
+            active.stopped = offset;
             self.changed.insert(at);
         }
         false
@@ -134,29 +134,29 @@ impl Fences {
     /// Whether a record that was followed before stands behind a fence that names it.
     #[must_use]
     pub fn stops(&self, offset: Offset, record: &Record) -> bool {
-        self.stopper(offset, record).is_some()
+        self.invalidating_fence(offset, record).is_some()
     }
 
     #[must_use]
     pub fn names_broker(&self, broker: Incarnation) -> bool {
-        self.first.contains_key(&Named::Broker(broker))
+        self.first.contains_key(&Target::Broker(broker))
     }
 
-    fn stopper(&self, offset: Offset, record: &Record) -> Option<Offset> {
+    fn invalidating_fence(&self, offset: Offset, record: &Record) -> Option<Offset> {
         if self.first.is_empty() {
             return None;
         }
         let names = record
             .unique_id
-            .map(Named::Attempt)
+            .map(Target::Attempt)
             .into_iter()
-            .chain([Named::Broker(record.origin.member.incarnation)]);
+            .chain([Target::Broker(record.origin.member.incarnation)]);
         names.filter_map(|name| self.first.get(&name).copied()).find(|at| *at < offset)
     }
 
-    fn add(&mut self, offset: Offset, standing: Standing) {
-        self.first.extend(standing.fence.named().map(|name| (name, offset)));
-        self.by_offset.insert(offset, standing);
+    fn add(&mut self, offset: Offset, active: ActiveFence) {
+        self.first.extend(active.fence.targets().map(|name| (name, offset)));
+        self.by_offset.insert(offset, active);
     }
 
     /// Adds a fence as it was stored.
@@ -168,17 +168,17 @@ impl Fences {
         let mut reader = read_version_1(value, "fence version")?;
         let (since_ms, stopped) = (reader.number("fence since")?, reader.number("fence stopped")?);
         let fence = Fence::decode(reader.bytes("fence")?)?;
-        reader.finish().map(|()| self.add(offset, Standing { fence, since_ms, stopped }))
+        reader.finish().map(|()| self.add(offset, ActiveFence { fence, since_ms, stopped }))
     }
 
     /// Forgets old fences, except those that have stopped a record at or above `floor`, which somebody may still read.
     pub fn forget_old(&mut self, floor: Offset, now_ms: u64) {
-        self.by_offset.retain(|offset, standing| {
+        self.by_offset.retain(|offset, active| {
             let is_old =
-                standing.since_ms.saturating_add(LIFETIME_MS) <= now_ms || self.first.len() > NAMED_MAX;
-            let is_kept = !is_old || standing.stopped >= floor.max(1);
+                active.since_ms.saturating_add(LIFETIME_MS) <= now_ms || self.first.len() > TARGETS_MAX;
+            let is_kept = !is_old || active.stopped >= floor.max(1);
             if !is_kept {
-                for name in standing.fence.named() {
+                for name in active.fence.targets() {
                     self.first.remove(&name);
                 }
                 self.changed.insert(*offset);
@@ -189,11 +189,11 @@ impl Fences {
 
     /// What to write of the fences that have changed since the last call.
     pub fn take_changed(&mut self) -> Vec<(Offset, Option<Bytes>)> {
-        let encode = |standing: &Standing| {
+        let encode = |active: &ActiveFence| {
             let mut writer = Writer::versioned(STATE_VERSION, 64);
-            writer.number(standing.since_ms);
-            writer.number(standing.stopped);
-            writer.bytes(&standing.fence.encode());
+            writer.number(active.since_ms);
+            writer.number(active.stopped);
+            writer.bytes(&active.fence.encode());
             writer.finish()
         };
         let changed = std::mem::take(&mut self.changed).into_iter();

@@ -57,7 +57,7 @@ enum Desired {
 
 /// The state of an incarnation that holds this broker's lease.
 #[derive(Debug)]
-struct Tenancy {
+struct ActiveMember {
     own: OwnLease,
     joined_at: BootTime,
     was_announced: bool,
@@ -73,7 +73,7 @@ enum Phase {
     Joining {
         since: BootTime,
     },
-    Member(Box<Tenancy>),
+    Member(Box<ActiveMember>),
     /// The incarnation has ended, and the shell is closing clients and groups.
     Closing,
     /// The lease was given up on purpose.
@@ -238,7 +238,7 @@ impl Membership {
     /// The broker has the routes of all serving peers and may own groups. Needed again after every
     /// [`MembershipEvent::Joined`].
     pub fn handle_ready_to_serve(&mut self, now: BootTime) {
-        self.ready = matches!(&self.phase, Phase::Member(tenancy) if tenancy.was_announced);
+        self.ready = matches!(&self.phase, Phase::Member(active_member) if active_member.was_announced);
         self.decide(now);
     }
 
@@ -322,21 +322,23 @@ impl Membership {
     #[must_use]
     pub fn valid_until(&self) -> BootTime {
         match &self.phase {
-            Phase::Member(tenancy) if !tenancy.leave_was_sent => self.own_valid_until(tenancy),
+            Phase::Member(active_member) if !active_member.leave_was_sent => {
+                self.own_valid_until(active_member)
+            }
             Phase::Member(_) | Phase::Joining { .. } | Phase::Closing | Phase::Left => BootTime::ZERO,
         }
     }
 
-    fn own_valid_until(&self, tenancy: &Tenancy) -> BootTime {
-        let until = self.hold.valid_until(&tenancy.own, &self.knowledge);
-        tenancy.dropped_at.map_or(until, |at| until.min(at + renewal::LAST_RENEWAL_WITHIN))
+    fn own_valid_until(&self, active_member: &ActiveMember) -> BootTime {
+        let until = self.hold.valid_until(&active_member.own, &self.knowledge);
+        active_member.dropped_at.map_or(until, |at| until.min(at + renewal::LAST_RENEWAL_WITHIN))
     }
 
     /// This broker with its present boot id; `None` before it has joined.
     #[must_use]
     pub fn own(&self) -> Option<NamedMember> {
         match &self.phase {
-            Phase::Member(tenancy) => Some(tenancy.own.named.clone()),
+            Phase::Member(active_member) => Some(active_member.own.named.clone()),
             Phase::Joining { .. } | Phase::Closing | Phase::Left => None,
         }
     }
@@ -347,7 +349,7 @@ impl Membership {
     pub fn members(&self, now: BootTime) -> BTreeMap<MemberId, KnownMember<'_>> {
         let mut members = BTreeMap::new();
         for (id, known) in &self.knowledge.members {
-            let Some(lease) = self.lease_to_judge(id) else { continue };
+            let Some(lease) = self.effective_lease(id) else { continue };
             if self.is_too_old_to_join(&known.content) {
                 continue;
             }

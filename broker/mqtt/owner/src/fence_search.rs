@@ -20,17 +20,17 @@ use tracing::{info, warn};
 
 /// How far the log's clock may be behind that of the owners.
 const CLOCK_SLACK_MS: u64 = 60_000;
-/// Pause before a search: the groups notice a dead broker one after the other.
-const GATHERING: Duration = Duration::from_millis(250);
+/// The delay that collects requests for one search. The groups detect a dead broker at different times.
+const BATCH_DELAY: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The places of each attempt, by its id.
-pub(super) type Findings = BTreeMap<u128, Found>;
+/// The locations of each attempt's records, by attempt ID.
+pub(super) type AttemptLocations = BTreeMap<u128, Found>;
 
 #[derive(Default)]
 pub(super) struct FenceSearch {
     /// At most one entry for each connection that has ended, and for each will.
-    waiting: Mutex<Vec<(Vec<IncomingPublish>, oneshot::Sender<Findings>)>>,
+    waiting: Mutex<Vec<(Vec<IncomingPublish>, oneshot::Sender<AttemptLocations>)>>,
     asked: Notify,
 }
 
@@ -48,7 +48,7 @@ enum Target<'a> {
 }
 
 impl FenceSearch {
-    pub(super) fn ask(&self, attempts: Vec<IncomingPublish>) -> oneshot::Receiver<Findings> {
+    pub(super) fn ask(&self, attempts: Vec<IncomingPublish>) -> oneshot::Receiver<AttemptLocations> {
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().push((attempts, answer));
         self.asked.notify_one();
@@ -59,7 +59,7 @@ impl FenceSearch {
     pub(super) async fn run(&self, parts: &OwnerParts) {
         loop {
             self.asked.notified().await;
-            sleep(GATHERING).await;
+            sleep(BATCH_DELAY).await;
             let asked = std::mem::take(&mut *self.waiting.lock());
             let attempts = asked.iter().flat_map(|(attempts, _)| attempts);
             let Some(since_ms) = attempts.clone().map(|attempt| attempt.since_ms).min() else { continue };
@@ -83,7 +83,7 @@ impl FenceSearch {
 }
 
 impl Search<'_> {
-    async fn everywhere(&self) -> Findings {
+    async fn everywhere(&self) -> AttemptLocations {
         let partitions = self
             .parts
             .partitioning
@@ -91,7 +91,7 @@ impl Search<'_> {
             .map(|partition| self.in_partition(Target::Partition(&*self.parts.log, partition)));
         let retained = self.parts.retained.as_deref().map(|log| self.in_partition(Target::Retained(log)));
         let (partitions, retained) = join(join_all(partitions), OptionFuture::from(retained)).await;
-        let mut findings = Findings::new();
+        let mut findings = AttemptLocations::new();
         for (number, ids) in partitions.into_iter().enumerate() {
             ids.into_iter().for_each(|id| findings.entry(id).or_default().partitions |= 1 << number);
         }

@@ -297,10 +297,10 @@ impl Group {
                 self.handle_buried(partition, &queue, offset, outcome);
             }
             Job::ToPark { partition, read } => self.park(partition, read),
-            Job::CutFound { partition, below, suspicion, found, read } => {
-                self.handle_cut_found(partition, below, suspicion, found, read);
+            Job::TruncationChecked { partition, below, symptom, found, read } => {
+                self.handle_truncation_checked(partition, below, symptom, found, read);
             }
-            Job::ConnectionsClosed { partition } => self.set_back(partition),
+            Job::ConnectionsClosed { partition } => self.rewind(partition),
             Job::LossAccepted { partition, bounds } => self.handle_loss_accepted(partition, bounds),
             Job::Searched { client_id, found } => self.owner.handle_searched(&client_id, &found, self.now()),
             Job::WillPublished { of, outcome } => self.owner.handle_will_published(&of, outcome, self.now()),

@@ -23,7 +23,7 @@ use definition::{Definitions, Stage, rules};
 use futures::future::try_join_all;
 use monitor::{Monitor, Work};
 use parking_lot::Mutex;
-use served::Served;
+use served::ServedPartition;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub struct StreamOwner {
     cache: Cache,
     writing: Semaphore,
     started: Instant,
-    served: Mutex<BTreeMap<Address, Arc<Served>>>,
+    served: Mutex<BTreeMap<Address, Arc<ServedPartition>>>,
 }
 
 impl StreamOwner {
@@ -196,7 +196,7 @@ impl StreamOwner {
         let loaded = StreamPartition::load(address.partition, entries, rules, random(), self.now());
         let (served, idle) = match (loaded, &defined.stage) {
             (Ok(partition), Stage::Served(log)) if partition.fits_rules() => {
-                (Some(Served::new(self, &address, epoch, partition, log, &defined)), None)
+                (Some(ServedPartition::new(self, &address, epoch, partition, log, &defined)), None)
             }
             (Ok(partition), Stage::Served(_)) => {
                 let reason = "the stream was created with a different key, partition count or archive; restore these settings and restart";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::event::MembershipEvent;
-use super::join::LOOK_AGAIN;
+use super::join::LIST_INTERVAL;
 use super::lease::{LeaseContent, LeaseKey, Observed, ResourceVersion, WriteId};
 use super::outbox::{Outstanding, Purpose};
 use super::timings::{Mode, Timings};
@@ -12,7 +12,7 @@ use crate::time::BootTime;
 use std::collections::BTreeSet;
 
 /// How long the watch may take to show the change that a write conflicted with, before a list is asked for.
-const SHOWN_SOON: Duration = Duration::from_millis(200);
+const CONFLICT_WATCH_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Membership {
     pub(super) fn decide(&mut self, now: BootTime) {
@@ -31,8 +31,8 @@ impl Membership {
         if let Some(at) = self.outbox.next_retry(now) {
             self.wake_at(at);
         }
-        if let Phase::Member(tenancy) = &self.phase {
-            let ends = self.own_valid_until(tenancy);
+        if let Phase::Member(active_member) = &self.phase {
+            let ends = self.own_valid_until(active_member);
             self.wake_at(ends);
         }
     }
@@ -47,9 +47,9 @@ impl Membership {
         if self.cluster().holds() {
             self.decide_grants(now);
         }
-        let Phase::Member(tenancy) = &self.phase else { return };
-        let renewed_until = tenancy.own.lease_until();
-        if now < renewed_until && !tenancy.leave_was_sent {
+        let Phase::Member(active_member) = &self.phase else { return };
+        let renewed_until = active_member.own.lease_until();
+        if now < renewed_until && !active_member.leave_was_sent {
             self.hold.start_consent_round(now);
             self.decide_expiry(now);
             if self.cluster().holds() {
@@ -68,10 +68,10 @@ impl Membership {
         };
         if let Some(since) = self.outbox.unread_since() {
             // A watch that works shows the newer version soon.
-            let due = if now < polls_from { since + SHOWN_SOON } else { since };
+            let due = if now < polls_from { since + CONFLICT_WATCH_TIMEOUT } else { since };
             if due <= now { self.want_list(now) } else { self.wake_at(due) }
         }
-        let newest = self.lists.newest.map_or(BootTime::ZERO, |newest| newest + LOOK_AGAIN);
+        let newest = self.lists.newest.map_or(BootTime::ZERO, |newest| newest + LIST_INTERVAL);
         let due = polls_from.max(newest);
         if due <= now { self.want_list(now) } else { self.wake_at(due) }
     }
@@ -124,8 +124,8 @@ impl Membership {
                 self.trust.wrote(version, write.started);
             }
             Purpose::Renew if is_own => {
-                if let Phase::Member(tenancy) = &mut self.phase {
-                    tenancy.own.confirm(id);
+                if let Phase::Member(active_member) = &mut self.phase {
+                    active_member.own.confirm(id);
                 }
                 self.trust.wrote(version, write.started);
             }
@@ -151,8 +151,8 @@ impl Membership {
 
     /// The write `id` was not stored and never will be.
     pub(super) fn disprove(&mut self, id: WriteId) {
-        if let Phase::Member(tenancy) = &mut self.phase {
-            tenancy.own.disprove(id);
+        if let Phase::Member(active_member) = &mut self.phase {
+            active_member.own.disprove(id);
         }
     }
 

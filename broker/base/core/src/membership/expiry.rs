@@ -20,7 +20,7 @@ const VIEW_UNKNOWN: u64 = u64::MAX;
 
 /// Whether a lease may be taken from its holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Judgement {
+pub(super) enum ExpiryCheck {
     MayExpire,
     NotBefore(BootTime),
     /// As soon as half of its view consents, and without consent at this time.
@@ -45,35 +45,35 @@ impl Membership {
                 self.expire(&member, now);
                 continue;
             }
-            match self.judge(&member, now) {
-                Judgement::MayExpire => self.expire(&member, now),
-                Judgement::NotBefore(at) => self.wake_at(at),
-                Judgement::NeedsConsent(at) => {
+            match self.check_expiry(&member, now) {
+                ExpiryCheck::MayExpire => self.expire(&member, now),
+                ExpiryCheck::NotBefore(at) => self.wake_at(at),
+                ExpiryCheck::NeedsConsent(at) => {
                     self.wake_at(at);
                     lacking_consent.push(member.clone());
                     if self.cluster().holds() {
                         self.ask_consent(&member, now);
                     }
                 }
-                Judgement::NoHolder => {}
+                ExpiryCheck::NoHolder => {}
             }
         }
         self.hold.set_lacking_consent(lacking_consent, now);
     }
 
     /// Whether another member, or the next incarnation of `member`, may take the lease over.
-    pub(super) fn judge(&self, member: &MemberId, now: BootTime) -> Judgement {
-        let Some(known) = self.knowledge.members.get(member) else { return Judgement::NoHolder };
-        let Some(lease) = self.lease_to_judge(member) else { return Judgement::NoHolder };
+    pub(super) fn check_expiry(&self, member: &MemberId, now: BootTime) -> ExpiryCheck {
+        let Some(known) = self.knowledge.members.get(member) else { return ExpiryCheck::NoHolder };
+        let Some(lease) = self.effective_lease(member) else { return ExpiryCheck::NoHolder };
         if self.is_proved_dead(member, &lease) {
-            return Judgement::MayExpire;
+            return ExpiryCheck::MayExpire;
         }
         let unrenewed_at = known.since + lease.timings.duration;
         if now < unrenewed_at {
-            return Judgement::NotBefore(unrenewed_at);
+            return ExpiryCheck::NotBefore(unrenewed_at);
         }
         match lease.mode {
-            Mode::Disconnect => Judgement::MayExpire,
+            Mode::Disconnect => ExpiryCheck::MayExpire,
             Mode::Hold => {
                 let held_until = known.since + lease.timings.hold_limit + HOLD_MARGIN;
                 if now >= held_until
@@ -85,9 +85,9 @@ impl Membership {
                         now,
                     )
                 {
-                    Judgement::MayExpire
+                    ExpiryCheck::MayExpire
                 } else {
-                    Judgement::NeedsConsent(held_until)
+                    ExpiryCheck::NeedsConsent(held_until)
                 }
             }
         }
@@ -96,7 +96,7 @@ impl Membership {
     /// The lease of `member` if somebody holds it. An empty lease may have been deleted and created again under a
     /// holder that still runs. So if an incarnation is known that no higher epoch has replaced, this returns what is
     /// known of its lease.
-    pub(super) fn lease_to_judge(&self, member: &MemberId) -> Option<Cow<'_, MemberLease>> {
+    pub(super) fn effective_lease(&self, member: &MemberId) -> Option<Cow<'_, MemberLease>> {
         let lease = &self.knowledge.members.get(member)?.content;
         if lease.holder.is_some() {
             return Some(Cow::Borrowed(lease));

@@ -66,8 +66,7 @@ impl Membership {
         self.raise_format(announced.unwrap_or_default());
         // A joining member needs a link to every serving member. So an older broker that this one has not seen yet
         // cannot begin to serve.
-        let serves =
-            matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.state() == MemberState::Serving);
+        let serves = matches!(&self.phase, Phase::Member(active_member) if active_member.own.state() == MemberState::Serving);
         if serves
             && self.config.formats.accepted == StorageFormat::LATEST
             && self.format_blockers(now).is_empty()

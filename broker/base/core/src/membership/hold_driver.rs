@@ -1,6 +1,6 @@
 //! Passes the inputs of [`Membership`] to [`Hold`](super::hold::Hold), and executes its decisions.
 
-use super::expiry::Judgement;
+use super::expiry::ExpiryCheck;
 use super::hold::Cluster;
 use super::hold::message::PeerMessage;
 use super::hold::status::HoldStatus;
@@ -15,8 +15,8 @@ impl Membership {
     /// Handles a message from a peer. `from` is the incarnation that the link belongs to.
     pub fn handle_message(&mut self, from: &Member, message: &PeerMessage, now: BootTime) {
         self.decide_validity(now);
-        let Phase::Member(tenancy) = &self.phase else { return };
-        if !self.cluster().holds() || tenancy.leave_was_sent {
+        let Phase::Member(active_member) = &self.phase else { return };
+        if !self.cluster().holds() || active_member.leave_was_sent {
             return;
         }
         let renews_on_time = self.renews_on_time(now);
@@ -36,10 +36,10 @@ impl Membership {
     /// The status at `now`. It also changes with time alone, and no event reports a change.
     #[must_use]
     pub fn hold_status(&self, now: BootTime) -> HoldStatus {
-        if let Phase::Member(tenancy) = &self.phase
+        if let Phase::Member(active_member) = &self.phase
             && now < self.valid_until()
         {
-            self.hold.status(self.cluster(), &tenancy.own, now)
+            self.hold.status(self.cluster(), &active_member.own, now)
         } else {
             HoldStatus::default()
         }
@@ -55,24 +55,25 @@ impl Membership {
     }
 
     pub(super) fn decide_grants(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
-        if tenancy.leave_was_sent {
+        let Phase::Member(active_member) = &self.phase else { return };
+        if active_member.leave_was_sent {
             return;
         }
         let stop_after = self.timings_in(Mode::Hold).stop_after;
         let cluster = Cluster::new(&self.config, &self.knowledge, &self.reachable);
-        let next_round = self.hold.request_grants(cluster, &tenancy.own, stop_after, &mut self.outbox, now);
+        let next_round =
+            self.hold.request_grants(cluster, &active_member.own, stop_after, &mut self.outbox, now);
         self.wake_at(next_round);
     }
 
     /// Expires `member` if this broker's own consent is sufficient. Otherwise requests the consent of its view.
     pub(super) fn ask_consent(&mut self, member: &MemberId, now: BootTime) {
         let Some(version) = self.knowledge.members.get(member).map(|known| known.version) else { return };
-        let Some(lease) = self.lease_to_judge(member) else { return };
+        let Some(lease) = self.effective_lease(member) else { return };
         let Some(victim) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { return };
         let (duration, view_number) = (lease.timings.duration, lease.view_number);
         if self.hold.consent(&victim, version, duration, now)
-            && self.judge(member, now) == Judgement::MayExpire
+            && self.check_expiry(member, now) == ExpiryCheck::MayExpire
         {
             return self.expire(member, now);
         }
@@ -84,7 +85,7 @@ impl Membership {
     }
 
     pub(super) fn decide_view(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
+        let Phase::Member(active_member) = &self.phase else { return };
         if !self.outbox.may_write(&LeaseKey::View, now) {
             return;
         }
@@ -93,7 +94,7 @@ impl Membership {
         }
         let cluster = Cluster::new(&self.config, &self.knowledge, &self.reachable);
         let decision =
-            self.hold.decide_view(cluster, tenancy, self.desired == Desired::Serve, &self.lists, now);
+            self.hold.decide_view(cluster, active_member, self.desired == Desired::Serve, &self.lists, now);
         if let Some(at) = decision.wake_at {
             self.wake_at(at);
         }

@@ -6,16 +6,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::config::StatefulSetIdentity;
 use super::event::MembershipEvent;
-use super::expiry::Judgement;
+use super::expiry::ExpiryCheck;
 use super::lease::{Holder, LeaseContent, LeaseKey, MemberLease, MemberState, NamedMember, ResourceVersion};
 use super::outbox::{Outstanding, Purpose};
 use super::validity::{Announced, OwnLease};
-use super::{Desired, Membership, Phase, Tenancy};
+use super::{ActiveMember, Desired, Membership, Phase};
 use crate::member::{Incarnation, Member, MemberEpoch};
 use crate::time::BootTime;
 
 /// Time between two lists while the lease may not be taken over yet.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(2);
+pub(super) const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Membership {
     pub(super) fn decide_join(&mut self, since: BootTime, now: BootTime) {
@@ -30,10 +30,10 @@ impl Membership {
         let Some(known) = self.knowledge.members.get(&self.config.member) else { return };
         let (version, stored_epoch) = (known.version, known.content.epoch);
         match self.may_join(now) {
-            Judgement::MayExpire => {}
-            Judgement::NotBefore(at) => return self.wake_at(at),
-            Judgement::NeedsConsent(at) => return self.wake_at(at),
-            Judgement::NoHolder => return,
+            ExpiryCheck::MayExpire => {}
+            ExpiryCheck::NotBefore(at) => return self.wake_at(at),
+            ExpiryCheck::NeedsConsent(at) => return self.wake_at(at),
+            ExpiryCheck::NoHolder => return,
         }
         if self.boots == 0 {
             let former = self.knowledge.last_held.get(&self.config.member);
@@ -49,25 +49,25 @@ impl Membership {
 
     /// Whether this broker may take its lease over from the holder. The holder may be an earlier container of the same
     /// pod, which has ended, because a pod runs one at a time.
-    fn may_join(&self, now: BootTime) -> Judgement {
+    fn may_join(&self, now: BootTime) -> ExpiryCheck {
         let member = &self.config.member;
-        let Some(known) = self.knowledge.members.get(member) else { return Judgement::NoHolder };
+        let Some(known) = self.knowledge.members.get(member) else { return ExpiryCheck::NoHolder };
         if known.content.declared_dead.as_ref() == Some(&self.config.pod_uid) {
-            return Judgement::NoHolder;
+            return ExpiryCheck::NoHolder;
         }
-        let predecessor = self.lease_to_judge(member).and_then(|lease| lease.holder.clone());
+        let predecessor = self.effective_lease(member).and_then(|lease| lease.holder.clone());
         if predecessor.as_ref().is_some_and(|holder| holder.pod_uid == self.config.pod_uid) {
-            return Judgement::MayExpire;
+            return ExpiryCheck::MayExpire;
         }
         match self.config.identity {
             // A StatefulSet starts this pod only after the one before has ended.
-            StatefulSetIdentity::Trusted => Judgement::MayExpire,
-            StatefulSetIdentity::Doubted if predecessor.is_some() => self.judge(member, now),
-            StatefulSetIdentity::Doubted if known.content.epoch > MemberEpoch(0) => Judgement::MayExpire,
+            StatefulSetIdentity::Trusted => ExpiryCheck::MayExpire,
+            StatefulSetIdentity::Doubted if predecessor.is_some() => self.check_expiry(member, now),
+            StatefulSetIdentity::Doubted if known.content.epoch > MemberEpoch(0) => ExpiryCheck::MayExpire,
             StatefulSetIdentity::Doubted => {
                 // The lease may have been created again while its holder runs, who gets the time to notice it.
                 let at = known.since + self.timings().duration;
-                if now < at { Judgement::NotBefore(at) } else { Judgement::MayExpire }
+                if now < at { ExpiryCheck::NotBefore(at) } else { ExpiryCheck::MayExpire }
             }
         }
     }
@@ -95,7 +95,7 @@ impl Membership {
             return;
         }
         self.hold.handle_joined();
-        self.phase = Phase::Member(Box::new(Tenancy {
+        self.phase = Phase::Member(Box::new(ActiveMember {
             own,
             joined_at: now,
             was_announced: false,
@@ -108,16 +108,16 @@ impl Membership {
 
     /// Announces the join once a list that was asked for after it has shown all owners.
     pub(super) fn decide_joined(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &mut self.phase else { return };
-        if tenancy.was_announced {
+        let Phase::Member(active_member) = &mut self.phase else { return };
+        if active_member.was_announced {
             return;
         }
-        if !self.lists.covers(tenancy.joined_at) {
+        if !self.lists.covers(active_member.joined_at) {
             self.want_list(now);
             return;
         }
-        tenancy.was_announced = true;
-        let NamedMember { member, epoch } = tenancy.own.named.clone();
+        active_member.was_announced = true;
+        let NamedMember { member, epoch } = active_member.own.named.clone();
         self.outbox.emit(MembershipEvent::Joined { member, epoch });
     }
 
@@ -161,19 +161,21 @@ impl Membership {
     }
 
     /// The state that the next renewal announces.
-    pub(super) fn desired_state(&self, tenancy: &Tenancy, now: BootTime) -> MemberState {
+    pub(super) fn desired_state(&self, active_member: &ActiveMember, now: BootTime) -> MemberState {
         match self.desired {
             Desired::Leave => MemberState::Leaving,
             // A broker that has never served has nothing to drain, and others must not count it as serving.
-            Desired::Drain if tenancy.own.contents().all(|said| said.lease.state == MemberState::Joining) => {
+            Desired::Drain
+                if active_member.own.contents().all(|said| said.lease.state == MemberState::Joining) =>
+            {
                 MemberState::Joining
             }
             Desired::Drain => MemberState::Draining,
-            Desired::Serve if tenancy.own.state() == MemberState::Serving => MemberState::Serving,
+            Desired::Serve if active_member.own.state() == MemberState::Serving => MemberState::Serving,
             Desired::Serve
                 if self.ready
-                    && tenancy.was_announced
-                    && self.hold.view_lets_serve(self.cluster(), &tenancy.own.named, now) =>
+                    && active_member.was_announced
+                    && self.hold.view_lets_serve(self.cluster(), &active_member.own.named, now) =>
             {
                 MemberState::Serving
             }

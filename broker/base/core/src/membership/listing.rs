@@ -37,8 +37,8 @@ impl Membership {
     pub fn listed_peers(&self) -> ListedPeers {
         let mut listed =
             ListedPeers { peers: self.reachable.clone(), forward_wait: forward_wait(self.timings()) };
-        if let Phase::Member(tenancy) = &self.phase {
-            for content in tenancy.own.contents() {
+        if let Phase::Member(active_member) = &self.phase {
+            for content in active_member.own.contents() {
                 listed.peers.extend(content.lease.reachable.iter().cloned());
                 listed.forward_wait = listed.forward_wait.max(forward_wait(content.lease.timings));
             }

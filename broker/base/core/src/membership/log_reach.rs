@@ -185,8 +185,8 @@ impl Membership {
 
     /// Whether this broker has said that it is cut off, and hands its groups over without waiting.
     pub(super) fn is_known_as_cut_off(&self) -> bool {
-        let Phase::Member(tenancy) = &self.phase else { return false };
-        tenancy.own.confirmed.lease.log_access == Some(LogAccess::CutOff)
+        let Phase::Member(active_member) = &self.phase else { return false };
+        active_member.own.confirmed.lease.log_access == Some(LogAccess::CutOff)
     }
 }
 

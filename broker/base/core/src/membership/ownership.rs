@@ -16,16 +16,16 @@ use crate::partition::PartitionGroup;
 use crate::time::BootTime;
 
 /// Groups move for balance only if the members have been the same for this long.
-const STABLE: Duration = Duration::from_secs(10);
+const REBALANCE_DELAY: Duration = Duration::from_secs(10);
 /// After a member has stopped serving, groups do not move for balance for this long, unless it is back. Most members
 /// that stop are restarted.
-const RETURNS_WITHIN: Duration = Duration::from_secs(120);
+const RESTART_GRACE: Duration = Duration::from_secs(120);
 /// A broker that could not serve a group does not claim it again for this long.
-const GIVEN_BACK: Duration = Duration::from_secs(10);
+const RECLAIM_DELAY: Duration = Duration::from_secs(10);
 
 /// The state of a group that this broker has claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tenure {
+enum ClaimState {
     /// The claim was stored. Before the owner starts, a list that was asked for later must be read.
     Claimed { epoch: OwnerEpoch, at: BootTime },
     /// The owner runs with `epoch`. The lease may still have the lower one of the claim.
@@ -36,7 +36,7 @@ enum Tenure {
 
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
-    tenures: BTreeMap<PartitionGroup, Tenure>,
+    claims: BTreeMap<PartitionGroup, ClaimState>,
     pub(super) preparations: BTreeMap<PartitionGroup, super::preparation::Preparation>,
     given_back_until: BTreeMap<PartitionGroup, BootTime>,
     /// Groups of this broker whose lease was created again, with its version. Nobody else can have owned them since.
@@ -52,50 +52,52 @@ pub(super) struct Ownership {
 
 impl Ownership {
     pub(super) fn clear(&mut self) {
-        self.tenures.clear();
+        self.claims.clear();
         self.preparations.clear();
         self.recreated.clear();
     }
 
     pub(super) fn holds_any(&self) -> bool {
-        !self.tenures.is_empty()
+        !self.claims.is_empty()
     }
 
     pub(super) fn claimed(&mut self, group: PartitionGroup, epoch: OwnerEpoch, now: BootTime) {
         self.recreated.remove(&group);
-        self.tenures.insert(group, Tenure::Claimed { epoch, at: now });
+        self.claims.insert(group, ClaimState::Claimed { epoch, at: now });
     }
 
     /// The owner uses a higher epoch than the lease.
     pub(super) fn raise(&mut self, group: PartitionGroup, raised: OwnerEpoch) {
-        if let Some(Tenure::Running { epoch }) = self.tenures.get_mut(&group) {
+        if let Some(ClaimState::Running { epoch }) = self.claims.get_mut(&group) {
             *epoch = raised.max(*epoch);
         }
     }
 
     /// The owner has stopped. If it was not asked to, this broker cannot serve the group for a while.
     pub(super) fn stopped(&mut self, group: PartitionGroup, now: BootTime) {
-        match self.tenures.remove(&group) {
-            Some(Tenure::Running { .. } | Tenure::Claimed { .. }) => {
-                self.given_back_until.insert(group, now + GIVEN_BACK);
+        match self.claims.remove(&group) {
+            Some(ClaimState::Running { .. } | ClaimState::Claimed { .. }) => {
+                self.given_back_until.insert(group, now + RECLAIM_DELAY);
             }
-            Some(Tenure::Stopping) | None => {}
+            Some(ClaimState::Stopping) | None => {}
         }
     }
 }
 
 impl Membership {
     pub(super) fn decide_groups(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
-        let own = tenancy.own.named.clone();
-        let can_write = now < tenancy.own.lease_until();
+        let Phase::Member(active_member) = &self.phase else { return };
+        let own = active_member.own.named.clone();
+        let can_write = now < active_member.own.lease_until();
         self.decide_target(now);
         for group in (0..self.config.group_count).map(PartitionGroup) {
-            match self.ownership.tenures.get(&group).copied() {
-                Some(tenure) if self.is_lost(group, tenure, &own) => self.lose(group, tenure, now),
-                Some(Tenure::Claimed { epoch, at }) => self.start_claimed(group, epoch, at, now),
-                Some(Tenure::Running { epoch }) => self.keep(group, epoch, can_write, now),
-                Some(Tenure::Stopping) => {}
+            match self.ownership.claims.get(&group).copied() {
+                Some(claim_state) if self.is_lost(group, claim_state, &own) => {
+                    self.lose(group, claim_state, now)
+                }
+                Some(ClaimState::Claimed { epoch, at }) => self.start_claimed(group, epoch, at, now),
+                Some(ClaimState::Running { epoch }) => self.keep(group, epoch, can_write, now),
+                Some(ClaimState::Stopping) => {}
                 None if can_write => self.take_or_release(group, &own, now),
                 None => {}
             }
@@ -110,9 +112,8 @@ impl Membership {
             let groups: Vec<PartitionGroup> = (0..self.config.group_count).map(PartitionGroup).collect();
             self.ownership.target = assignment::target(&members, &groups);
             let awaited = &mut self.ownership.awaited_until;
-            awaited.extend(
-                self.ownership.serving.iter().map(|member| (member.id.clone(), now + RETURNS_WITHIN)),
-            );
+            awaited
+                .extend(self.ownership.serving.iter().map(|member| (member.id.clone(), now + RESTART_GRACE)));
             awaited.retain(|member, until| now < *until && !members.contains(member));
             self.ownership.serving = serving;
             self.ownership.serving_since = now;
@@ -120,10 +121,10 @@ impl Membership {
     }
 
     /// Whether the lease names another owner or none. A deleted lease is no loss, because nobody can claim it.
-    fn is_lost(&self, group: PartitionGroup, tenure: Tenure, own: &NamedMember) -> bool {
-        let epoch = match tenure {
-            Tenure::Claimed { epoch, .. } | Tenure::Running { epoch } => epoch,
-            Tenure::Stopping => return false,
+    fn is_lost(&self, group: PartitionGroup, claim_state: ClaimState, own: &NamedMember) -> bool {
+        let epoch = match claim_state {
+            ClaimState::Claimed { epoch, .. } | ClaimState::Running { epoch } => epoch,
+            ClaimState::Stopping => return false,
         };
         self.knowledge
             .groups
@@ -131,29 +132,29 @@ impl Membership {
             .is_some_and(|known| known.content.holder.as_ref() != Some(own) || known.content.epoch > epoch)
     }
 
-    fn lose(&mut self, group: PartitionGroup, tenure: Tenure, now: BootTime) {
+    fn lose(&mut self, group: PartitionGroup, claim_state: ClaimState, now: BootTime) {
         if let Some(known) = self.knowledge.groups.get(&group)
             && is_new(&known.content)
         {
             self.ownership.recreated.insert(group, known.version);
         }
-        match tenure {
-            Tenure::Running { .. } => self.stop(group, StopUrgency::Lost),
-            Tenure::Claimed { .. } | Tenure::Stopping => {
-                self.ownership.tenures.remove(&group);
+        match claim_state {
+            ClaimState::Running { .. } => self.stop(group, StopUrgency::Lost),
+            ClaimState::Claimed { .. } | ClaimState::Stopping => {
+                self.ownership.claims.remove(&group);
                 self.wake_at(now);
             }
         }
     }
 
     fn stop(&mut self, group: PartitionGroup, urgency: StopUrgency) {
-        self.ownership.tenures.insert(group, Tenure::Stopping);
+        self.ownership.claims.insert(group, ClaimState::Stopping);
         self.outbox.emit(MembershipEvent::StopGroup { group, urgency });
     }
 
     fn start_claimed(&mut self, group: PartitionGroup, epoch: OwnerEpoch, at: BootTime, now: BootTime) {
         if self.lists.covers(at) {
-            self.ownership.tenures.insert(group, Tenure::Running { epoch });
+            self.ownership.claims.insert(group, ClaimState::Running { epoch });
             self.outbox.emit(MembershipEvent::StartGroup { group, epoch });
         } else {
             self.want_list(now);
@@ -195,15 +196,15 @@ impl Membership {
     /// The members are not stable while one of them serves without renewing. It may hold, and would miss the new owner.
     fn may_balance(&self, now: BootTime) -> bool {
         let awaited_until = self.ownership.awaited_until.values().copied();
-        let stable_at = awaited_until.fold(self.ownership.serving_since + STABLE, BootTime::max);
+        let stable_at = awaited_until.fold(self.ownership.serving_since + REBALANCE_DELAY, BootTime::max);
         let mut members = self.knowledge.members.values();
-        matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.confirmed.started >= stable_at)
+        matches!(&self.phase, Phase::Member(active_member) if active_member.own.confirmed.started >= stable_at)
             && members.all(|known| !known.content.serves() || known.is_renewed(now))
     }
 
     /// Whether the others can read that this broker drains, and can claim its groups.
     fn is_known_as_draining(&self, now: BootTime) -> bool {
-        matches!(&self.phase, Phase::Member(tenancy) if tenancy.own.state() == MemberState::Draining)
+        matches!(&self.phase, Phase::Member(active_member) if active_member.own.state() == MemberState::Draining)
             && self.renews_on_time(now)
     }
 
@@ -236,12 +237,12 @@ impl Membership {
 
     /// Whether this broker may own more groups.
     fn may_claim(&self) -> bool {
-        let Phase::Member(tenancy) = &self.phase else { return false };
-        let own = &tenancy.own;
+        let Phase::Member(active_member) = &self.phase else { return false };
+        let own = &active_member.own;
         own.state() == MemberState::Serving
             && self.desired == Desired::Serve
-            && tenancy.dropped_at.is_none()
-            && tenancy.was_announced
+            && active_member.dropped_at.is_none()
+            && active_member.was_announced
     }
 
     /// Whether no owner of the group can still be valid.
@@ -271,7 +272,7 @@ impl Membership {
         let in_view =
             self.knowledge.views.newest.iter().flat_map(|view| view.content.members.values().cloned());
         let holders = self.knowledge.members.keys().filter_map(|member| {
-            let lease = self.lease_to_judge(member)?;
+            let lease = self.effective_lease(member)?;
             lease
                 .holder
                 .as_ref()

@@ -7,12 +7,12 @@ use super::lease::{LeaseContent, LeaseKey, MemberLease, MemberState};
 use super::outbox::Purpose;
 use super::timings::{Mode, Timings};
 use super::validity::Announced;
-use super::{Desired, Membership, Phase, Tenancy};
+use super::{ActiveMember, Desired, Membership, Phase};
 use crate::member::MemberEpoch;
 use crate::time::BootTime;
 
 /// Changes of troubles often come together. The renewal that announces them waits this long.
-const SETTLES: Duration = Duration::from_secs(1);
+const HEALTH_DEBOUNCE: Duration = Duration::from_secs(1);
 /// A changed `reachable` or view number is written at most this many times per renewal interval.
 const LINK_WRITES_MAX: u32 = 8;
 /// How long a member that was dropped from the view may take to write its last renewal.
@@ -24,10 +24,10 @@ impl Membership {
     /// Ends the incarnation if it is not valid any more. Must run before any input is handled, so that a late answer
     /// cannot make it valid again.
     pub(super) fn decide_validity(&mut self, now: BootTime) {
-        if let Phase::Member(tenancy) = &self.phase
+        if let Phase::Member(active_member) = &self.phase
             // Counting the grants is not needed while the renewals suffice.
-            && (now >= tenancy.own.lease_until() || tenancy.dropped_at.is_some())
-            && now >= self.own_valid_until(tenancy)
+            && (now >= active_member.own.lease_until() || active_member.dropped_at.is_some())
+            && now >= self.own_valid_until(active_member)
         {
             self.end_or_leave(InvalidReason::ValidityEnded);
         }
@@ -35,8 +35,8 @@ impl Membership {
 
     /// Ends the incarnation if its lease does not name it any more.
     pub(super) fn decide_own_lease(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
-        let own = &tenancy.own.named;
+        let Phase::Member(active_member) = &self.phase else { return };
+        let own = &active_member.own.named;
         let Some(known) = self.knowledge.members.get(&self.config.member) else { return };
         let lease = &known.content;
         let is_held_by_other = lease.incarnation().is_some_and(|holder| holder != own.member.incarnation);
@@ -44,31 +44,35 @@ impl Membership {
             self.end_or_leave(InvalidReason::Expired);
         } else if lease.declared_dead.as_ref() == Some(&self.config.pod_uid) {
             self.end_or_leave(InvalidReason::DeclaredDead);
-        } else if tenancy.dropped_at.is_some() {
-            if is_last_renewal(&tenancy.own.confirmed.lease) {
+        } else if active_member.dropped_at.is_some() {
+            if is_last_renewal(&active_member.own.confirmed.lease) {
                 self.end_or_leave(InvalidReason::Dropped);
             }
-        } else if self.cluster().was_dropped(tenancy)
-            && let Phase::Member(tenancy) = &mut self.phase
+        } else if self.cluster().was_dropped(active_member)
+            && let Phase::Member(active_member) = &mut self.phase
         {
-            tenancy.dropped_at = Some(now);
+            active_member.dropped_at = Some(now);
         }
     }
 
     /// Renews when it is time, or earlier when the lease must say something else.
     pub(super) fn decide_renewal(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
+        let Phase::Member(active_member) = &self.phase else { return };
         let key = LeaseKey::Member(self.config.member.clone());
         let Some(known) = self.knowledge.members.get(&self.config.member) else { return };
-        if tenancy.leave_was_sent || !self.outbox.is_settled(&key, now) || self.is_blind(tenancy, now) {
+        if active_member.leave_was_sent
+            || !self.outbox.is_settled(&key, now)
+            || self.is_blind(active_member, now)
+        {
             return;
         }
         let version = known.version;
-        let Some(newest) = tenancy.own.contents().last() else { return };
+        let Some(newest) = active_member.own.contents().last() else { return };
         let renewal = newest.lease.renewal + 1;
-        let (state, view_number) = (self.desired_state(tenancy, now), self.cluster().view_to_name(tenancy));
-        let mut lease = self.announcement(&tenancy.own.named, state, view_number, renewal, now);
-        if tenancy.dropped_at.is_some() {
+        let (state, view_number) =
+            (self.desired_state(active_member, now), self.cluster().view_to_name(active_member));
+        let mut lease = self.announcement(&active_member.own.named, state, view_number, renewal, now);
+        if active_member.dropped_at.is_some() {
             lease = last_renewal(lease);
         }
         let mut due = newest.started + lease.timings.renew;
@@ -81,42 +85,42 @@ impl Membership {
         }
         self.wake_at(now + lease.timings.renew);
         let id = self.write(key, version, LeaseContent::Member(lease.clone()), Purpose::Renew, now);
-        if let Phase::Member(tenancy) = &mut self.phase {
-            tenancy.own.unanswered.push((id, Announced { started: now, lease }));
+        if let Phase::Member(active_member) = &mut self.phase {
+            active_member.own.unanswered.push((id, Announced { started: now, lease }));
         }
     }
 
     /// Whether the renewal that was due last has succeeded. This ends soon after the API server has failed, long before
     /// the validity does.
     pub(super) fn renews_on_time(&self, now: BootTime) -> bool {
-        let Phase::Member(tenancy) = &self.phase else { return false };
+        let Phase::Member(active_member) = &self.phase else { return false };
         let Timings { renew, stop_after, .. } = self.timings_in(Mode::Hold);
-        now < tenancy.own.confirmed.started + renew + stop_after.saturating_sub(renew) / 4
+        now < active_member.own.confirmed.started + renew + stop_after.saturating_sub(renew) / 4
     }
 
     /// Whether nothing was read for so long that this broker may have missed a change. It then must not renew, because
     /// others take a renewal as proof that the member knows the leases.
-    fn is_blind(&self, tenancy: &Tenancy, now: BootTime) -> bool {
+    fn is_blind(&self, active_member: &ActiveMember, now: BootTime) -> bool {
         let read = self.trust.shown.max(self.lists.newest.unwrap_or(BootTime::ZERO));
-        now >= read.max(tenancy.joined_at) + self.timings().duration
+        now >= read.max(active_member.joined_at) + self.timings().duration
     }
 
     /// Announces once that the lease says `Serving`.
     pub(super) fn decide_serving(&mut self) {
-        if let Phase::Member(tenancy) = &mut self.phase
-            && tenancy.own.state() == MemberState::Serving
-            && !tenancy.serving_was_announced
+        if let Phase::Member(active_member) = &mut self.phase
+            && active_member.own.state() == MemberState::Serving
+            && !active_member.serving_was_announced
         {
-            tenancy.serving_was_announced = true;
+            active_member.serving_was_announced = true;
             self.outbox.emit(MembershipEvent::Serving);
         }
     }
 
     /// Gives the lease up once this broker owns no group.
     pub(super) fn decide_leave(&mut self, now: BootTime) {
-        let Phase::Member(tenancy) = &self.phase else { return };
+        let Phase::Member(active_member) = &self.phase else { return };
         let key = LeaseKey::Member(self.config.member.clone());
-        let named = &tenancy.own.named;
+        let named = &active_member.own.named;
         let owns = self.ownership.holds_any()
             || self.knowledge.groups.values().any(|known| known.content.holder.as_ref() == Some(named));
         if self.desired != Desired::Leave || owns || !self.outbox.may_write(&key, now) {
@@ -131,15 +135,16 @@ impl Membership {
         let version = known.version;
         let epoch = MemberEpoch(self.knowledge.epoch_max(&named.member.id).0 + 1);
         self.write(key, version, LeaseContent::Member(MemberLease::vacant(epoch)), Purpose::Leave, now);
-        if let Phase::Member(tenancy) = &mut self.phase {
-            tenancy.leave_was_sent = true;
+        if let Phase::Member(active_member) = &mut self.phase {
+            active_member.leave_was_sent = true;
         }
     }
 
     /// Ends the incarnation. Its writes that were not sent yet are dropped.
     fn end_or_leave(&mut self, reason: InvalidReason) {
-        let left = matches!(&self.phase, Phase::Member(tenancy) if tenancy.leave_was_sent);
-        let was_dropped = matches!(&self.phase, Phase::Member(tenancy) if tenancy.dropped_at.is_some());
+        let left = matches!(&self.phase, Phase::Member(active_member) if active_member.leave_was_sent);
+        let was_dropped =
+            matches!(&self.phase, Phase::Member(active_member) if active_member.dropped_at.is_some());
         let reason = if was_dropped { InvalidReason::Dropped } else { reason };
         self.outbox.cancel_unsent();
         self.ownership.clear();
@@ -186,7 +191,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.settings_hash != wanted.settings_hash
         || said.store_status != wanted.store_status
     {
-        newest.started + SETTLES
+        newest.started + HEALTH_DEBOUNCE
     } else {
         BootTime::MAX
     }

@@ -7,9 +7,9 @@ use super::lease::ResourceVersion;
 use crate::time::BootTime;
 
 /// The watch must show a renewal of this broker within this time.
-const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+const WATCH_LAG_MAX: Duration = Duration::from_secs(5);
 /// Writes to remember until the watch shows them. A later write proves the earlier ones, so the oldest may be dropped.
-const UNSHOWN_MAX: usize = 16;
+const UNOBSERVED_WRITES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct WatchTrust {
@@ -28,7 +28,7 @@ impl WatchTrust {
 
     /// A write that was sent at `started` was stored as `version`.
     pub(super) fn wrote(&mut self, version: ResourceVersion, started: BootTime) {
-        if self.unshown.len() == UNSHOWN_MAX {
+        if self.unshown.len() == UNOBSERVED_WRITES_MAX {
             self.unshown.pop_front();
         }
         self.unshown.push_back((version, started));
@@ -43,7 +43,7 @@ impl WatchTrust {
 
     /// Until when the watch counts as working, with renewals every `renew`.
     pub(super) fn believed_until(&self, renew: Duration) -> BootTime {
-        self.shown + renew + SHOWN_WITHIN
+        self.shown + renew + WATCH_LAG_MAX
     }
 
     fn settle(&mut self) {

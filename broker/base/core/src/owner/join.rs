@@ -25,7 +25,7 @@ use std::hash::BuildHasher;
 /// Groups of one partition group; a SUBSCRIBE that needs a queue for another one is refused.
 const GROUPS_MAX: usize = 100_000;
 /// For an announcement that nobody waits for.
-const NOBODY: Ticket = Ticket(u64::MAX);
+const NO_WAITER: Ticket = Ticket(u64::MAX);
 /// What a queue subscribes with. Hosts apply the options of each member.
 const OPTIONS: SubscriptionOptions = SubscriptionOptions {
     qos: QoS::AtLeastOnce,
@@ -157,7 +157,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             && group.members.values().any(|member| member.keeps_secs.is_some())
             && self.fits(&group.target)
         {
-            self.open_queue(name, 0, NOBODY);
+            self.open_queue(name, 0, NO_WAITER);
         }
         self.start_members(name, now_ms);
     }

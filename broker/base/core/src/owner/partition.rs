@@ -26,7 +26,7 @@ use crate::state::meta::SessionMeta;
 use crate::state::value::PartitionOwner;
 use crate::topic::TopicFilter;
 use bytestring::ByteString;
-use refusal::Standing;
+use refusal::Availability;
 use std::hash::BuildHasher;
 
 /// One partition of the group.
@@ -45,7 +45,7 @@ pub struct OwnedPartition<S> {
     pub(super) stored: PartitionOwner,
     /// One past the highest offset that the state named when it was loaded.
     loaded_end: Offset,
-    standing: Standing,
+    availability: Availability,
     /// The log has lost everything from here on, and nobody has accepted that yet.
     lost_from: Option<Offset>,
 }
@@ -91,7 +91,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             prepared_routes: None,
             stored,
             loaded_end,
-            standing: Standing::Served,
+            availability: Availability::Served,
             lost_from: stored.is_end_lost.then_some(stored.processed),
         }
     }

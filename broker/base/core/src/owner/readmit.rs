@@ -14,12 +14,12 @@ use bytestring::ByteString;
 use std::hash::BuildHasher;
 
 impl<S: BuildHasher + Clone> Owner<S> {
-    /// The log of a partition has lost everything from `from` on: refuses the partition, and the next owners do the same
-    /// until somebody has accepted it. False if the partition was refused before.
-    pub fn lose_end(&mut self, partition: Partition, from: Offset) -> bool {
+    /// Rejects a partition whose log was truncated at `from`. Later owners also reject it, until an administrator
+    /// accepts the loss. False if it was already rejected.
+    pub fn mark_truncated(&mut self, partition: Partition, from: Offset) -> bool {
         let epoch = self.numbering.epoch;
         let Some(queues) = self.queues.served(partition) else { return false };
-        queues.lose_end(from);
+        queues.mark_truncated(from);
         queues.stored.epoch = epoch;
         let value = Some(queues.stored.encode());
         self.outbox.write(partition, StateKey::Owner { partition }, value);
@@ -49,16 +49,16 @@ impl<S: BuildHasher + Clone> Owner<S> {
         })
     }
 
-    /// Sets a refused partition back to where its log was cut off. What changes is stored by the next commits; after the
-    /// last one it is to be readmitted. Its connections must be closed before: what they acknowledge later would count for
-    /// other messages. False if its log has not lost its end.
-    pub fn set_back(&mut self, partition: Partition) -> bool {
+    /// Rewinds a rejected partition to the truncation point. The next commits store the changes, and the caller
+    /// readmits the partition after the last one. Close its connections first, because their later acknowledgments
+    /// would apply to other messages. False if there is no truncation.
+    pub fn rewind(&mut self, partition: Partition) -> bool {
         let Queues::Loaded(partitions) = &mut self.queues else { return false };
-        let is_set_back = partitions.get_mut(&partition).is_some_and(super::OwnedPartition::set_back);
-        if is_set_back {
+        let is_rewound = partitions.get_mut(&partition).is_some_and(super::OwnedPartition::rewind);
+        if is_rewound {
             self.outbox.push(Effect::StoreSoon);
         }
-        is_set_back
+        is_rewound
     }
 
     /// Serves a refused partition again. What its queues name is in its log, or lost. False if it was not refused.

@@ -135,9 +135,9 @@ impl StoredGroup {
     }
 
     /// The log of a partition has lost everything from `from` on. The partition is refused until somebody accepts that.
-    pub fn lose_end(&mut self, partition: Partition, from: Offset) {
+    pub fn mark_truncated(&mut self, partition: Partition, from: Offset) {
         if let Some(owner) = self.0.get_mut(&partition).and_then(|stored| stored.owner.as_mut()) {
-            owner.lose_end(from);
+            owner.mark_truncated(from);
         }
     }
 
@@ -254,7 +254,7 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
 
 /// Why a partition is refused whose log has lost everything from `from` on.
 #[must_use]
-pub fn end_lost(from: Offset) -> String {
+pub fn truncation_reason(from: Offset) -> String {
     format!("the message log lost acknowledged records starting at offset {from}")
 }
 
@@ -266,7 +266,7 @@ fn misfit<S: BuildHasher + Clone>(
 ) -> Option<String> {
     let (owner, head) = (queues.stored(), queues.queues.head());
     if let Some(from) = queues.lost_from() {
-        return Some(end_lost(from));
+        return Some(truncation_reason(from));
     }
     if log.end < head {
         return Some(format!(

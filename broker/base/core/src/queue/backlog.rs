@@ -50,9 +50,9 @@ pub struct Skipped {
     pub end: Offset,
 }
 
-/// A message that arrives or is passed.
+/// A message that enters or leaves the backlog.
 #[derive(Debug, Clone, Copy)]
-pub struct Passing {
+pub struct CountedMessage {
     /// Its offset.
     pub offset: Offset,
     /// Its size in bytes.
@@ -131,7 +131,7 @@ impl Backlog {
 
     /// Counts a message that arrived at the head. Returns why it is dropped, or `None` if it waits. A message that a
     /// former owner counted already changes nothing.
-    pub fn count(&mut self, message: Passing, limits: &QueueLimits) -> Option<DropReason> {
+    pub fn count(&mut self, message: CountedMessage, limits: &QueueLimits) -> Option<DropReason> {
         if message.offset < self.counted_to {
             return None;
         }
@@ -151,7 +151,7 @@ impl Backlog {
     }
 
     /// Counts a waiting message that was missed at the head, so that nothing was known to wait.
-    pub fn find(&mut self, message: Passing) {
+    pub fn find(&mut self, message: CountedMessage) {
         if self.marks.last().is_none_or(|last| last.offset < message.offset) {
             self.mark(message);
         }
@@ -161,7 +161,7 @@ impl Backlog {
     }
 
     /// Returns why a full queue refuses a message; `None` if it is not full.
-    fn refuse(&mut self, message: Passing, limits: &QueueLimits) -> Option<DropReason> {
+    fn refuse(&mut self, message: CountedMessage, limits: &QueueLimits) -> Option<DropReason> {
         let waiting = self.waiting();
         let is_closed = self.skipped.last().is_some_and(|last| last.end == Offset::MAX);
         // A full queue takes messages again at 7/8 of its limits. Taking single messages would make a range of each.
@@ -184,7 +184,7 @@ impl Backlog {
         Some(reason)
     }
 
-    fn mark(&mut self, message: Passing) {
+    fn mark(&mut self, message: CountedMessage) {
         let before = self.counted;
         if self.marks.last().is_some_and(|last| before.messages - last.before.messages < self.every) {
             return;

@@ -60,7 +60,7 @@ pub struct ReceiverStart<'a> {
 
 /// What is to be done with a new message that was read behind the head, whether or not there is room for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Disposition {
     /// Hand it out when there is room.
     Due,
     /// Pass over it: the queue does not want it.
@@ -287,7 +287,7 @@ impl Progress {
         self.redeliver.contains(&offset)
     }
 
-    /// Takes a record behind the head that is to be handed out again, or a new one that is [`Fate::Due`]. Records must
+    /// Takes a record behind the head that is to be handed out again, or a new one that is [`Disposition::Due`]. Records must
     /// come in offset order from [`Self::wanted_from`] on.
     pub fn take_behind(&mut self, offset: Offset, sent: Sent) -> Verdict {
         let redelivery = offset < self.cursor.head();

@@ -31,7 +31,7 @@ pub const OVERTAKEN_MS: Range<u64> = 2_500..600_000;
 
 /// The last change of a topic.
 #[derive(Debug)]
-struct Last {
+struct LastChange {
     offset: Offset,
     publisher_hash: u64,
     broker: Incarnation,
@@ -52,7 +52,7 @@ pub struct Versions {
     changes: VecDeque<(Offset, u64)>,
     changes_from: Offset,
     /// By hashed topic, of those changes.
-    last: BTreeMap<u64, Last>,
+    last: BTreeMap<u64, LastChange>,
     /// The latest changes that were overtaken.
     overtaken: BTreeSet<Offset>,
     /// Topics whose last record does not count.
@@ -145,7 +145,7 @@ impl Versions {
             return true;
         }
         let Message { publisher, publish_time_ms, .. } = &*record.message;
-        let new = Last {
+        let new = LastChange {
             offset,
             publisher_hash: xxh3_64(publisher.as_bytes()),
             broker: record.origin.member.incarnation,

@@ -191,7 +191,7 @@ impl IncomingPublish {
 
 impl PartitionOwner {
     /// Notes that the log has lost everything from `from` on.
-    pub fn lose_end(&mut self, from: Offset) {
+    pub fn mark_truncated(&mut self, from: Offset) {
         self.is_end_lost = true;
         self.processed = self.processed.min(from);
         self.trim_floor = self.trim_floor.min(from);

@@ -94,8 +94,8 @@ impl Model {
                 .map(Arc::new)
         };
         let draft = self.owner.draft(&taking("group", most), &runs).unwrap();
-        let (page, duties) = self.owner.accept(draft);
-        for dead in &duties.dead {
+        let (page, effects) = self.owner.accept(draft);
+        for dead in &effects.dead {
             let fate = &mut self.fates[index(dead.entry.offset)];
             check(
                 fate.times == 0 && fate.sent + fate.unsent - fate.released >= RULES.attempts_max.into(),
@@ -105,7 +105,7 @@ impl Model {
             self.held.remove(&index(dead.entry.offset));
             self.owner.settle(&"group".into(), &[(id(dead), Verdict::Ack)]);
         }
-        if duties.must_commit {
+        if effects.must_commit {
             self.state.store(&mut self.owner);
             if self.random.below(30) == 0 {
                 page.offers.iter().for_each(|offer| self.fates[index(offer.entry.offset)].unsent += 1);

@@ -138,8 +138,8 @@ impl Shard {
 
     fn take(&mut self, owner: usize) -> Checked {
         let draft = self.draft(owner, &taking("once", 3))?;
-        let (page, duties) = self.owners[owner].core.accept(draft);
-        if duties.must_commit && self.keeps(Rule::MarkFirst) && !self.commit(owner) {
+        let (page, effects) = self.owners[owner].core.accept(draft);
+        if effects.must_commit && self.keeps(Rule::MarkFirst) && !self.commit(owner) {
             return Ok(());
         }
         check(

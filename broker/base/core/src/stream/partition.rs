@@ -11,10 +11,10 @@ mod notices;
 mod read;
 mod writes;
 
-pub use super::progress::Duties;
+pub use super::progress::PageEffects;
 pub use buffer::Unsent;
 pub use files::{GRACE_MS, Sweep};
-pub use read::{Draft, Lack};
+pub use read::{Draft, PageError};
 
 use super::call::Standing;
 use super::entry::{Entry, Logged, Place, Run};
@@ -45,7 +45,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// When the two clocks part by more, the wall clock has stepped.
 const STEP_MS: u64 = 5_000;
 /// After a longer step forward, retention goes by bytes alone for an hour.
-const LEAP_MS: i64 = 5 * 60_000;
+const CLOCK_JUMP_MS: i64 = 5 * 60_000;
 
 /// What is fixed when a stream is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -219,7 +219,7 @@ impl StreamPartition {
             self.consumers.values_mut().for_each(|progress| progress.shift(step_ms));
             self.changed.extend(self.consumers.keys().cloned().map(Part::Consumer));
         }
-        if step_ms > LEAP_MS {
+        if step_ms > CLOCK_JUMP_MS {
             self.trusts_clock_from_ms = now.monotonic_ms + HOUR_MS;
         }
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A dead letter that is not durable after this time is published again.
-const BURIAL_MS: u64 = 30_000;
+const DEAD_LETTER_RETRY_MS: u64 = 30_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Progress {
@@ -54,9 +54,9 @@ field!(LastFilter, |_value, _writer| (), |_reader, _| Ok(Self::default()));
 field!(HeldBack, |_value, _writer| (), |_reader, _| Ok(Self::default()));
 fields!(Open { key, attempt, until_ms, is_out });
 
-/// What has to be done about a page before it leaves.
+/// The actions that the caller must execute before it returns a page.
 #[derive(Debug, Default)]
-pub struct Duties {
+pub struct PageEffects {
     /// An offer counts against a number of deliveries, or the consumer is new.
     pub must_commit: bool,
     /// To be published as dead letters, and then acknowledged.
@@ -73,7 +73,7 @@ struct Take<'a, 'b> {
     closed: BTreeSet<u32>,
     /// The first new message that was passed of each of them.
     met: BTreeMap<u32, Offset>,
-    duties: Duties,
+    effects: PageEffects,
 }
 
 impl HeldBack {
@@ -183,29 +183,29 @@ impl Progress {
     }
 
     /// Offers what is due, in the order of the log.
-    pub(super) fn take(&mut self, scan: &mut Scan<'_>, taker: &Taker, rules: &Rules) -> Duties {
+    pub(super) fn take(&mut self, scan: &mut Scan<'_>, taker: &Taker, rules: &Rules) -> PageEffects {
         let now_ms = scan.page.delivered_ms;
         let out = self.open.values().filter(|open| open.is_out && open.until_ms > now_ms);
         let closed = out.filter_map(|open| open.key).collect();
-        let duties = Take {
+        let effects = Take {
             progress: self,
             scan,
             taker,
             rules,
             closed,
             met: BTreeMap::new(),
-            duties: Duties::default(),
+            effects: PageEffects::default(),
         }
         .run();
         scan.page.due_in_ms =
             self.open.values().filter(|open| open.until_ms > now_ms).map(|open| open.until_ms - now_ms).min();
         scan.page.position.offset = self.floor();
-        duties
+        effects
     }
 }
 
 impl Take<'_, '_> {
-    fn run(mut self) -> Duties {
+    fn run(mut self) -> PageEffects {
         let (mut from, mut takes_new) = (0, true);
         let first_new = self.first_new();
         let mut next_new = first_new;
@@ -239,7 +239,7 @@ impl Take<'_, '_> {
         }
         let end = self.progress.seen.first_free(next_new).min(self.scan.end);
         self.progress.held_back.update(first_new..end, self.met);
-        self.duties
+        self.effects
     }
 
     /// No new message below can be offered.
@@ -333,15 +333,15 @@ impl Take<'_, '_> {
                 Some(Open { attempt: attempts, until_ms: 0, ..out })
             }
             Guarantee::Times(times) => {
-                self.duties.must_commit = true;
+                self.effects.must_commit = true;
                 self.scan.offer(entry, attempt);
                 (attempt < times.get()).then_some(out)
             }
             Guarantee::UntilAcked if attempts >= self.rules.attempts_max => {
-                self.duties.dead.push(Offer { entry: entry.clone(), attempt: attempts });
+                self.effects.dead.push(Offer { entry: entry.clone(), attempt: attempts });
                 self.scan.page.has_more = true;
                 self.closed.extend(key);
-                Some(Open { key, attempt: attempts, until_ms: now_ms + BURIAL_MS, is_out: false })
+                Some(Open { key, attempt: attempts, until_ms: now_ms + DEAD_LETTER_RETRY_MS, is_out: false })
             }
             Guarantee::UntilAcked => {
                 self.scan.offer(entry, attempt);

@@ -123,7 +123,7 @@ fn after_a_truncation_offsets_continue_and_each_reader_gets_missed_once() {
     ask(&mut partition, &taking("c", 1)).unwrap();
     partition.settle(&"c".into(), &[(receipt(0, 1), Verdict::Ack)]);
     partition.enable_v2();
-    partition.lose_end();
+    partition.mark_truncated();
 
     partition.accept_truncation(1, 1);
     let mut partition = reload(&mut State::default(), &mut partition);

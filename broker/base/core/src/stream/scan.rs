@@ -5,8 +5,8 @@ use super::entry::{Entry, Place, Run};
 use crate::partition::Offset;
 use std::sync::Arc;
 
-/// Messages that one page looks at.
-const LOOKS_MAX: usize = 50_000;
+/// The maximum number of messages that are scanned for one page.
+const SCANNED_MAX: usize = 50_000;
 
 pub(super) struct Scan<'a> {
     pub(super) page: Page,
@@ -45,7 +45,7 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) fn may_look(&self) -> bool {
-        self.looks < LOOKS_MAX
+        self.looks < SCANNED_MAX
     }
 
     pub(super) fn wants(&mut self, entry: &Entry) -> bool {

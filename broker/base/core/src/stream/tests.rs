@@ -5,7 +5,7 @@ use super::entry::{Logged, Place};
 use super::field::Field;
 use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
 use super::key::{Address, StreamKey};
-use super::partition::{Lack, StreamPartition};
+use super::partition::{PageError, StreamPartition};
 use super::receipt::{Receipt, Verdict};
 use super::rules::{ArchiveRules, KeyRule, Rules};
 use super::timestamp::Timestamp;
@@ -34,7 +34,7 @@ pub(super) fn partition(rules: Rules, times: &[u64]) -> StreamPartition {
     partition
 }
 
-pub(super) fn ask(partition: &mut StreamPartition, query: &Query) -> Result<Page, Lack> {
+pub(super) fn ask(partition: &mut StreamPartition, query: &Query) -> Result<Page, PageError> {
     let runs = partition.poll_closed();
     let run = |place| runs.iter().find(|run| Place::At(run.offsets.start) == place).cloned();
     partition.draft(query, &run).map(|draft| partition.accept(draft).0)
@@ -107,7 +107,7 @@ fn a_token_that_is_damaged_or_of_another_stream_is_refused() {
     let former = Start::At(Position { identity: IDENTITY + 1, offset: 0, ms: 0 });
     assert_eq!(
         ask(&mut partition(RULES, &[]), &reading(former, 1)).err(),
-        Some(Lack::Refused(Refusal::Foreign))
+        Some(PageError::Refused(Refusal::Foreign))
     );
 }
 
@@ -190,7 +190,7 @@ fn an_id_is_a_repeat_for_ten_minutes_and_a_foreign_record_is_passed_over() {
 fn consumers_are_limited_and_expire() {
     let mut partition = partition(Rules { consumer_expiry_ms: HOUR, ..RULES }, &[]);
     let refused = ["a", "b", "c", "a"].map(|name| ask(&mut partition, &taking(name, 1)).err());
-    assert_eq!(refused, [None, None, Some(Lack::Refused(Refusal::TooManyConsumers)), None]);
+    assert_eq!(refused, [None, None, Some(PageError::Refused(Refusal::TooManyConsumers)), None]);
 
     partition.handle_time(at(YEAR + HOUR + 1));
     partition.handle_tick();

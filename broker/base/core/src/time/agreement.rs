@@ -13,7 +13,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 /// The agreed time is not set for a difference that half a round trip can explain.
 const TOLERANCE_MS: u64 = 1_000;
 /// How long the clock of a former member still counts, so that a wrong clock does not win while others restart.
-const FORMER_MEMBER_COUNTS: Duration = Duration::from_secs(3_600);
+const DEPARTED_CLOCK_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// What a wall clock showed at some moment between `asked` and `answered`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl ClockAgreement {
 
     /// Forgets the clocks of members that left long ago. That of a member counts however old its reading is.
     pub fn handle_members(&mut self, is_member: impl Fn(&MemberId) -> bool, now: BootTime) {
-        self.peers.retain(|peer, last| is_member(peer) || now.since(last.answered) < FORMER_MEMBER_COUNTS);
+        self.peers.retain(|peer, last| is_member(peer) || now.since(last.answered) < DEPARTED_CLOCK_LIFETIME);
     }
 
     #[must_use]

@@ -1,7 +1,7 @@
 //! When a group checks its deadlines. A group without a near deadline sleeps, because an idle broker has many groups.
 
 use super::Group;
-use super::partition_run::{Served, served};
+use super::partition_run::{ServedPartition, served};
 use std::pin::Pin;
 use std::time::Duration;
 use tidemill_runtime::tick::next_tick;
@@ -40,7 +40,7 @@ impl Alarm {
     }
 }
 
-impl Served<'_> {
+impl ServedPartition<'_> {
     /// When [`Group::handle_tick`] next has something to do for the partition; past or now, if it may at any moment.
     fn next_look(&mut self, now: Instant, now_ms: u64, interval: Duration) -> Instant {
         // Queues behind the head may be waiting because their rate is limited.

@@ -3,10 +3,10 @@
 
 use super::Group;
 use super::job::Jobs;
-use super::partition_run::{Served, served, served_one};
+use super::partition_run::{ServedPartition, served, served_one};
 use super::queue_reader::{QueueRead, QueueReader, Source};
-use super::readings::Reading;
-use super::unreadable::Beginning;
+use super::readings::CatchUpReader;
+use super::unreadable::RecordPrefix;
 use crate::parts::{OwnerParts, QueueRules};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ struct CatchUpPass<'a> {
 
 impl CatchUpPass<'_> {
     /// Continues with the readers whose queues have room again.
-    fn continue_readings(&mut self, served: &mut Served<'_>) {
+    fn continue_readings(&mut self, served: &mut ServedPartition<'_>) {
         let ready: Vec<QueueSlot> = served
             .run
             .catch_ups
@@ -110,7 +110,7 @@ impl CatchUpPass<'_> {
 
     /// Serves queues that need records, round robin: once around at most. The next turn begins with the first that
     /// found no reader free.
-    fn visit_lagging(&mut self, served: &mut Served<'_>) {
+    fn visit_lagging(&mut self, served: &mut ServedPartition<'_>) {
         let mut first = None;
         let mut denied = None;
         for _ in 0..TURN_QUEUES_MAX {
@@ -130,7 +130,7 @@ impl CatchUpPass<'_> {
     }
 
     /// Serves one queue from memory, or starts a reader. False if it needs one and none is free.
-    fn visit(&mut self, served: &mut Served<'_>, slot: QueueSlot) -> bool {
+    fn visit(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot) -> bool {
         let Some(wanted) = served.owned.queues.wanted_from(slot) else { return true };
         if served.run.catch_ups.by_slot.contains_key(&slot)
             || served.run.catch_ups.stopped.contains(&slot)
@@ -145,7 +145,7 @@ impl CatchUpPass<'_> {
         true
     }
 
-    fn offer_recent(&mut self, served: &mut Served<'_>, slot: QueueSlot, wanted: Offset) {
+    fn offer_recent(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot, wanted: Offset) {
         let limit = self.left.min(QUEUE_RECORDS_MAX);
         let messages = served.run.recent.read(wanted, limit);
         let is_all = messages.len() < limit;
@@ -164,7 +164,7 @@ impl CatchUpPass<'_> {
         }
     }
 
-    fn start_reading(&mut self, served: &mut Served<'_>, slot: QueueSlot, wanted: Offset) -> bool {
+    fn start_reading(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot, wanted: Offset) -> bool {
         if served.run.catch_ups.by_slot.len() >= READERS_MAX {
             let Some(least) = self.least_needed(served) else { return false };
             served.run.catch_ups.forget(least);
@@ -179,7 +179,7 @@ impl CatchUpPass<'_> {
         let reader = Box::new(QueueReader::new(source, queue, wanted, new_from));
         let ticket = self.jobs.next_ticket();
         let abort = self.jobs.read_behind(served.run.partition, ticket, reader, Duration::ZERO);
-        let reading = Reading {
+        let reading = CatchUpReader {
             ticket,
             position: wanted,
             messages: VecDeque::new(),
@@ -196,8 +196,8 @@ impl CatchUpPass<'_> {
 
     /// The queue whose reader is given up for another one: one that takes nothing at the moment, else the one that was
     /// served most, if it has had its share. It gets a reader again when it is its turn.
-    fn least_needed(&self, served: &mut Served<'_>) -> Option<QueueSlot> {
-        let idle = |(_, reading): &(&QueueSlot, &Reading)| reading.reader.is_some();
+    fn least_needed(&self, served: &mut ServedPartition<'_>) -> Option<QueueSlot> {
+        let idle = |(_, reading): &(&QueueSlot, &CatchUpReader)| reading.reader.is_some();
         let (queues, pace) = (&served.owned.queues, &mut served.run.catch_ups.pace);
         let mut most: Option<(usize, QueueSlot)> = None;
         for (slot, reading) in served.run.catch_ups.by_slot.iter().filter(idle) {
@@ -214,7 +214,12 @@ impl CatchUpPass<'_> {
     }
 
     /// Offers a record behind the head, if the queue may be served now.
-    fn offer_one(&mut self, served: &mut Served<'_>, slot: QueueSlot, read: ReadBehind<'_>) -> CatchUp {
+    fn offer_one(
+        &mut self,
+        served: &mut ServedPartition<'_>,
+        slot: QueueSlot,
+        read: ReadBehind<'_>,
+    ) -> CatchUp {
         let rules = self.rules;
         if served.run.catch_ups.pace.allowed(rules, slot, self.now_ms) == 0 {
             return CatchUp::Stopped;
@@ -231,7 +236,7 @@ impl CatchUpPass<'_> {
 
     fn handle_event(
         &mut self,
-        served: &mut Served<'_>,
+        served: &mut ServedPartition<'_>,
         slot: QueueSlot,
         mut reader: Box<QueueReader>,
         event: Result<QueueRead, ReadError>,
@@ -285,7 +290,7 @@ impl CatchUpPass<'_> {
                         reader,
                         Duration::ZERO,
                     ));
-                    served.run.name_unreadable(offset, &error, None, self.parts);
+                    served.run.report_unreadable(offset, &error, None, self.parts);
                 }
                 // The reader at the head checks for a truncation.
                 ReadFault::Unavailable | ReadFault::MaybeTruncated => {
@@ -300,7 +305,7 @@ impl CatchUpPass<'_> {
 
     fn handle_records(
         &mut self,
-        served: &mut Served<'_>,
+        served: &mut ServedPartition<'_>,
         slot: QueueSlot,
         records: Vec<StoredRecord>,
         until: Offset,
@@ -315,12 +320,12 @@ impl CatchUpPass<'_> {
         reading.is_by_index = is_by_index;
         let mut messages = std::mem::take(&mut reading.messages);
         for StoredRecord { offset, bytes, .. } in records.into_iter().filter(|stored| stored.offset < head) {
-            let beginning = Beginning::of(&bytes);
+            let prefix = RecordPrefix::of(&bytes);
             match Record::decode(bytes) {
                 Ok(record) if record.is_filler() || served.owned.fences.stops(offset, &record) => {}
                 Ok(record) => messages.push_back((offset, record.message)),
-                Err(error) if served.run.may_pass(offset, &error, self.parts) => {
-                    served.run.name_unreadable(offset, &error, Some(beginning), self.parts);
+                Err(error) if served.run.may_skip(offset, &error, self.parts) => {
+                    served.run.report_unreadable(offset, &error, Some(prefix), self.parts);
                 }
                 Err(error) => {
                     return stop(served, slot, &format!("the record at offset {offset} is corrupt: {error}"));
@@ -334,7 +339,7 @@ impl CatchUpPass<'_> {
     }
 
     /// Offers what was read; reads on when all of it was taken.
-    fn offer(&mut self, served: &mut Served<'_>, slot: QueueSlot) {
+    fn offer(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot) {
         let mut share = QUEUE_RECORDS_MAX;
         while let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot)
             && let Some((offset, message)) = reading.messages.front()
@@ -376,7 +381,7 @@ impl CatchUpPass<'_> {
         self.read_on(served, slot);
     }
 
-    fn read_on(&mut self, served: &mut Served<'_>, slot: QueueSlot) {
+    fn read_on(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot) {
         // No room: the reader keeps its position and waits.
         let Some(wanted) = served.owned.queues.wanted_from(slot) else { return };
         let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
@@ -393,7 +398,7 @@ impl CatchUpPass<'_> {
 }
 
 /// The record that a queue needs next is damaged: that queue waits, the others of the partition continue.
-fn stop(served: &mut Served<'_>, slot: QueueSlot, reason: &str) {
+fn stop(served: &mut ServedPartition<'_>, slot: QueueSlot, reason: &str) {
     served.run.catch_ups.forget(slot);
     served.run.catch_ups.stopped.insert(slot);
     let client_id = served.owned.queues.id(slot).map(|queue| queue.name.clone()).unwrap_or_default();

@@ -20,7 +20,7 @@ use tracing::warn;
 
 /// How long a change that nobody waits for may stay unstored. With the spread, the tick and the delay of a peer's report,
 /// it is at most 1 s.
-const LAZY: Duration = Duration::from_millis(600);
+const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(600);
 /// Each group adds another part of this time. Simultaneous commits of all groups would delay appends.
 const LAZY_SPREAD_MS: u64 = 100;
 /// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
@@ -41,7 +41,7 @@ pub(super) enum CommitWaiter {
     /// After this commit, the log may be trimmed to `floor`.
     Trim { partition: Partition, floor: Offset },
     /// With this commit, everything is stored of a partition that was set back: it is served again.
-    SetBack(Partition),
+    Rewound(Partition),
     /// A partition of a stream.
     Stream(oneshot::Sender<()>),
 }
@@ -56,7 +56,7 @@ pub(super) struct CommitQueue {
     is_in_flight: bool,
     changed_at: Option<Instant>,
     repeats: usize,
-    /// [`LAZY`] with the spread of this group.
+    /// [`LAZY_COMMIT_DELAY`] with the spread of this group.
     lazy: Duration,
 }
 
@@ -64,7 +64,7 @@ impl CommitQueue {
     pub(super) fn new(group: PartitionGroup) -> Self {
         // The factor gives distant values to groups with close numbers.
         let spread = Duration::from_millis(u64::from(group.0) * 61 % LAZY_SPREAD_MS);
-        Self { lazy: LAZY + spread, ..Self::default() }
+        Self { lazy: LAZY_COMMIT_DELAY + spread, ..Self::default() }
     }
 
     /// Sets the writer of a group that is open.
@@ -153,7 +153,7 @@ impl Group {
                 self.commits.write(partition, key, value);
             };
             if self.owner.store_cursors(partition, counts, write) {
-                run.counts_due_at = now + pause.max(LAZY);
+                run.counts_due_at = now + pause.max(LAZY_COMMIT_DELAY);
                 index.extend(self.complete(partition));
             }
             self.owner.store_partition(partition);
@@ -170,7 +170,7 @@ impl Group {
     fn complete(&mut self, partition: Partition) -> Vec<IndexWrite> {
         let has_index = self.parts.state.index().is_some();
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else {
-            self.commits.wait(CommitWaiter::SetBack(partition));
+            self.commits.wait(CommitWaiter::Rewound(partition));
             return has_index.then_some(IndexWrite::Clear { partition }).into_iter().collect();
         };
         let blocks = served.owned.queues.take_blocks().into_iter();
@@ -234,7 +234,7 @@ impl Group {
                 self.carry_out();
             }
             CommitWaiter::Trim { partition, floor } => self.start_trim(partition, floor),
-            CommitWaiter::SetBack(partition) => self.serve_again(partition, 0),
+            CommitWaiter::Rewound(partition) => self.serve_again(partition, 0),
             CommitWaiter::Stream(committed) => drop(committed.send(())),
         }
     }

@@ -1,10 +1,10 @@
 //! Reading at the head of each partition: every record once and in order, offered to all queues.
 
 use super::Group;
-use super::origins::Place;
-use super::partition_run::{Served, served, served_one};
-use super::truncation::Suspicion;
-use super::unreadable::Beginning;
+use super::origins::SequenceCheck;
+use super::partition_run::{ServedPartition, served, served_one};
+use super::truncation::Symptom;
+use super::unreadable::RecordPrefix;
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,8 +24,8 @@ const LOOK_BACK: Offset = 4_096;
 /// Bytes after which it stops doing so: the records may be large, and the queues wait.
 const LOOK_BACK_BYTES: usize = 16 << 20;
 
-/// What was read at the head of a partition and not offered yet.
-pub(super) struct AtHead {
+/// Records that were read at the head of a partition and not yet offered to the queues.
+pub(super) struct HeadBatch {
     reader: Box<dyn LogReader>,
     records: VecDeque<StoredRecord>,
 }
@@ -33,7 +33,8 @@ pub(super) struct AtHead {
 impl Group {
     /// Begins to read at the head of a partition. In a log that other brokers append to, a little below it.
     pub(super) fn read_head(&mut self, partition: Partition) {
-        let Some(Served { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition) else {
+        let Some(ServedPartition { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition)
+        else {
             return;
         };
         let (head, start) = (owned.queues.head(), owned.queues.log_start().max(owned.stored().trim_floor));
@@ -54,7 +55,7 @@ impl Group {
         let mut pause = Duration::ZERO;
         match event {
             Ok(ReadEvent::Records(records)) => {
-                served.run.at_head = Some(AtHead { reader, records: records.into() });
+                served.run.at_head = Some(HeadBatch { reader, records: records.into() });
                 return;
             }
             Ok(ReadEvent::End(end)) => served.owned.queues.handle_end(end),
@@ -73,13 +74,13 @@ impl Group {
                 ReadFault::MaybeTruncated => {
                     warn!(partition = partition.0, %error, "the message log may have been truncated; checking");
                     let head = served.owned.queues.head();
-                    return self.find_cut(partition, head, Suspicion::TooShort);
+                    return self.find_truncation(partition, head, Symptom::EndTooLow);
                 }
                 ReadFault::Corrupt { offset } if offset >= served.run.may_be_damaged_below => {
                     return served.refuse(&error.to_string(), &self.parts);
                 }
                 ReadFault::Corrupt { offset } | ReadFault::Skippable { offset } => {
-                    served.run.name_unreadable(offset, &error, None, &self.parts);
+                    served.run.report_unreadable(offset, &error, None, &self.parts);
                     served.owned.queues.handle_end(offset + 1);
                     let reader = self.parts.log.follower(partition, offset + 1);
                     return self.jobs.read(partition, reader, Duration::ZERO);
@@ -102,7 +103,7 @@ impl Group {
         let now_ms = self.parts.surroundings.now_ms();
         let mut suspicious = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
-            let Some(AtHead { mut reader, mut records }) = served.run.at_head.take() else { continue };
+            let Some(HeadBatch { mut reader, mut records }) = served.run.at_head.take() else { continue };
             let mut left = TURN_MATCHES_MAX;
             while served.run.missing_below.is_none()
                 && let Some(stored) = (left > 0).then(|| records.pop_front()).flatten()
@@ -130,17 +131,17 @@ impl Group {
             if records.is_empty() {
                 self.jobs.read(served.run.partition, reader, Duration::ZERO);
             } else {
-                served.run.at_head = Some(AtHead { reader, records });
+                served.run.at_head = Some(HeadBatch { reader, records });
                 self.has_more = true;
             }
         }
         for (partition, below) in suspicious {
-            self.find_cut(partition, below, Suspicion::Gap);
+            self.find_truncation(partition, below, Symptom::SequenceGap);
         }
     }
 }
 
-impl Served<'_> {
+impl ServedPartition<'_> {
     /// Offers one record. Returns the number of subscriptions that it matched.
     fn process(&mut self, stored: StoredRecord, now_ms: u64, parts: &OwnerParts) -> Result<usize, String> {
         let StoredRecord { offset, bytes, append_time_ms } = stored;
@@ -157,23 +158,23 @@ impl Served<'_> {
             }
             return Ok(0);
         }
-        let beginning = Beginning::of(&bytes);
+        let prefix = RecordPrefix::of(&bytes);
         let record = match Record::decode(bytes) {
             Ok(record) => record,
-            Err(error) if self.run.may_pass(offset, &error, parts) => {
-                self.run.name_unreadable(offset, &error, Some(beginning), parts);
+            Err(error) if self.run.may_skip(offset, &error, parts) => {
+                self.run.report_unreadable(offset, &error, Some(prefix), parts);
                 self.owned.queues.handle_end(offset + 1);
                 return Ok(0);
             }
             Err(error) => return Err(format!("cannot read the record at offset {offset}: {error}")),
         };
         parts.metrics.records_read.inc();
-        let place = self.check_origin(offset, &record.origin, parts);
+        let check = self.check_origin(offset, &record.origin, parts);
         if !self.owned.fences.follow(offset, &record, now_ms) || record.is_filler() {
             self.owned.queues.handle_end(offset + 1);
             return Ok(0);
         }
-        if place == Place::Repeated {
+        if check == SequenceCheck::Duplicate {
             parts.metrics.records_repeated.inc();
             if !self.owned.queues.handle_repeat(offset, &record.message) {
                 warn!(
@@ -189,9 +190,9 @@ impl Served<'_> {
     }
 
     /// Tracks the sequence of a record's origin; counts records that are missing.
-    fn check_origin(&mut self, offset: Offset, origin: &Origin, parts: &OwnerParts) -> Place {
-        let place = self.run.origins.follow(origin);
-        if let Place::Behind { expected } = place {
+    fn check_origin(&mut self, offset: Offset, origin: &Origin, parts: &OwnerParts) -> SequenceCheck {
+        let check = self.run.origins.follow(origin);
+        if let SequenceCheck::AfterGap { expected } = check {
             self.run.missing_below = parts.log.capabilities().reuses_offsets.then_some(offset);
             parts.metrics.sequence_faults.inc_by(origin.sequence - expected);
             warn!(
@@ -203,6 +204,6 @@ impl Served<'_> {
                 "gap in the sequence of records from a broker"
             );
         }
-        place
+        check
     }
 }

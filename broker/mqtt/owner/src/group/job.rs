@@ -5,8 +5,8 @@ use super::load::LoadOutcome;
 use super::origins::Origins;
 use super::park::ReadToPark;
 use super::queue_reader::{QueueRead, QueueReader};
-use super::truncation::Suspicion;
-use crate::fence_search::Findings;
+use super::truncation::Symptom;
+use crate::fence_search::AttemptLocations;
 use bytestring::ByteString;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use futures::stream::FuturesUnordered;
@@ -57,20 +57,20 @@ pub(super) enum Job {
     DeadLettered { partition: Partition, queue: QueueId, offset: Offset, outcome: DeadLetterOutcome },
     /// Messages to be parked were read, as far as possible.
     ToPark { partition: Partition, read: Vec<ReadToPark> },
-    /// Where the log of a partition was cut off `below` an offset, or why that is not known; and what was read of it.
-    CutFound {
+    /// The result of a search for a truncation `below` an offset. `read` returns the origins that the search used.
+    TruncationChecked {
         partition: Partition,
         below: Offset,
-        suspicion: Suspicion,
+        symptom: Symptom,
         found: Result<Offset, String>,
         read: Origins,
     },
-    /// The connections of a refused partition are closed: it can be set back.
+    /// The connections of a rejected partition are closed, so it can be rewound.
     ConnectionsClosed { partition: Partition },
     /// The log of a refused partition is ready to be served again.
     LossAccepted { partition: Partition, bounds: Bounds },
     /// Attempts of a client are fenced, and were found in these places.
-    Searched { client_id: ByteString, found: Findings },
+    Searched { client_id: ByteString, found: AttemptLocations },
     /// The attempt of a will has ended.
     WillPublished { of: ReceiverId, outcome: WillPublished },
     /// Nobody waits for the result any more.

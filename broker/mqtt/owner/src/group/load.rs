@@ -4,7 +4,7 @@ use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
-use super::truncation::{Suspicion, find_cut};
+use super::truncation::{Symptom, find_truncation};
 use super::{End, Group};
 use crate::intent_search::IntentSearch;
 use crate::metrics::Phase;
@@ -213,8 +213,8 @@ async fn open(
         .map_err(|error| LoadOutcome::Damaged(format!("{error}, in a stream key")))?;
     let mut stored = parse(parts, entries).await?;
     prepared.iter().for_each(|(partition, prepared)| stored.add_prepared(*partition, prepared));
-    of_other_log.into_iter().for_each(|partition| stored.lose_end(partition, 0));
-    give_up_what_is_lost(parts, &mut stored, &stored_ms, &mut logs).await?;
+    of_other_log.into_iter().for_each(|partition| stored.mark_truncated(partition, 0));
+    reconcile_log_ends(parts, &mut stored, &stored_ms, &mut logs).await?;
     let mut lost = Vec::new();
     for (partition, log) in &logs {
         if parts.log.capabilities().external_deletion && !stored.has(*partition) {
@@ -262,10 +262,10 @@ fn unavailable(error: ReadError) -> LoadOutcome {
     LoadOutcome::Unavailable(error.to_string())
 }
 
-/// A log that ends below an offset that the state names has lost records. If the log may lose acknowledged records, its
-/// end is moved up, so that no offset in the state is used again; otherwise the partition is refused later. `stored_ms` tells
-/// what the log took since the state was stored.
-async fn give_up_what_is_lost(
+/// A log that ends below an offset in the state has lost records. If its durability setting allows that, its end is
+/// moved up so that no offset is reused. Otherwise the partition is rejected later. `stored_ms` identifies the records
+/// that were appended after the state was stored.
+async fn reconcile_log_ends(
     parts: &OwnerParts,
     stored: &mut StoredGroup,
     stored_ms: &BTreeMap<Partition, u64>,
@@ -284,11 +284,11 @@ async fn give_up_what_is_lost(
                 };
                 let mut read = Origins::default();
                 read.note_time(stored_ms.get(&partition).copied().unwrap_or_default());
-                let cut = find_cut(parts, partition, known_end, Suspicion::TooShort, &read)
+                let truncated_at = find_truncation(parts, partition, known_end, Symptom::EndTooLow, &read)
                     .await
                     .map_err(unknown)?;
-                if cut < known_end {
-                    stored.lose_end(partition, cut);
+                if truncated_at < known_end {
+                    stored.mark_truncated(partition, truncated_at);
                 } else {
                     // A former leader had answered.
                     log.end = known_end;

@@ -6,12 +6,12 @@ use super::Group;
 use super::job::Job;
 use super::origins::Origins;
 use super::partition_run::{Refusal, served_one};
-use super::truncation::{Suspicion, find_cut};
+use super::truncation::{Symptom, find_truncation};
 use crate::refused::{Acceptance, RefusedPartition};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::OwnerError;
-use tidemill_core::owner::stored::end_lost;
+use tidemill_core::owner::stored::truncation_reason;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::Affected;
@@ -26,27 +26,27 @@ const RETRY: Duration = Duration::from_secs(1);
 const STATE_DAMAGED: &str = "the state of the partition group is corrupt; restore it from a backup";
 
 impl Group {
-    /// The log may have lost its end: finds out whether it has other records than those that were read `below` this offset.
-    pub(super) fn find_cut(&mut self, partition: Partition, below: Offset, suspicion: Suspicion) {
+    /// Starts a job that checks whether the log was truncated `below` this offset.
+    pub(super) fn find_truncation(&mut self, partition: Partition, below: Offset, symptom: Symptom) {
         let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let read = std::mem::take(&mut served.run.origins);
         let parts = Arc::clone(&self.parts);
         self.jobs.push(async move {
-            let found = find_cut(&parts, partition, below, suspicion, &read).await;
-            let is_again = suspicion == Suspicion::TooShort && found == Ok(below);
-            if is_again || found.is_err() {
+            let found = find_truncation(&parts, partition, below, symptom, &read).await;
+            let was_end_stale = symptom == Symptom::EndTooLow && found == Ok(below);
+            if was_end_stale || found.is_err() {
                 sleep(RETRY).await;
             }
-            Job::CutFound { partition, suspicion, below, found, read }
+            Job::TruncationChecked { partition, symptom, below, found, read }
         });
     }
 
-    /// Where the log was cut off is known: at `below`, if it was not.
-    pub(super) fn handle_cut_found(
+    /// Handles the result of [`Self::find_truncation`]. `Ok(below)` means that the log is intact.
+    pub(super) fn handle_truncation_checked(
         &mut self,
         partition: Partition,
         below: Offset,
-        suspicion: Suspicion,
+        symptom: Symptom,
         found: Result<Offset, String>,
         read: Origins,
     ) {
@@ -54,20 +54,20 @@ impl Group {
         served.run.origins = read;
         match found {
             Ok(from) if from < below => {
-                if self.owner.lose_end(partition, from)
+                if self.owner.mark_truncated(partition, from)
                     && let Some(run) = self.runs.get_mut(&partition)
                 {
-                    run.note_refused(&end_lost(from), &self.parts);
+                    run.note_refused(&truncation_reason(from), &self.parts);
                 }
             }
-            // A former leader had answered, or a producer has left records out.
+            // A previous leader reported a stale end, or a producer omitted records.
             Ok(_) => self.read_head(partition),
             Err(reason) => {
                 warn!(
                     partition = partition.0,
                     reason, "the end offset of the message log is unknown; deliveries are paused"
                 );
-                self.find_cut(partition, below, suspicion);
+                self.find_truncation(partition, below, symptom);
             }
         }
     }
@@ -100,14 +100,14 @@ impl Group {
         }
         let owned = self.owner.partitions().find(|owned| owned.number() == partition);
         let owned = owned.ok_or(OwnerError::Unavailable)?;
-        let (is_cut, until) = (owned.lost_from().is_some(), owned.known_end());
+        let (is_truncated, until) = (owned.lost_from().is_some(), owned.known_end());
         let refusal = self.runs.get_mut(&partition).and_then(|run| run.refusal.as_mut());
         let Some(refusal) = refusal else { return Ok(Acceptance::NothingLost) };
         if !std::mem::replace(&mut refusal.is_accepted, true) {
-            if is_cut {
+            if is_truncated {
                 self.close_connections(partition);
             } else {
-                self.move_on(partition, until);
+                self.skip_lost_offsets(partition, until);
             }
         }
         Ok(Acceptance::Begun)
@@ -126,8 +126,8 @@ impl Group {
         }
     }
 
-    /// Closes the connections of a partition that is about to be set back. What they have in flight names offsets that
-    /// other messages get.
+    /// Closes the connections of a partition before it is rewound. Their in-flight messages refer to offsets that other
+    /// messages reuse.
     fn close_connections(&mut self, partition: Partition) {
         let closed = self.close(self.owner.connections(partition));
         self.jobs.push(async move {
@@ -136,12 +136,12 @@ impl Group {
         });
     }
 
-    /// Sets the queues of a refused partition back. The commit that stores the last of them calls [`Self::serve_again`].
-    pub(super) fn set_back(&mut self, partition: Partition) {
+    /// Rewinds the queues of a rejected partition. The commit that stores the last queue calls [`Self::serve_again`].
+    pub(super) fn rewind(&mut self, partition: Partition) {
         // Hosts have reported the ends of the connections before they answered.
         self.take_notices();
         let has_index = self.parts.state.index().is_some();
-        if self.owner.set_back(partition)
+        if self.owner.rewind(partition)
             && has_index
             && let Some(owned) = self.owner.partitions().find(|owned| owned.number() == partition)
         {
@@ -149,9 +149,8 @@ impl Group {
         }
     }
 
-    /// Moves the end of a log that this broker alone appends to up to `until`, so that no offset is used twice. Any other
-    /// log needs only the decision.
-    fn move_on(&mut self, partition: Partition, until: Offset) {
+    /// Moves the end of a single-writer log up to `until`, so that no offset is reused. A shared log is not changed.
+    fn skip_lost_offsets(&mut self, partition: Partition, until: Offset) {
         let parts = Arc::clone(&self.parts);
         self.jobs.push(async move {
             let mut backoff = Backoff::up_to(RETRY);

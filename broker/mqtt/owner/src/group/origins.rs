@@ -11,26 +11,26 @@ const ORIGINS_MAX: usize = 1_024;
 /// Gaps remembered for each origin. A record of an older gap counts as a repetition.
 const GAPS_MAX: usize = 8;
 
-/// The place of a record in the sequence of its origin.
+/// The result of checking a record's sequence number against its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    /// It was not there before.
+pub(super) enum SequenceCheck {
+    /// The record was not read before.
     New,
-    /// It was there before.
-    Repeated,
+    /// The record was read before.
+    Duplicate,
     /// It is new, and records before it are missing.
-    Behind { expected: u64 },
+    AfterGap { expected: u64 },
 }
 
 /// The sequences of all origins. An origin is known from its first record on.
 #[derive(Default)]
 pub(super) struct Origins {
-    known: BTreeMap<(Member, u32), Known>,
+    known: BTreeMap<(Member, u32), OriginState>,
     clock: u64,
     newest_ms: u64,
 }
 
-struct Known {
+struct OriginState {
     last: u64,
     seen_at: u64,
     /// Sequences below `last` that have not come, in order.
@@ -56,43 +56,43 @@ impl Origins {
     }
 
     /// Notes a record.
-    pub(super) fn follow(&mut self, origin: &Origin) -> Place {
+    pub(super) fn follow(&mut self, origin: &Origin) -> SequenceCheck {
         self.clock += 1;
         let (sequence, seen_at) = (origin.sequence, self.clock);
         let Some(known) = self.known.get_mut(&(origin.member.clone(), origin.producer)) else {
-            let known = Known { last: sequence, seen_at, missing: Vec::new() };
+            let known = OriginState { last: sequence, seen_at, missing: Vec::new() };
             self.known.insert((origin.member.clone(), origin.producer), known);
             if self.known.len() > ORIGINS_MAX {
                 let oldest = self.known.iter().min_by_key(|(_, known)| known.seen_at);
                 let oldest = oldest.map(|(key, _)| key.clone());
                 oldest.map(|key| self.known.remove(&key));
             }
-            return Place::New;
+            return SequenceCheck::New;
         };
         known.seen_at = seen_at;
         let expected = known.last + 1;
         if sequence < expected {
-            return if known.fill(sequence) { Place::New } else { Place::Repeated };
+            return if known.fill(sequence) { SequenceCheck::New } else { SequenceCheck::Duplicate };
         }
         known.last = sequence;
         if sequence == expected {
-            return Place::New;
+            return SequenceCheck::New;
         }
         if known.missing.len() >= GAPS_MAX {
             known.missing.remove(0);
         }
         known.missing.push(expected..sequence);
-        Place::Behind { expected }
+        SequenceCheck::AfterGap { expected }
     }
 }
 
-impl Known {
+impl OriginState {
     /// Takes `sequence` out of the missing ones. Returns whether it was among them.
     fn fill(&mut self, sequence: u64) -> bool {
-        let Some(place) = self.missing.iter().position(|gap| gap.contains(&sequence)) else { return false };
-        let gap = self.missing.remove(place);
+        let Some(check) = self.missing.iter().position(|gap| gap.contains(&sequence)) else { return false };
+        let gap = self.missing.remove(check);
         let left = [gap.start..sequence, sequence + 1..gap.end];
-        self.missing.splice(place..place, left.into_iter().filter(|left| !left.is_empty()));
+        self.missing.splice(check..check, left.into_iter().filter(|left| !left.is_empty()));
         self.missing.truncate(GAPS_MAX);
         true
     }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use tidemill_core::member::{Incarnation, MemberId};
 
-    fn follow(origins: &mut Origins, sequences: &[u64]) -> Vec<Place> {
+    fn follow(origins: &mut Origins, sequences: &[u64]) -> Vec<SequenceCheck> {
         let member = Member { id: MemberId::new("m"), incarnation: Incarnation(1) };
         let origin = |sequence: &u64| Origin { member: member.clone(), producer: 1, sequence: *sequence };
         sequences.iter().map(|sequence| origins.follow(&origin(sequence))).collect()
@@ -111,21 +111,21 @@ mod tests {
 
     #[test]
     fn what_a_replaced_producer_appends_again_is_a_repetition_also_behind_newer_records() {
-        use Place::{New, Repeated};
+        use SequenceCheck::{Duplicate, New};
         let mut origins = Origins::default();
 
         assert_eq!(follow(&mut origins, &[5, 6, 7]), [New, New, New]);
-        assert_eq!(follow(&mut origins, &[6, 7, 8, 6]), [Repeated, Repeated, New, Repeated]);
+        assert_eq!(follow(&mut origins, &[6, 7, 8, 6]), [Duplicate, Duplicate, New, Duplicate]);
     }
 
     #[test]
     fn a_record_that_was_missing_is_new_when_it_comes_and_once() {
-        use Place::{Behind, New, Repeated};
+        use SequenceCheck::{AfterGap, Duplicate, New};
         let mut origins = Origins::default();
 
         let places = follow(&mut origins, &[0, 4, 2, 2, 3, 1, 1, 5]);
 
-        let expected = [New, Behind { expected: 1 }, New, Repeated, New, New, Repeated, New];
+        let expected = [New, AfterGap { expected: 1 }, New, Duplicate, New, New, Duplicate, New];
         assert_eq!(places, expected);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Group;
 use super::job::Job;
-use super::partition_run::{Served, served_one};
+use super::partition_run::{ServedPartition, served_one};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct ReadToPark {
     bytes: Bytes,
 }
 
-impl Served<'_> {
+impl ServedPartition<'_> {
     /// The messages to park, which must be read first; none while the previous ones are still being parked.
     pub(super) fn take_overdue(&mut self, now_ms: u64, park_after: Duration) -> Vec<(QueueId, Offset)> {
         if self.run.is_parking {
@@ -72,7 +72,8 @@ impl Group {
         let since_ms = self.parts.surroundings.now_ms();
         let parked_messages = self.parts.metrics.parked_messages.clone();
         let bytes_max = self.parts.state.entry_bytes_max().saturating_sub(ENTRY_EXTRA_BYTES);
-        let Some(Served { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition) else {
+        let Some(ServedPartition { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition)
+        else {
             return;
         };
         if !std::mem::take(&mut run.is_parking) {

@@ -1,6 +1,6 @@
 //! What the shell keeps of one partition: what it reads of the log, and when it last checked it.
 
-use super::head::AtHead;
+use super::head::HeadBatch;
 use super::origins::Origins;
 use super::readings::CatchUps;
 use super::recent::Recent;
@@ -22,7 +22,7 @@ pub(super) struct PartitionRun {
     pub(super) partition: Partition,
     pub(super) recent: Recent,
     /// What was read at the head and not offered yet; `None` while a read is armed.
-    pub(super) at_head: Option<AtHead>,
+    pub(super) at_head: Option<HeadBatch>,
     /// Queues that read behind the head.
     pub(super) catch_ups: CatchUps,
     /// When the trim floor was last computed, and the head at that time.
@@ -125,8 +125,8 @@ impl PartitionRun {
     }
 }
 
-/// A partition that is served: its queues, and what is read for them.
-pub(super) struct Served<'a> {
+/// The queues and the read state of a partition that is not rejected.
+pub(super) struct ServedPartition<'a> {
     pub(super) owned: &'a mut OwnedPartition<RandomState>,
     pub(super) run: &'a mut PartitionRun,
 }
@@ -135,10 +135,10 @@ pub(super) struct Served<'a> {
 pub(super) fn served<'a>(
     owner: &'a mut Owner<RandomState>,
     runs: &'a mut BTreeMap<Partition, PartitionRun>,
-) -> impl Iterator<Item = Served<'a>> {
+) -> impl Iterator<Item = ServedPartition<'a>> {
     // Both have all partitions of the group, in order.
     let all = owner.partitions().zip(runs.values_mut());
-    all.filter(|(owned, _)| !owned.is_refused()).map(|(owned, run)| Served { owned, run })
+    all.filter(|(owned, _)| !owned.is_refused()).map(|(owned, run)| ServedPartition { owned, run })
 }
 
 /// One partition, if it is served.
@@ -146,12 +146,12 @@ pub(super) fn served_one<'a>(
     owner: &'a mut Owner<RandomState>,
     runs: &'a mut BTreeMap<Partition, PartitionRun>,
     partition: Partition,
-) -> Option<Served<'a>> {
-    Some(Served { owned: owner.served(partition)?, run: runs.get_mut(&partition)? })
+) -> Option<ServedPartition<'a>> {
+    Some(ServedPartition { owned: owner.served(partition)?, run: runs.get_mut(&partition)? })
 }
 
-impl Served<'_> {
-    /// Somebody has deleted everything below `start` from the log: the queues lose what they needed of it, and go on.
+impl ServedPartition<'_> {
+    /// Handles an external deletion of all records below `start`. The queues lose these messages and continue.
     pub(super) fn lose_below(&mut self, start: Offset) {
         warn!(
             partition = self.run.partition.0,
@@ -161,7 +161,7 @@ impl Served<'_> {
         self.owned.queues.handle_log_start(start);
     }
 
-    /// Stops serving the partition until somebody accepts what is lost, because its log or state is invalid.
+    /// Rejects the partition until an administrator accepts the loss, because its log or state is invalid.
     pub(super) fn refuse(&mut self, reason: &str, parts: &OwnerParts) {
         if self.owned.refuse() {
             self.run.note_refused(reason, parts);

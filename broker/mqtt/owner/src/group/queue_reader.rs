@@ -34,8 +34,8 @@ pub(super) enum QueueRead {
     End(Offset),
 }
 
-/// What the index says about the offsets from the position on.
-enum Ahead {
+/// The index entries for the offsets from the reader's position onward.
+enum IndexLookup {
     Unknown,
     /// The index does not cover them: read record by record up to here.
     All(Offset),
@@ -53,7 +53,7 @@ pub(super) struct QueueReader {
     reader: Box<dyn LogReader>,
     /// Everything below was read.
     position: Offset,
-    ahead: Ahead,
+    ahead: IndexLookup,
 }
 
 impl QueueReader {
@@ -61,24 +61,24 @@ impl QueueReader {
     pub(super) fn new(source: Source, queue: QueueId, from: Offset, new_from: Offset) -> Self {
         let reader = source.log.reader(source.partition, from);
         let ahead = match source.index {
-            Some(_) if from < new_from => Ahead::All(new_from),
-            Some(_) => Ahead::Unknown,
-            None => Ahead::All(Offset::MAX),
+            Some(_) if from < new_from => IndexLookup::All(new_from),
+            Some(_) => IndexLookup::Unknown,
+            None => IndexLookup::All(Offset::MAX),
         };
         Self { source, queue, reader, position: from, ahead }
     }
 
     /// Reads the next step. Not cancel-safe: do not call it again after a call was dropped.
     pub(super) async fn next(&mut self) -> Result<QueueRead, ReadError> {
-        if matches!(self.ahead, Ahead::Unknown) {
+        if matches!(self.ahead, IndexLookup::Unknown) {
             self.ahead = self.look_ahead().await;
-            if matches!(self.ahead, Ahead::All(_)) {
+            if matches!(self.ahead, IndexLookup::All(_)) {
                 // The reader may still be at the last wanted record, below `position`.
                 self.reader = self.source.log.reader(self.source.partition, self.position);
             }
         }
         match &mut self.ahead {
-            Ahead::Unknown | Ahead::All(_) => {
+            IndexLookup::Unknown | IndexLookup::All(_) => {
                 let event = self.reader.next().await?;
                 Ok(match event {
                     ReadEvent::Records(records) => {
@@ -91,12 +91,12 @@ impl QueueReader {
                     }
                 })
             }
-            Ahead::Wanted { offsets, until } if offsets.is_empty() => {
+            IndexLookup::Wanted { offsets, until } if offsets.is_empty() => {
                 let until = *until;
                 self.pass(until);
                 Ok(QueueRead::Wanted { records: Vec::new(), until })
             }
-            Ahead::Wanted { offsets, until } => {
+            IndexLookup::Wanted { offsets, until } => {
                 let until = *until;
                 let records = match self.reader.next_of(offsets).await? {
                     ReadEvent::Records(records) => records,
@@ -113,7 +113,7 @@ impl QueueReader {
 
     /// Goes on behind the record at `offset`, which cannot be read.
     pub(super) fn pass_over(&mut self, offset: Offset) {
-        if let Ahead::Wanted { offsets, .. } = &mut self.ahead {
+        if let IndexLookup::Wanted { offsets, .. } = &mut self.ahead {
             offsets.retain(|wanted| *wanted > offset);
         }
         self.reader = self.source.log.reader(self.source.partition, offset + 1);
@@ -122,15 +122,15 @@ impl QueueReader {
 
     fn pass(&mut self, position: Offset) {
         self.position = position;
-        let (Ahead::All(until) | Ahead::Wanted { until, .. }) = self.ahead else { return };
+        let (IndexLookup::All(until) | IndexLookup::Wanted { until, .. }) = self.ahead else { return };
         if position >= until {
-            self.ahead = Ahead::Unknown;
+            self.ahead = IndexLookup::Unknown;
         }
     }
 
     /// Asks the index about the offsets from the position on.
-    async fn look_ahead(&mut self) -> Ahead {
-        let Some(index) = &self.source.index else { return Ahead::All(Offset::MAX) };
+    async fn look_ahead(&mut self) -> IndexLookup {
+        let Some(index) = &self.source.index else { return IndexLookup::All(Offset::MAX) };
         let partition = self.source.partition;
         let (mut offsets, mut until, mut seen) = (Vec::new(), self.position, 0);
         // Where the index continues, if it does not cover the position.
@@ -162,6 +162,10 @@ impl QueueReader {
                 seen += 1;
             }
         }
-        if until > self.position { Ahead::Wanted { offsets, until } } else { Ahead::All(silent_until) }
+        if until > self.position {
+            IndexLookup::Wanted { offsets, until }
+        } else {
+            IndexLookup::All(silent_until)
+        }
     }
 }

@@ -12,7 +12,7 @@ use tidemill_core::queue::partition::QueueSlot;
 /// The readers behind the head of one partition.
 #[derive(Default)]
 pub(super) struct CatchUps {
-    pub(super) by_slot: BTreeMap<QueueSlot, Reading>,
+    pub(super) by_slot: BTreeMap<QueueSlot, CatchUpReader>,
     pub(super) last: Option<QueueSlot>,
     pub(super) pace: Pace,
     /// Queues whose next record is damaged. They are tried again with a new receiver, because a human may have acted by
@@ -21,7 +21,7 @@ pub(super) struct CatchUps {
 }
 
 /// One queue's reader.
-pub(super) struct Reading {
+pub(super) struct CatchUpReader {
     pub(super) ticket: u64,
     /// Everything below was offered to the queue, from where the reader began.
     pub(super) position: Offset,
@@ -40,7 +40,7 @@ pub(super) struct Reading {
     pub(super) served: usize,
 }
 
-impl Drop for Reading {
+impl Drop for CatchUpReader {
     fn drop(&mut self) {
         if let Some(abort) = &self.abort {
             abort.abort();

@@ -1,25 +1,25 @@
 //! Regular scans of the active queues: messages that have waited too long, messages to park, and the longest queues.
 
 use super::Group;
-use super::partition_run::{Served, served};
+use super::partition_run::{ServedPartition, served};
 use crate::metrics::{OwnerMetrics, TOP};
 use tokio::time::Instant;
 use tracing::{error, warn};
 
-/// Sessions of one partition that are named at a time when messages are lost; the admin API tells it of each.
-const LOSSES_NAMED_MAX: usize = 10;
+/// The maximum number of sessions per partition whose losses are logged at once. The admin API reports all of them.
+const LOSSES_LOGGED_MAX: usize = 10;
 /// Queues of one partition whose drops are reported in one tick.
 const DROP_REPORTS_MAX: usize = 256;
 
-impl Served<'_> {
+impl ServedPartition<'_> {
     /// Reports to metrics and log lines what happened to messages since the last call.
     pub(super) fn tell(&mut self, metrics: &OwnerMetrics) {
         metrics.records_lost.inc_by(self.owned.queues.take_lost());
         let losses = self.owned.queues.take_losses();
-        for (queue, messages) in losses.iter().take(LOSSES_NAMED_MAX) {
+        for (queue, messages) in losses.iter().take(LOSSES_LOGGED_MAX) {
             error!(client_id = %queue.name, messages, "messages lost: they are no longer in the message log");
         }
-        if let Some(queues) = losses.len().checked_sub(LOSSES_NAMED_MAX).filter(|queues| *queues > 0) {
+        if let Some(queues) = losses.len().checked_sub(LOSSES_LOGGED_MAX).filter(|queues| *queues > 0) {
             error!(partition = self.run.partition.0, queues, "additional sessions lost messages");
         }
         let drops = self.owned.queues.take_drops();

@@ -2,7 +2,7 @@
 
 use super::Group;
 use super::job::Job;
-use super::partition_run::{Served, served};
+use super::partition_run::{ServedPartition, served};
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl TrimLag {
     }
 }
 
-impl Served<'_> {
+impl ServedPartition<'_> {
     /// The trim floor to store with this commit, when the partition is due and the floor has risen.
     pub(super) fn take_trim_floor(&mut self) -> Option<Offset> {
         if !std::mem::take(&mut self.run.is_trim_due) {

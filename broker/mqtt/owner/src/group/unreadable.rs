@@ -14,19 +14,19 @@ use tidemill_store::state::StateEntry;
 use tokio::time::Instant;
 use tracing::error;
 
-/// How often such a record is named for each partition. Another program may write thousands.
-const NAMED_EVERY: Duration = Duration::from_secs(1);
+/// The minimum time between two log messages for one partition. Another program can write thousands of such records.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a record that are shown: less than stands before the message in a record of ours, so nobody's payload.
 const SHOWN_BYTES: usize = 16;
 
 /// The first bytes of a record.
 #[derive(Clone, Copy)]
-pub(super) struct Beginning {
+pub(super) struct RecordPrefix {
     bytes: [u8; SHOWN_BYTES],
     length: usize,
 }
 
-impl Beginning {
+impl RecordPrefix {
     pub(super) fn of(record: &Bytes) -> Self {
         let mut bytes = [0; SHOWN_BYTES];
         let length = record.len().min(SHOWN_BYTES);
@@ -35,7 +35,7 @@ impl Beginning {
     }
 }
 
-impl fmt::Display for Beginning {
+impl fmt::Display for RecordPrefix {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.bytes[..self.length].escape_ascii().fmt(formatter)
     }
@@ -44,7 +44,7 @@ impl fmt::Display for Beginning {
 /// Takes out what other programs have written to the state, counts it, and names the first one.
 pub(super) fn pass_foreign(entries: &mut Vec<StateEntry>, parts: &OwnerParts) {
     let Some(first) = entries.iter().find(|entry| StateKey::is_foreign(&entry.key)) else { return };
-    let (partition, begins_with) = (first.partition.0, Beginning::of(&first.key));
+    let (partition, begins_with) = (first.partition.0, RecordPrefix::of(&first.key));
     let all = entries.len();
     entries.retain(|entry| !StateKey::is_foreign(&entry.key));
     let count = all - entries.len();
@@ -67,21 +67,21 @@ pub(super) struct Unreadable {
 impl PartitionRun {
     /// Whether the queues go on behind a record that cannot be read. A record of a newer release waits for a broker that
     /// can read it.
-    pub(super) fn may_pass(&self, offset: Offset, error: &FormatError, parts: &OwnerParts) -> bool {
+    pub(super) fn may_skip(&self, offset: Offset, error: &FormatError, parts: &OwnerParts) -> bool {
         offset < self.may_be_damaged_below
             || parts.log.capabilities().foreign_records && !is_of_newer_release(error)
     }
 
     /// Counts and names a record that the queues pass over.
-    pub(super) fn name_unreadable(
+    pub(super) fn report_unreadable(
         &mut self,
         offset: Offset,
         reason: &dyn std::fmt::Display,
-        beginning: Option<Beginning>,
+        prefix: Option<RecordPrefix>,
         parts: &OwnerParts,
     ) {
         parts.metrics.records_unreadable.inc();
-        if self.unreadable.named_at.is_some_and(|at| at.elapsed() < NAMED_EVERY) {
+        if self.unreadable.named_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             self.unreadable.unnamed += 1;
             return;
         }
@@ -90,7 +90,7 @@ impl PartitionRun {
             partition = self.partition.0,
             offset,
             %reason,
-            begins_with = beginning.map(tracing::field::display),
+            begins_with = prefix.map(tracing::field::display),
             unnamed = std::mem::take(&mut self.unreadable.unnamed),
             "skipping an unreadable record: it is corrupt, or another program writes to the message log"
         );

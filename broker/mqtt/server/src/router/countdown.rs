@@ -56,7 +56,7 @@ impl<'a> PublishDone<'a> {
 }
 
 /// Who is notified, in a form that outlives the call.
-enum Waits {
+enum Waiter {
     Ticket {
         mailbox: Arc<Mailbox>,
         ticket: Ticket,
@@ -70,7 +70,7 @@ enum Waits {
 /// itself. Whoever finishes last completes the ticket.
 pub(super) struct Countdown {
     remaining: AtomicUsize,
-    waits: Waits,
+    waits: Waiter,
     /// Reason code for the acknowledgement. Set before the publishing thread releases its part.
     reason: AtomicU8,
 }
@@ -80,14 +80,14 @@ impl Countdown {
     /// all its parts were added. `None` if nobody waits.
     pub(super) fn begin(done: PublishDone<'_>, router: &Router) -> Option<Arc<Self>> {
         let waits = if let PublishDone::Internal(end, _) = done {
-            Waits::Internal(Arc::clone(end))
+            Waiter::Internal(Arc::clone(end))
         } else {
             let (mailbox, ticket) = done.ticket()?;
             let stored = done.stored().filter(|_| !router.is_in_cluster()).map(|stored| {
                 router.unsettled.begin(stored.unique_id, mailbox, ticket);
                 (stored.unique_id, Arc::clone(&router.unsettled))
             });
-            Waits::Ticket { mailbox: Arc::clone(mailbox), ticket, stored }
+            Waiter::Ticket { mailbox: Arc::clone(mailbox), ticket, stored }
         };
         let reason = AtomicU8::new(ReasonCode::SUCCESS.0);
         Some(Arc::new(Self { remaining: AtomicUsize::new(1), waits, reason }))
@@ -118,14 +118,14 @@ impl Countdown {
         self.forget_unsettled();
         let reason = ReasonCode(self.reason.load(Ordering::Acquire));
         match &self.waits {
-            Waits::Ticket { mailbox, ticket, .. } => mailbox.complete(*ticket, reason, batch),
-            Waits::Internal(end) => end.ended(Ok(())),
+            Waiter::Ticket { mailbox, ticket, .. } => mailbox.complete(*ticket, reason, batch),
+            Waiter::Internal(end) => end.ended(Ok(())),
         }
     }
 
     /// The publishing thread completes the ticket itself, so no later connection has to wait for the outcome.
     pub(super) fn forget_unsettled(&self) {
-        if let Waits::Ticket { stored: Some((unique_id, unsettled)), .. } = &self.waits {
+        if let Waiter::Ticket { stored: Some((unique_id, unsettled)), .. } = &self.waits {
             unsettled.forget(*unique_id);
         }
     }
@@ -144,7 +144,7 @@ impl Countdown {
 
     /// Releases the part of a sink that rejected the message. MQTT 3 has no reason codes.
     pub(super) fn reject(&self) {
-        if matches!(&self.waits, Waits::Ticket { mailbox, .. } if mailbox.version().is_v5()) {
+        if matches!(&self.waits, Waiter::Ticket { mailbox, .. } if mailbox.version().is_v5()) {
             self.reason.fetch_max(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR.0, Ordering::AcqRel);
         }
         self.release_elsewhere();
@@ -152,19 +152,19 @@ impl Countdown {
 
     fn end(&self, reason: ReasonCode) {
         match &self.waits {
-            Waits::Ticket { stored: Some((unique_id, unsettled)), .. } => unsettled.end(*unique_id, reason),
-            Waits::Ticket { mailbox, ticket, stored: None } => {
+            Waiter::Ticket { stored: Some((unique_id, unsettled)), .. } => unsettled.end(*unique_id, reason),
+            Waiter::Ticket { mailbox, ticket, stored: None } => {
                 mailbox.complete_elsewhere(*ticket, reason);
             }
-            Waits::Internal(end) => end.ended(Ok(())),
+            Waiter::Internal(end) => end.ended(Ok(())),
         }
     }
 
     /// An append or store failed. The publisher is disconnected without an acknowledgement.
     pub(super) fn fail(&self, error: &AppendError) {
         let mailbox = match &self.waits {
-            Waits::Ticket { mailbox, .. } => mailbox,
-            Waits::Internal(end) => return end.ended(Err(error.clone())),
+            Waiter::Ticket { mailbox, .. } => mailbox,
+            Waiter::Internal(end) => return end.ended(Err(error.clone())),
         };
         let reason = match error {
             AppendError::Refused { .. } => ReasonCode::QUOTA_EXCEEDED,

@@ -22,7 +22,7 @@ impl Router {
         message: &Message,
         cache: &'a RouteCache,
     ) -> Option<LocalRoute<'a>> {
-        let matches = cache.last.as_deref().filter(|_| !message.retain && cache.place_in_line == 0)?;
+        let matches = cache.last.as_deref().filter(|_| !message.retain && cache.pending_sequence == 0)?;
         let Matches { topic, targets, groups, peers, durable, sinks, version: _ } = matches;
         let is_durable = message.qos != QoS::AtMostOnce && *durable != 0;
         let is_local = !is_durable && groups.is_empty() && peers.is_empty() && sinks.is_empty();

@@ -80,7 +80,7 @@ impl Matches {
     }
 
     pub(super) fn compute(tables: &Tables, topic: &TopicName, publisher: Publisher) -> Self {
-        let mut local: BTreeMap<u64, Gathered> = BTreeMap::new();
+        let mut local: BTreeMap<u64, MergedSubscription> = BTreeMap::new();
         let mut peers: BTreeMap<MemberId, LiveClass> = BTreeMap::new();
         let mut groups = Vec::new();
         let mut durable = 0;
@@ -96,13 +96,13 @@ impl Matches {
             Entry::Sink(sink) if sinks.iter().any(|known| Arc::ptr_eq(known, &**sink)) => {}
             Entry::Sink(sink) => sinks.push(Arc::clone(&**sink)),
         });
-        let targets = local.into_values().map(Gathered::into_target).collect();
+        let targets = local.into_values().map(MergedSubscription::into_target).collect();
         let peers = peers.into_iter().map(|(member, class)| PeerTarget { member, class }).collect();
         Self { topic: topic.clone(), version, targets, groups, peers, durable, sinks: sinks.into() }
     }
 }
 
-struct Gathered {
+struct MergedSubscription {
     mailbox: Arc<Mailbox>,
     qos: QoS,
     class: LiveClass,
@@ -110,12 +110,12 @@ struct Gathered {
     identifiers: Vec<u32>,
 }
 
-fn gather(local: &mut BTreeMap<u64, Gathered>, receiver: &Receiver, publisher: Publisher) {
+fn gather(local: &mut BTreeMap<u64, MergedSubscription>, receiver: &Receiver, publisher: Publisher) {
     let id = receiver.mailbox.id();
     if receiver.no_local && publisher == Publisher::Connection(id) {
         return;
     }
-    let gathered = local.entry(id).or_insert_with(|| Gathered {
+    let gathered = local.entry(id).or_insert_with(|| MergedSubscription {
         mailbox: Arc::clone(&receiver.mailbox),
         qos: QoS::AtMostOnce,
         class: LiveClass::AnyQos,
@@ -129,7 +129,7 @@ fn gather(local: &mut BTreeMap<u64, Gathered>, receiver: &Receiver, publisher: P
     gathered.identifiers.extend(receiver.identifier.map(NonZeroU32::get));
 }
 
-impl Gathered {
+impl MergedSubscription {
     fn into_target(mut self) -> Target {
         self.identifiers.sort_unstable();
         self.identifiers.dedup();
@@ -151,8 +151,8 @@ pub struct RouteCache {
     pub(super) publisher: Publisher,
     /// The authenticated username. The `Arc` keeps anonymous connections small.
     pub(super) username: Option<Arc<ByteString>>,
-    /// The place of its last message in the line of those that wait for the retained log; 0 once that is known to be routed.
-    pub(super) place_in_line: u64,
+    /// The sequence number of its last message that waited for the retained log; 0 once that is known to be routed.
+    pub(super) pending_sequence: u64,
     pub(super) last: Option<Arc<Matches>>,
     /// Allocated once a publisher uses a second topic.
     #[expect(clippy::box_collection, reason = "keeps idle connections small")]
@@ -163,7 +163,7 @@ impl RouteCache {
     /// An empty cache for one publisher.
     #[must_use]
     pub fn new(publisher: Publisher) -> Self {
-        Self { publisher, username: None, place_in_line: 0, last: None, topics: None }
+        Self { publisher, username: None, pending_sequence: 0, last: None, topics: None }
     }
 
     /// Sets the authenticated username, which sinks receive with each message.

@@ -74,7 +74,9 @@ impl Router {
         done: PublishDone<'_>,
         batch: &mut WriteBatch,
     ) {
-        if (message.retain || cache.place_in_line > 0) && self.line_up(message, cache, done, batch) {
+        if (message.retain || cache.pending_sequence > 0)
+            && self.defer_until_retained(message, cache, done, batch)
+        {
             return;
         }
         match self.retained.get().filter(|_| message.retain) {

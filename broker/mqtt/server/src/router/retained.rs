@@ -221,12 +221,15 @@ impl Router {
     /// log is congested, or its disk is full. `None` if it need not wait.
     #[must_use]
     pub fn retained_relief(&self, retains: bool, cache: &RouteCache) -> Option<BoxFuture<'static, ()>> {
-        if !retains && cache.place_in_line == 0 {
+        if !retains && cache.pending_sequence == 0 {
             return None;
         }
         let retained = self.retained.get()?;
         if let Some(shared) = &retained.shared {
-            return shared.line.relief().filter(|_| retains || shared.line.has(cache.place_in_line));
+            return shared
+                .pending
+                .relief()
+                .filter(|_| retains || shared.pending.contains(cache.pending_sequence));
         }
         let log = retained.log.as_ref()?;
         log.is_congested().then(|| log.relieved())

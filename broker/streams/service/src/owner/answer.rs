@@ -4,7 +4,7 @@ use super::archiver;
 use super::fetch::FetchError;
 use super::loss::END_LOST;
 use super::monitor::Count;
-use super::served::Served;
+use super::served::ServedPartition;
 use bytestring::ByteString;
 use futures::future::join_all;
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use tidemill_cluster_api::DeadLetterError;
 use tidemill_core::partition::Offset;
 use tidemill_core::stream::call::{Appended, Offer, Page, Query, Refusal, Reply, Request, Standing};
 use tidemill_core::stream::entry::{Place, Run};
-use tidemill_core::stream::partition::{Duties, Lack};
+use tidemill_core::stream::partition::{PageEffects, PageError};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::rules::build_dead_letter;
 use tidemill_core::stream::timestamp::Timestamp;
@@ -42,7 +42,7 @@ pub(super) struct Fetched {
     fetches: usize,
 }
 
-impl Served {
+impl ServedPartition {
     pub(super) async fn answer(&self, request: &Request) -> Result<Reply, Refusal> {
         self.in_time(self.handle(request)).await
     }
@@ -125,15 +125,15 @@ impl Served {
     async fn read(&self, query: &Query) -> Result<Page, Refusal> {
         self.count(Count::Reads);
         let taken = timeout(TAKE_WAIT, self.take(query)).await;
-        let (page, duties) =
+        let (page, effects) =
             taken.map_err(|_| self.unavailable("the stream log or the archive timed out"))??;
         if page.has_more && !page.offers.is_empty() {
             self.fetcher.reading_at.send_replace(page.position.offset);
         }
         if let Some(taker) = &query.taker {
-            join_all(duties.dead.iter().map(|dead| self.dead_letter(&taker.consumer, dead, &page))).await;
+            join_all(effects.dead.iter().map(|dead| self.dead_letter(&taker.consumer, dead, &page))).await;
         }
-        if duties.must_commit {
+        if effects.must_commit {
             self.commit().await;
         }
         if page.offers.is_empty() && !page.has_more && self.with(|partition| partition.is_end_lost()) {
@@ -143,7 +143,7 @@ impl Served {
     }
 
     /// Drafts the answer until it lacks nothing, or is good enough. Nothing is marked before this returns.
-    pub(super) async fn take(&self, query: &Query) -> Result<(Page, Duties), Refusal> {
+    pub(super) async fn take(&self, query: &Query) -> Result<(Page, PageEffects), Refusal> {
         self.with(|partition| partition.handle_skip(query));
         let needs_end = self.with(|partition| partition.needs_end(query));
         if needs_end {
@@ -164,17 +164,17 @@ impl Served {
                         Some(place) if !is_final => Next::Wants(place),
                         None if is_stale && !draft.page.has_more => Next::CatchUp,
                         Some(_) | None => {
-                            let (mut page, duties) = partition.accept(draft);
+                            let (mut page, effects) = partition.accept(draft);
                             partition.prepare_wait(query, &mut page);
-                            Next::Answer(Ok((page, duties)))
+                            Next::Answer(Ok((page, effects)))
                         }
                     },
-                    Err(Lack::Run(place)) => Next::Needs(place),
-                    Err(Lack::Refused(refusal)) => Next::Answer(Err(refusal)),
+                    Err(PageError::Run(place)) => Next::Needs(place),
+                    Err(PageError::Refused(refusal)) => Next::Answer(Err(refusal)),
                 });
             match next {
                 Next::Answer(answer) => {
-                    return answer.map(|(page, duties)| (Page { version, ..page }, duties));
+                    return answer.map(|(page, effects)| (Page { version, ..page }, effects));
                 }
                 Next::Needs(place) => fetched.add(self, place).await?,
                 Next::Wants(place) => {
@@ -260,8 +260,8 @@ impl Served {
                 records.iter().map(|record| partition.timestamp_of(record, &runs)).collect()
             }) {
                 Ok(timestamps) => return Ok(timestamps),
-                Err(Lack::Run(place)) => fetched.add(self, place).await?,
-                Err(Lack::Refused(refusal)) => return Err(refusal),
+                Err(PageError::Run(place)) => fetched.add(self, place).await?,
+                Err(PageError::Refused(refusal)) => return Err(refusal),
             }
         }
         Err(Refusal::Unavailable("retention has already deleted the messages".into()))
@@ -274,7 +274,7 @@ impl Served {
 
 /// What follows a draft.
 enum Next {
-    Answer(Result<(Page, Duties), Refusal>),
+    Answer(Result<(Page, PageEffects), Refusal>),
     /// Without this run the answer is empty.
     Needs(Place),
     /// Without this run it is short.
@@ -283,7 +283,7 @@ enum Next {
 }
 
 impl Fetched {
-    pub(super) fn get(&self, served: &Served, place: Place) -> Option<Arc<Run>> {
+    pub(super) fn get(&self, served: &ServedPartition, place: Place) -> Option<Arc<Run>> {
         let offset = if let Place::At(offset) = place { Some(offset) } else { None };
         let own = self
             .runs
@@ -292,7 +292,7 @@ impl Fetched {
         own.map(|(_, run)| Arc::clone(run)).or_else(|| served.owner.cache.get(served.number, offset?))
     }
 
-    pub(super) async fn add(&mut self, served: &Served, place: Place) -> Result<(), Refusal> {
+    pub(super) async fn add(&mut self, served: &ServedPartition, place: Place) -> Result<(), Refusal> {
         self.fetches += 1;
         match served.fetcher.fetch(served, place).await {
             Ok(run) => {

@@ -3,7 +3,7 @@
 
 use super::fetch::FetchError;
 use super::monitor::{Count, Work};
-use super::served::{Served, TICK};
+use super::served::{ServedPartition, TICK};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// Unknown files stay until an administrator acts, so the archive is not listed more often for them.
 const SWEEP_UNKNOWN_EVERY: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(served: &Served) {
+pub(super) async fn run(served: &ServedPartition) {
     let (mut every, mut trimmed, mut sweep_at) =
         (tidemill_runtime::tick::every(TICK), (0, 0), Instant::now());
     loop {
@@ -54,7 +54,7 @@ pub(super) async fn run(served: &Served) {
 }
 
 /// Only to a seam that is committed.
-async fn trim(served: &Served, trimmed: &mut (u64, Offset)) {
+async fn trim(served: &ServedPartition, trimmed: &mut (u64, Offset)) {
     // After a truncation, a floor can be lower than the previous one.
     let (shift, floor) = served.with(|partition| (partition.shift(), partition.log_floor()));
     if (shift, floor) > *trimmed && !served.with(|partition| partition.is_end_lost()) {
@@ -68,7 +68,7 @@ async fn trim(served: &Served, trimmed: &mut (u64, Offset)) {
 }
 
 /// False if none is due.
-async fn write_segment(served: &Served, archive: &Archive) -> Result<bool, FetchError> {
+async fn write_segment(served: &ServedPartition, archive: &Archive) -> Result<bool, FetchError> {
     let number = served.address.partition;
     let Some((blocks, segment)) =
         served.with(|partition| partition.plan_segment(served.epoch.0, super::random()))
@@ -100,7 +100,7 @@ async fn write_segment(served: &Served, archive: &Archive) -> Result<bool, Fetch
 }
 
 /// Returns a health issue if unknown files prevent deletions.
-async fn sweep(served: &Served, archive: &Archive) -> Result<Option<String>, FetchError> {
+async fn sweep(served: &ServedPartition, archive: &Archive) -> Result<Option<String>, FetchError> {
     let number = served.address.partition;
     let listed = list(served, archive).await?;
     let sweep = served.with(|partition| plan_sweep(partition, &listed));
@@ -125,7 +125,7 @@ async fn sweep(served: &Served, archive: &Archive) -> Result<Option<String>, Fet
 }
 
 /// Has the next sweep delete the unknown files. False if there are none.
-pub(super) async fn confirm_restore(served: &Served) -> Result<bool, FetchError> {
+pub(super) async fn confirm_restore(served: &ServedPartition) -> Result<bool, FetchError> {
     let Some(archive) = served.archive() else { return Ok(false) };
     let listed = list(served, &archive).await?;
     let count = served.with(|partition| {
@@ -139,7 +139,7 @@ pub(super) async fn confirm_restore(served: &Served) -> Result<bool, FetchError>
 }
 
 /// An archive whose whole folder is missing is unavailable, not empty.
-pub(super) async fn list(served: &Served, archive: &Archive) -> Result<Vec<Listed>, ArchiveError> {
+pub(super) async fn list(served: &ServedPartition, archive: &Archive) -> Result<Vec<Listed>, ArchiveError> {
     let listed = archive.list(served.address.partition).await?;
     if listed.is_empty() {
         probe(served, archive).await?;
@@ -147,7 +147,7 @@ pub(super) async fn list(served: &Served, archive: &Archive) -> Result<Vec<Liste
     Ok(listed)
 }
 
-async fn probe(served: &Served, archive: &Archive) -> Result<(), ArchiveError> {
+async fn probe(served: &ServedPartition, archive: &Archive) -> Result<(), ArchiveError> {
     if served.with(|partition| partition.readable_segments().next().is_some()) {
         archive.check_folder().await
     } else {
@@ -155,7 +155,7 @@ async fn probe(served: &Served, archive: &Archive) -> Result<(), ArchiveError> {
     }
 }
 
-async fn make_durable(served: &Served) -> Result<(), FetchError> {
+async fn make_durable(served: &ServedPartition) -> Result<(), FetchError> {
     served.commit().await;
     let Some(recovery) = served.log.local_recovery() else { return Ok(()) };
     recovery.sync_state().await.map_err(|error| FetchError::Unavailable(error.to_string()))

@@ -1,7 +1,7 @@
 //! Reads blocks from the log, including the intact records of a corrupt or truncated block.
 
 use super::fetch::FetchError;
-use super::served::Served;
+use super::served::ServedPartition;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,7 +45,11 @@ pub(super) struct BlockRead {
 }
 
 impl BlockReader {
-    pub(super) async fn read(&self, served: &Served, block: &Block) -> Result<BlockRead, FetchError> {
+    pub(super) async fn read(
+        &self,
+        served: &ServedPartition,
+        block: &Block,
+    ) -> Result<BlockRead, FetchError> {
         let mut read = BlockRead::default();
         let mut records = self.read_records(served, block, &mut read).await?;
         let replay = |records: &[Logged]| block.replay(served.address.partition, records.iter().cloned());
@@ -84,7 +88,7 @@ impl BlockReader {
 
     async fn read_records(
         &self,
-        served: &Served,
+        served: &ServedPartition,
         block: &Block,
         read: &mut BlockRead,
     ) -> Result<Vec<Logged>, FetchError> {

@@ -2,7 +2,7 @@
 
 use super::answer::Fetched;
 use super::monitor::Work;
-use super::served::Served;
+use super::served::ServedPartition;
 use crate::buffer_sink::take_username;
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -26,7 +26,7 @@ pub type BufferSender = Box<dyn Fn(BufferPartition) -> BoxFuture<'static, ()> + 
 pub struct BufferPartition {
     /// The name of the bridge.
     pub bridge: String,
-    pub(super) served: Arc<Served>,
+    pub(super) served: Arc<ServedPartition>,
     pub(super) release: Release,
 }
 

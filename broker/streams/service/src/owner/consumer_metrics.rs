@@ -1,6 +1,6 @@
 //! Gauges of the consumers of a partition. The number of series does not depend on the number of consumers.
 
-use super::served::{Served, TICK};
+use super::served::{ServedPartition, TICK};
 use bytestring::ByteString;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl Drop for Series<'_> {
 type Stalls = BTreeMap<ByteString, (Offset, Instant)>;
 
 /// Runs until it is dropped.
-pub(super) async fn run(served: &Served) {
+pub(super) async fn run(served: &ServedPartition) {
     if served.is_buffer {
         return;
     }
@@ -73,7 +73,7 @@ pub(super) async fn run(served: &Served) {
 }
 
 /// Returns the values of [`GAUGES`] for each of [`KINDS`].
-async fn measure(served: &Served, stalls: &mut Stalls) -> [[u64; 4]; 2] {
+async fn measure(served: &ServedPartition, stalls: &mut Stalls) -> [[u64; 4]; 2] {
     let (mut previous, mut from, mut values) = (std::mem::take(stalls), ByteString::new(), [[0; 4]; 2]);
     loop {
         let batch: Vec<_> =

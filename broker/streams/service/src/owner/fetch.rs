@@ -1,7 +1,7 @@
 //! Brings runs into memory: blocks from the log, row groups from the archive.
 
 use super::monitor::{Count, Work};
-use super::served::Served;
+use super::served::ServedPartition;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +44,11 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     /// `None` if the run has moved or is deleted meanwhile: look again.
-    pub(super) async fn fetch(&self, served: &Served, place: Place) -> Result<Option<Arc<Run>>, FetchError> {
+    pub(super) async fn fetch(
+        &self,
+        served: &ServedPartition,
+        place: Place,
+    ) -> Result<Option<Arc<Run>>, FetchError> {
         let source = served.with(|partition| match place {
             Place::At(offset) if partition.gap_at(offset).is_some() => None,
             Place::At(_) | Place::After(_) => partition.source(place),
@@ -96,19 +100,19 @@ impl Fetcher {
         Ok(Some(run))
     }
 
-    pub(super) fn note_damage(&self, served: &Served, reason: &str) {
+    pub(super) fn note_damage(&self, served: &ServedPartition, reason: &str) {
         *self.damage_met.lock() = Some(Instant::now());
         served.tell(Work::Damage, Some(served.with_remedy(reason)));
     }
 
-    pub(super) fn tick(&self, served: &Served) {
+    pub(super) fn tick(&self, served: &ServedPartition) {
         if self.damage_met.lock().take_if(|met| met.elapsed() >= DAMAGE_TOLD).is_some() {
             served.tell(Work::Damage, None::<&str>);
         }
     }
 
     /// Tries again, so that the trouble ends also if no reader comes back.
-    pub(super) async fn probe(&self, served: &Served) {
+    pub(super) async fn probe(&self, served: &ServedPartition) {
         let Some(place) = self.unreached.lock().take() else { return };
         if self.fetch(served, place).await.is_ok() {
             served.tell(Work::Read, None::<&str>);
@@ -116,7 +120,7 @@ impl Fetcher {
     }
 
     /// Fetches the run behind the one that is being read. Its failure is met by whoever gets there.
-    pub(super) async fn read_ahead(&self, served: &Served) {
+    pub(super) async fn read_ahead(&self, served: &ServedPartition) {
         let mut reading_at = self.reading_at.subscribe();
         while reading_at.changed().await.is_ok() {
             let offset = *reading_at.borrow_and_update();
@@ -127,7 +131,7 @@ impl Fetcher {
 }
 
 pub(super) async fn read_segment(
-    served: &Served,
+    served: &ServedPartition,
     segment: &Segment,
     place: Place,
 ) -> Result<Arc<Run>, FetchError> {

@@ -3,7 +3,7 @@
 use super::block::logged;
 use super::loss::END_LOST;
 use super::monitor::{Count, Work};
-use super::served::Served;
+use super::served::ServedPartition;
 use std::time::Duration;
 use tidemill_core::binary::FormatError;
 use tidemill_core::partition::Offset;
@@ -26,7 +26,7 @@ pub(super) struct Head {
 }
 
 /// Makes log and state fit together, and lets appends in. The identity is stored before anybody learns it.
-pub(super) async fn prepare(served: &Served) {
+pub(super) async fn prepare(served: &ServedPartition) {
     let number = served.address.partition;
     let attempt = || async {
         // A shared log has no unsynced records, and it may be unavailable.
@@ -44,7 +44,7 @@ pub(super) async fn prepare(served: &Served) {
         let (folded, shift) = served.with(|partition| (partition.folded(), partition.shift()));
         recovery.skip_unsynced(number, folded - shift).await?;
         if served.bounds().await?.end < folded {
-            lose_end(served).await;
+            mark_truncated(served).await;
         }
         Ok::<_, ReadError>(())
     };
@@ -64,7 +64,7 @@ pub(super) async fn prepare(served: &Served) {
     }
 }
 
-pub(super) async fn run(served: &Served) {
+pub(super) async fn run(served: &ServedPartition) {
     while follow(served).await {
         served.tell(Work::Fold, Some(served.with_remedy(END_LOST)));
         let mut version = served.version.subscribe();
@@ -75,13 +75,13 @@ pub(super) async fn run(served: &Served) {
 }
 
 /// Folds until the log has lost its end. False if it stops for good.
-async fn follow(served: &Served) -> bool {
+async fn follow(served: &ServedPartition) -> bool {
     let shift = served.with(|partition| partition.shift());
     while !served.with(|partition| partition.is_end_lost()) {
         match has_other_records(served).await {
             Ok(false) => served.tell(Work::Fold, None::<&str>),
             Ok(true) => {
-                lose_end(served).await;
+                mark_truncated(served).await;
                 break;
             }
             Err(reason) => {
@@ -136,7 +136,7 @@ async fn follow(served: &Served) -> bool {
 }
 
 /// Whether the log was cut off while nobody read it, and other brokers have filled it up again. The error is for people.
-async fn has_other_records(served: &Served) -> Result<bool, String> {
+async fn has_other_records(served: &ServedPartition) -> Result<bool, String> {
     let Some(block) = served.with(|partition| partition.last_block()) else { return Ok(false) };
     served.blocks.drop_readers();
     match served.blocks.read(served, &block).await {
@@ -157,13 +157,13 @@ async fn has_other_records(served: &Served) -> Result<bool, String> {
     }
 }
 
-fn may_follow_truncation(served: &Served, records: &[StoredRecord]) -> bool {
+fn may_follow_truncation(served: &ServedPartition, records: &[StoredRecord]) -> bool {
     let first = records.first().filter(|_| served.log.capabilities().reuses_offsets);
     first.is_some_and(|first| served.with(|partition| partition.skips_a_sequence(first.bytes.clone())))
 }
 
 /// Waits, unless the loss of the corrupt record at `offset` is accepted.
-async fn handle_corruption(served: &Served, offset: Offset, reason: String) {
+async fn handle_corruption(served: &ServedPartition, offset: Offset, reason: String) {
     if offset >= served.head.lock().accepted_below {
         served.tell(Work::Fold, Some(served.with_remedy(&reason)));
         served.head.lock().corruption = Some(reason);
@@ -176,7 +176,7 @@ async fn handle_corruption(served: &Served, offset: Offset, reason: String) {
     served.commit().await;
 }
 
-fn fold(served: &Served, records: Vec<StoredRecord>) -> Result<(), FormatError> {
+fn fold(served: &ServedPartition, records: Vec<StoredRecord>) -> Result<(), FormatError> {
     served.with(|partition| {
         let shift = partition.shift();
         for record in records {
@@ -189,7 +189,7 @@ fn fold(served: &Served, records: Vec<StoredRecord>) -> Result<(), FormatError> 
 }
 
 /// The log does not have `offset`.
-async fn go_on(served: &Served, offset: Offset, start: Offset) {
+async fn go_on(served: &ServedPartition, offset: Offset, start: Offset) {
     if offset < start {
         // A former owner stops here. Going on would give messages a second timestamp.
         served.commit().await;
@@ -198,12 +198,12 @@ async fn go_on(served: &Served, offset: Offset, start: Offset) {
     }
     let shift = served.with(|partition| partition.shift());
     if stays_below(&*served.log, served.address.partition, offset - shift).await {
-        lose_end(served).await;
+        mark_truncated(served).await;
     }
 }
 
-async fn lose_end(served: &Served) {
-    served.with(StreamPartition::lose_end);
+async fn mark_truncated(served: &ServedPartition) {
+    served.with(StreamPartition::mark_truncated);
     served.wake();
     served.commit().await;
 }

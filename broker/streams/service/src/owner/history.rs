@@ -1,7 +1,7 @@
 //! Serves a backward read of one partition.
 
 use super::answer::Fetched;
-use super::served::Served;
+use super::served::ServedPartition;
 use std::time::Duration;
 use tidemill_core::stream::call::{History, Page, Query, Refusal};
 use tidemill_core::stream::timestamp::Timestamp;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// After this time, no further run is fetched. The client continues with another request.
 const FETCH_TIME: Duration = Duration::from_secs(2);
 
-impl Served {
+impl ServedPartition {
     /// The position at which a forward read from `start` would begin.
     pub(super) async fn locate(&self, start: Start) -> Result<Position, Refusal> {
         let query = Query { start, most: 0, bytes: 0, filter: None, taker: None, is_fresh: false };

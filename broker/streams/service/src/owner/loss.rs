@@ -4,7 +4,7 @@ use super::archiver;
 use super::block::logged;
 use super::fetch::{FetchError, read_segment};
 use super::monitor::Work;
-use super::served::Served;
+use super::served::ServedPartition;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const SEARCH_WAIT: Duration = Duration::from_secs(3);
 /// Lost offsets, and the time that none of their messages is newer than.
 type Gaps = Vec<(Range<Offset>, u64)>;
 
-impl Served {
+impl ServedPartition {
     pub(super) fn with_remedy(&self, reason: &str) -> String {
         format!("{reason}; restore the data, or call POST /v1/streams/{}/accept-loss", self.name)
     }

@@ -33,7 +33,7 @@ const BEHIND_BYTES_MAX: u64 = 1 << 30;
 
 static NUMBERS: AtomicU64 = AtomicU64::new(0);
 
-pub(super) struct Served {
+pub(super) struct ServedPartition {
     pub(super) owner: Arc<StreamOwner>,
     pub(super) address: Address,
     pub(super) name: String,
@@ -65,7 +65,7 @@ struct Commits {
     under_way_since: Option<Instant>,
 }
 
-impl Served {
+impl ServedPartition {
     pub(super) fn new(
         owner: &Arc<StreamOwner>,
         address: &Address,

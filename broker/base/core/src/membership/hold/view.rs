@@ -8,7 +8,7 @@ use super::split::SplitCheck;
 use super::views::ViewMembers;
 use super::{Cluster, Hold};
 use crate::member::{Member, MemberId};
-use crate::membership::Tenancy;
+use crate::membership::ActiveMember;
 use crate::membership::expiry::HOLD_MARGIN;
 use crate::membership::lease::{NamedMember, ResourceVersion, Verdict, View, WriteResult};
 use crate::membership::outbox::Lists;
@@ -86,7 +86,7 @@ impl Hold {
     pub(in crate::membership) fn decide_view(
         &mut self,
         cluster: Cluster<'_>,
-        tenancy: &Tenancy,
+        active_member: &ActiveMember,
         wants_to_serve: bool,
         lists: &Lists,
         now: BootTime,
@@ -98,15 +98,16 @@ impl Hold {
             decision.wake_at = Some(retry_at);
             return decision;
         }
-        let own = &tenancy.own.named;
-        let named_max = cluster.knowledge.view_number_max().max(view_number_max(&tenancy.own));
+        let own = &active_member.own.named;
+        let named_max = cluster.knowledge.view_number_max().max(view_number_max(&active_member.own));
         let next_view = |members, dropped| cluster.next_view(named_max, members, dropped);
         if known.content.number < named_max {
             decision.write = cluster.restored_members(named_max).and_then(|members| next_view(members, None));
             return decision;
         }
         if !cluster.knowledge.views.lists(own) {
-            let may_join = tenancy.was_announced && wants_to_serve && view_number_max(&tenancy.own) == 0;
+            let may_join =
+                active_member.was_announced && wants_to_serve && view_number_max(&active_member.own) == 0;
             if may_join && cluster.unreached(now).next().is_none() {
                 let mut members = cluster.view_without_dead();
                 members.insert(own.member.id.clone(), own.clone());
@@ -115,8 +116,9 @@ impl Hold {
             return decision;
         }
         let listed = known.content.members.values();
-        let removals = listed
-            .filter_map(|named| Some((cluster.removes_at(named, tenancy.joined_at)?, &named.member.id)));
+        let removals = listed.filter_map(|named| {
+            Some((cluster.removes_at(named, active_member.joined_at)?, &named.member.id))
+        });
         match removals.min() {
             Some((at, member)) if at <= now => {
                 let mut members = cluster.view_without_dead();
@@ -173,8 +175,8 @@ impl Cluster<'_> {
     }
 
     /// Whether a view that is at least as new as the one this broker's lease names does not list it.
-    pub(in crate::membership) fn was_dropped(&self, tenancy: &Tenancy) -> bool {
-        let own = &tenancy.own;
+    pub(in crate::membership) fn was_dropped(&self, active_member: &ActiveMember) -> bool {
+        let own = &active_member.own;
         let number = view_number_max(own);
         let newest = self.knowledge.views.newest.as_ref().map_or(0, |view| view.content.number);
         self.holds() && number > 0 && newest >= number && !self.knowledge.views.lists(&own.named)
@@ -182,8 +184,8 @@ impl Cluster<'_> {
 
     /// The view number that this broker's lease announces: the newest view that lists it, and never less than before. 0
     /// without [`holds`](Self::holds).
-    pub(in crate::membership) fn view_to_name(&self, tenancy: &Tenancy) -> u64 {
-        let own = &tenancy.own;
+    pub(in crate::membership) fn view_to_name(&self, active_member: &ActiveMember) -> u64 {
+        let own = &active_member.own;
         let views = &self.knowledge.views;
         let is_listed = self.holds() && views.lists(&own.named);
         let listed = views.newest.as_ref().filter(|_| is_listed).map_or(0, |view| view.content.number);

@@ -10,35 +10,35 @@ use std::hash::BuildHasher;
 
 /// Whether a partition is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Availability {
     Served,
-    /// Until somebody accepts what is lost. Nothing of it is stored.
+    /// Rejected until an administrator accepts the loss. No changes are stored.
     Refused,
-    /// Its queues were set back to where the log was cut off. It is served again when all of them are stored: an owner that
-    /// dies before leaves the same queues to the next one, or older ones that are set back in the same way.
-    SetBack,
+    /// The queues were rewound to the truncation point. The partition is served again when all of them are stored. If
+    /// the owner fails earlier, the next owner loads the rewound queues, or rewinds the older ones in the same way.
+    Rewound,
 }
 
 impl<S: BuildHasher + Clone> OwnedPartition<S> {
     /// Stops serving the partition until [`Owner::readmit`](crate::owner::Owner::readmit), because its log or state is
     /// invalid. False if it was refused before.
     pub fn refuse(&mut self) -> bool {
-        let is_served = self.standing == Standing::Served;
+        let is_served = self.availability == Availability::Served;
         if is_served {
-            self.standing = Standing::Refused;
+            self.availability = Availability::Refused;
         }
         is_served
     }
 
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        self.standing != Standing::Served
+        self.availability != Availability::Served
     }
 
     /// Whether what changes is stored.
     #[must_use]
     pub fn is_stored(&self) -> bool {
-        self.standing != Standing::Refused
+        self.availability != Availability::Refused
     }
 
     /// From where on the log has lost its records, if nobody has accepted that yet.
@@ -47,26 +47,27 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         self.lost_from
     }
 
-    /// The log has lost everything from `from` on.
-    pub(in crate::owner) fn lose_end(&mut self, from: Offset) {
-        self.stored.lose_end(from);
+    /// Records that the log was truncated at `from`.
+    pub(in crate::owner) fn mark_truncated(&mut self, from: Offset) {
+        self.stored.mark_truncated(from);
         self.lost_from = Some(from);
     }
 
-    /// Sets the queues and sessions of a refused partition back to where its log was cut off. False if it was not.
-    pub(in crate::owner) fn set_back(&mut self) -> bool {
-        let refused = (self.standing == Standing::Refused).then_some(self.lost_from).flatten();
+    /// Rewinds the queues and sessions of a rejected partition to the truncation point. False if there is no
+    /// truncation.
+    pub(in crate::owner) fn rewind(&mut self) -> bool {
+        let refused = (self.availability == Availability::Refused).then_some(self.lost_from).flatten();
         let Some(from) = refused else { return false };
-        self.standing = Standing::SetBack;
+        self.availability = Availability::Rewound;
         self.loaded_end = self.loaded_end.min(from);
         self.queues.lose_from(from);
         self.sessions.for_each(|session| session.lose_from(from));
         true
     }
 
-    /// What to store of a queue that was set back, besides its cursor.
-    pub(super) fn set_back_entries(&self, queue: &QueueId) -> Vec<(StateKey, Bytes)> {
-        let from = self.lost_from.filter(|_| self.standing == Standing::SetBack);
+    /// The state entries of a rewound queue, except for its cursor.
+    pub(super) fn rewound_entries(&self, queue: &QueueId) -> Vec<(StateKey, Bytes)> {
+        let from = self.lost_from.filter(|_| self.availability == Availability::Rewound);
         let (Some(from), Some(slot)) = (from, self.queues.slot(queue)) else { return Vec::new() };
         let subscriptions = self.queues.subscriptions(slot).map(|all| all.at(from)).unwrap_or_default();
         let subscriptions = subscriptions.into_iter().map(|(target, subscription)| {
@@ -76,9 +77,9 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         subscriptions.chain(exchanges).collect()
     }
 
-    /// Everything that was set back is stored with the next commit.
+    /// Clears the truncation flag. The next commit stores the last rewound queues.
     pub(super) fn end_loss(&mut self) {
-        if self.standing == Standing::SetBack {
+        if self.availability == Availability::Rewound {
             self.stored.is_end_lost = false;
         }
     }
@@ -86,7 +87,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     /// Ends the refusal. False if there was none.
     pub(in crate::owner) fn readmit(&mut self) -> bool {
         let was_refused = self.is_refused();
-        self.standing = Standing::Served;
+        self.availability = Availability::Served;
         self.lost_from = None;
         was_refused
     }

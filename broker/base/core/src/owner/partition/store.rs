@@ -48,7 +48,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         };
         let is_last = !self.queues.is_dirty() && !self.queues.is_counted();
         for ChangedCursor { queue, stored, is_idle_still } in cursors {
-            for (key, value) in self.set_back_entries(&queue) {
+            for (key, value) in self.rewound_entries(&queue) {
                 write(&key, Some(value));
             }
             // Most sessions have acknowledged everything whenever a commit is due. The offset says enough about them.

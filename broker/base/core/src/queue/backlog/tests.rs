@@ -5,8 +5,8 @@ fn limits(messages: u64, bytes: u64, policy: QueuePolicy) -> QueueLimits {
     QueueLimits { messages, bytes, policy, ..QueueLimits::NONE }
 }
 
-fn passing(offset: Offset, bytes: u64) -> Passing {
-    Passing { offset, bytes, publish_ms: offset }
+fn passing(offset: Offset, bytes: u64) -> CountedMessage {
+    CountedMessage { offset, bytes, publish_ms: offset }
 }
 
 /// Counts `count` messages of `bytes` at the offsets from `from` on.

@@ -6,7 +6,7 @@ use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::{Offset, QueueKind};
 use crate::queue::limits::{DropReason, Drops, QueueLimits, QueuePolicy};
-use crate::queue::progress::{Fate, Progress};
+use crate::queue::progress::{Disposition, Progress};
 use crate::queue::subscription::Subscriptions;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -97,14 +97,15 @@ impl QueueSnapshot {
         }
         let is_wanted = self.subscriptions.interest(&self.id.name, offset, message).is_some()
             && (self.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
-        let fate = self.progress.fate(offset, message, is_wanted, &self.limits, now_ms);
+        let disposition = self.progress.disposition(offset, message, is_wanted, &self.limits, now_ms);
         let is_given_up = self.progress.is_next_given_up();
-        self.progress.pass_over(offset, (fate != Fate::Unwanted).then(|| message.queue_bytes()));
-        match fate {
-            Fate::Due => Some(Place::Waiting),
-            Fate::Dropped(_) if is_given_up => Some(Place::Dropped),
-            Fate::Dropped(reason) => Some(Place::Outdated(reason)),
-            Fate::Unwanted => {
+        self.progress
+            .pass_over(offset, (disposition != Disposition::Unwanted).then(|| message.queue_bytes()));
+        match disposition {
+            Disposition::Due => Some(Place::Waiting),
+            Disposition::Dropped(_) if is_given_up => Some(Place::Dropped),
+            Disposition::Dropped(reason) => Some(Place::Outdated(reason)),
+            Disposition::Unwanted => {
                 (is_wanted && self.limits.policy == QueuePolicy::DropNewest).then_some(Place::Dropped)
             }
         }

@@ -4,9 +4,9 @@ use super::{DeadLetter, HandOut, PartitionQueues, QueueSlot};
 use crate::message::Message;
 use crate::partition::Offset;
 use crate::partition::QueueKind;
-use crate::queue::backlog::Passing;
+use crate::queue::backlog::CountedMessage;
 use crate::queue::limits::DropReason;
-use crate::queue::progress::{Fate, Mode, Verdict};
+use crate::queue::progress::{Disposition, Mode, Verdict};
 use crate::queue::receivers::Sent;
 use crate::queue::subscription::Interest;
 use crate::topic::TopicFilter;
@@ -158,17 +158,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let interest =
             interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
         let bytes = message.queue_bytes();
-        match (queue.progress.fate(offset, message, interest.is_some(), &limits, now_ms), interest) {
-            (Fate::Due, Some(interest)) => {
+        match (queue.progress.disposition(offset, message, interest.is_some(), &limits, now_ms), interest) {
+            (Disposition::Due, Some(interest)) => {
                 let is_past = self.hand_out_behind(slot, read, interest, now_ms);
                 self.note_near_limit(slot);
                 is_past
             }
-            (Fate::Due | Fate::Unwanted, _) => {
+            (Disposition::Due | Disposition::Unwanted, _) => {
                 queue.progress.pass_over(offset, None);
                 true
             }
-            (Fate::Dropped(reason), _) => {
+            (Disposition::Dropped(reason), _) => {
                 let is_counted = queue.progress.is_next_given_up();
                 if reason != DropReason::Expired && is_letter {
                     if !queue.progress.can_bury() {
@@ -242,7 +242,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             }
             Verdict::Wait => {
                 let (bytes, publish_ms) = (message.queue_bytes() as u64, message.publish_time_ms);
-                queue.progress.find(Passing { offset, bytes, publish_ms });
+                queue.progress.find(CountedMessage { offset, bytes, publish_ms });
                 false
             }
             Verdict::Pass => true,

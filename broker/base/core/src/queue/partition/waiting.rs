@@ -4,7 +4,7 @@ use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::Offset;
-use crate::queue::backlog::{Passing, Tally};
+use crate::queue::backlog::{CountedMessage, Tally};
 use crate::queue::limits::{DropReason, Drops, QueuePolicy};
 use std::hash::BuildHasher;
 
@@ -51,7 +51,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub(super) fn count(&mut self, slot: QueueSlot, offset: Offset, message: &Message) {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
-        let passing = Passing { offset, bytes, publish_ms: message.publish_time_ms };
+        let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
         let given_up = queue.progress.count(passing, &self.limits);
         let is_refused = given_up.is_some() && self.limits.policy == QueuePolicy::DropNewest;
         if !is_refused {

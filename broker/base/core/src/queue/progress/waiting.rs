@@ -1,9 +1,9 @@
 //! Counts and limits what waits for a queue behind the head.
 
-use super::{Fate, Mode, Progress};
+use super::{Disposition, Mode, Progress};
 use crate::message::Message;
 use crate::partition::Offset;
-use crate::queue::backlog::{Backlog, Passing, Tally};
+use crate::queue::backlog::{Backlog, CountedMessage, Tally};
 use crate::queue::limits::{DropReason, QueueLimits, QueuePolicy};
 
 impl Progress {
@@ -31,7 +31,7 @@ impl Progress {
     }
 
     /// Counts the message that was found at [`Self::idle_from`].
-    pub fn find(&mut self, message: Passing) {
+    pub fn find(&mut self, message: CountedMessage) {
         if self.idle_from().is_some() {
             let backlog = self.backlog.get_or_insert_with(|| Box::new(Backlog::new(message.offset)));
             backlog.find(message);
@@ -50,7 +50,7 @@ impl Progress {
 
     /// Counts a message that arrived at the head while the queue is behind, and drops what is beyond `limits`. Returns
     /// what was dropped.
-    pub fn count(&mut self, message: Passing, limits: &QueueLimits) -> Option<(DropReason, u64)> {
+    pub fn count(&mut self, message: CountedMessage, limits: &QueueLimits) -> Option<(DropReason, u64)> {
         let backlog = self.backlog.get_or_insert_with(|| Box::new(Backlog::new(message.offset)));
         if let Some(reason) = backlog.count(message, limits) {
             return Some((reason, 1));
@@ -84,37 +84,37 @@ impl Progress {
     }
 
     /// Decides on a new record that was read behind the head. `is_wanted` tells whether a subscription matches.
-    pub fn fate(
+    pub fn disposition(
         &mut self,
         offset: Offset,
         message: &Message,
         is_wanted: bool,
         limits: &QueueLimits,
         now_ms: u64,
-    ) -> Fate {
+    ) -> Disposition {
         let head = self.cursor.head();
         let is_expired = is_wanted && message.is_expired(now_ms);
         let Some(backlog) = &mut self.backlog else {
             return match (is_wanted, is_expired) {
-                (false, _) => Fate::Unwanted,
-                (true, true) => Fate::Dropped(DropReason::Expired),
-                (true, false) => Fate::Due,
+                (false, _) => Disposition::Unwanted,
+                (true, true) => Disposition::Dropped(DropReason::Expired),
+                (true, false) => Disposition::Due,
             };
         };
         let is_skipped = backlog.skips(offset).is_some();
         backlog.approach(head, offset);
         if !is_wanted || is_skipped {
-            return Fate::Unwanted;
+            return Disposition::Unwanted;
         }
         if backlog.given_up() > 0 {
-            return Fate::Dropped(backlog.reason.unwrap_or(DropReason::Messages));
+            return Disposition::Dropped(backlog.reason.unwrap_or(DropReason::Messages));
         }
         if is_expired {
-            return Fate::Dropped(DropReason::Expired);
+            return Disposition::Dropped(DropReason::Expired);
         }
         let is_old =
             limits.age_ms.is_some_and(|age_ms| message.publish_time_ms.saturating_add(age_ms) < now_ms);
-        if is_old { Fate::Dropped(DropReason::Age) } else { Fate::Due }
+        if is_old { Disposition::Dropped(DropReason::Age) } else { Disposition::Due }
     }
 
     /// Whether the next message behind the head is dropped, and was counted as such.

@@ -54,7 +54,7 @@ impl StreamPartition {
     }
 
     /// The log uses offsets again that readers have seen. Nothing more is folded until [`Self::accept_truncation`].
-    pub fn lose_end(&mut self) {
+    pub fn mark_truncated(&mut self) {
         self.is_end_lost = true;
         self.changed.insert(Part::Head);
     }

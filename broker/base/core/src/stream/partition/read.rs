@@ -6,7 +6,7 @@ use crate::stream::call::{Appended, Page, Query, Refusal, Taker};
 use crate::stream::entry::{Place, Run};
 use crate::stream::key::Part;
 
-use crate::stream::progress::{Duties, Progress};
+use crate::stream::progress::{PageEffects, Progress};
 use crate::stream::receipt::{Receipt, Verdict};
 use crate::stream::scan::Scan;
 use crate::stream::timestamp::Timestamp;
@@ -22,13 +22,13 @@ pub struct Draft {
     pub page: Page,
     /// With the run at this offset there might be more in it.
     pub lacks: Option<Offset>,
-    duties: Duties,
+    effects: PageEffects,
     consumer: Option<(Taker, Progress)>,
 }
 
-/// Why there is no answer.
+/// The reason why a page cannot be returned.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Lack {
+pub enum PageError {
     /// Fetch it and ask again.
     Run(Place),
     Refused(Refusal),
@@ -53,22 +53,22 @@ impl StreamPartition {
 
     /// # Errors
     ///
-    /// See [`Lack`].
-    pub fn draft(&self, query: &Query, runs: Runs<'_>) -> Result<Draft, Lack> {
+    /// See [`PageError`].
+    pub fn draft(&self, query: &Query, runs: Runs<'_>) -> Result<Draft, PageError> {
         let runs = &|place| self.run(place, runs);
         let position = Position { identity: self.identity, offset: 0, ms: 0 };
         let mut page = Page { position, delivered_ms: self.now.unix_ms, ..Page::default() };
         if let Start::At(position) | Start::Behind { position, .. } = query.start
             && position.identity != self.identity
         {
-            return Err(Lack::Refused(Refusal::Foreign));
+            return Err(PageError::Refused(Refusal::Foreign));
         }
         let known = self.progress_of(query);
         let advanced = known.map(|progress| self.skip_unmatched(progress, query.filter.as_ref()));
         match &advanced {
             Some(progress) => page.position.offset = progress.floor(),
             None if query.taker.is_some() && self.consumers.len() >= self.rules.consumers_max => {
-                return Err(Lack::Refused(Refusal::TooManyConsumers));
+                return Err(PageError::Refused(Refusal::TooManyConsumers));
             }
             None => self.seek(query.start, &mut page, runs)?,
         }
@@ -98,20 +98,20 @@ impl StreamPartition {
             return Ok(Draft {
                 page: scan.page,
                 lacks: scan.lacks,
-                duties: Duties::default(),
+                effects: PageEffects::default(),
                 consumer: None,
             });
         };
         let mut progress = advanced.unwrap_or_default();
         progress.end(0..scan.page.position.offset);
         let ahead: Vec<_> = gaps.filter(|(gap, _)| !progress.has_ended(gap.clone())).collect();
-        let mut duties = progress.take(&mut scan, taker, &self.rules);
+        let mut effects = progress.take(&mut scan, taker, &self.rules);
         let passed = ahead.into_iter().filter(|(gap, _)| progress.has_ended(gap.clone()));
         scan.page.missed_until_ms = scan.page.missed_until_ms.max(passed.map(|(_, ms)| ms).max());
-        duties.must_commit |= known.is_none();
+        effects.must_commit |= known.is_none();
         // Whoever got no further would get no further at once.
         scan.page.has_more &= query.most == 0 || known != Some(&progress);
-        Ok(Draft { page: scan.page, lacks: scan.lacks, duties, consumer: Some((taker.clone(), progress)) })
+        Ok(Draft { page: scan.page, lacks: scan.lacks, effects, consumer: Some((taker.clone(), progress)) })
     }
 
     pub(super) fn run(&self, place: Place, runs: Runs<'_>) -> Option<Arc<Run>> {
@@ -127,10 +127,10 @@ impl StreamPartition {
         if is_open { Some(Arc::clone(&self.tail)) } else { runs(place) }
     }
 
-    fn seek(&self, start: Start, page: &mut Page, runs: Runs<'_>) -> Result<(), Lack> {
+    fn seek(&self, start: Start, page: &mut Page, runs: Runs<'_>) -> Result<(), PageError> {
         let after = |timestamp: Timestamp| {
             let place = Place::After(timestamp);
-            let run = runs(place).ok_or(Lack::Run(place))?;
+            let run = runs(place).ok_or(PageError::Run(place))?;
             let next = run.entries.get(run.entries.partition_point(|entry| entry.timestamp <= timestamp));
             let is_deleted = timestamp.ms() < self.manifest.edges.missed_until_ms;
             let offset = if is_deleted { 0 } else { next.map_or(run.offsets.end, |entry| entry.offset) };
@@ -176,7 +176,7 @@ impl StreamPartition {
     }
 
     /// Counts the messages of a draft as offered. No other input may come between the two.
-    pub fn accept(&mut self, mut draft: Draft) -> (Page, Duties) {
+    pub fn accept(&mut self, mut draft: Draft) -> (Page, PageEffects) {
         if let Some((taker, mut progress)) = draft.consumer {
             self.add_notice(&taker, &mut draft.page);
             let (name, now_ms) = (taker.consumer, self.now.unix_ms);
@@ -191,7 +191,7 @@ impl StreamPartition {
             self.blocked.extend(draft.page.is_blocked.then(|| name.clone()));
             self.consumers.insert(name, progress);
         }
-        (draft.page, draft.duties)
+        (draft.page, draft.effects)
     }
 
     /// Returns the ids whose verdict does not count.
@@ -239,20 +239,20 @@ impl StreamPartition {
     ///
     /// # Errors
     ///
-    /// See [`Lack`].
-    pub fn timestamp_of(&self, record: &Appended, runs: Runs<'_>) -> Result<Timestamp, Lack> {
+    /// See [`PageError`].
+    pub fn timestamp_of(&self, record: &Appended, runs: Runs<'_>) -> Result<Timestamp, PageError> {
         if let Some(first) = record.unique_id.and_then(|id| self.ids.timestamp(id)) {
             return Ok(first);
         }
         let place = Place::At(record.offset);
-        let run = self.run(place, runs).ok_or(Lack::Run(place))?;
+        let run = self.run(place, runs).ok_or(PageError::Run(place))?;
         let found = run
             .since(record.offset)
             .iter()
             .map(|entry| entry.timestamp)
             .find(|one| one.random() == record.random);
         found.ok_or_else(|| {
-            Lack::Refused(Refusal::Unavailable(
+            PageError::Refused(Refusal::Unavailable(
                 "the record was not found at its offset in the message log".into(),
             ))
         })

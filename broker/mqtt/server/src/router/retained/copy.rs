@@ -2,7 +2,7 @@
 //! the copy is up to date, and fences brokers that are gone.
 
 use super::bans::{ban_id, ban_message};
-use super::line::Line;
+use super::line::PendingPublishes;
 use super::{Retained, Router};
 use crate::access::bans::Bans;
 use futures::FutureExt;
@@ -37,11 +37,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(600);
 const SUBACK_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
 /// Unreadable records that are logged one by one.
-const NAMED_MAX: u64 = 100;
+const LOGGED_MAX: u64 = 100;
 
 pub(super) struct SharedLog {
     log: Arc<dyn CompactedLog>,
-    pub(super) line: Line,
+    pub(super) pending: PendingPublishes,
     /// Locked before the store.
     versions: Mutex<Versions>,
     /// Counts the questions whether the copy is up to date; the first is that of the start.
@@ -55,7 +55,7 @@ impl SharedLog {
     pub(super) fn new(log: Arc<dyn CompactedLog>) -> Self {
         Self {
             log,
-            line: Line::default(),
+            pending: PendingPublishes::default(),
             versions: Mutex::default(),
             asked: watch::Sender::new(1),
             answered: watch::Sender::new(0),
@@ -162,7 +162,7 @@ impl Router {
         let Some((retained, shared)) = self.shared_retained() else { return std::future::pending().await };
         tokio::select! {
             () = self.keep_copy(retained, shared) => {}
-            () = self.route_line(shared) => {}
+            () = self.route_pending(shared) => {}
             () = self.fence_former_members(shared, view, &validity) => {}
         }
         if validity.is_valid() {
@@ -210,7 +210,7 @@ impl Router {
             shared.versions.lock().pass_to(offset + 1);
             unreadable += 1;
             self.metrics.set_retained_left(unreadable, 0);
-            if unreadable <= NAMED_MAX {
+            if unreadable <= LOGGED_MAX {
                 error!(
                     offset,
                     "skipping a retained message record: it is corrupt, or another program wrote it"

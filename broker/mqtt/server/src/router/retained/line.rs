@@ -23,25 +23,25 @@ use tidemill_runtime::clock::unix_ms;
 use tidemill_store::AppendError;
 use tokio::sync::{Notify, watch};
 
-/// From so many messages or bytes on, those who would add more are not read.
+/// At either limit, the broker stops reading from clients that would add more messages.
 const MESSAGES_MAX: usize = 16_384;
 const BYTES_MAX: usize = 32 << 20;
 /// Messages that are routed before their receivers are written to.
 const TURN_MAX: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct PendingPublishes {
     waiting: Mutex<Entries>,
-    /// The last place that was routed.
+    /// The sequence number of the last routed message.
     routed: watch::Sender<u64>,
-    moved: Arc<Notify>,
+    outcome_ready: Arc<Notify>,
 }
 
 #[derive(Default)]
 struct Entries {
     all: VecDeque<Entry>,
     bytes: usize,
-    last_place: u64,
+    last_sequence: u64,
 }
 
 struct Entry {
@@ -60,22 +60,22 @@ impl Entry {
     }
 }
 
-impl Line {
-    /// Whether the message at this place still waits.
-    pub(super) fn has(&self, place: u64) -> bool {
-        place > *self.routed.borrow()
+impl PendingPublishes {
+    /// Whether the message with this sequence number is still pending.
+    pub(super) fn contains(&self, sequence: u64) -> bool {
+        sequence > *self.routed.borrow()
     }
 
-    /// Completes when half of a full line is routed.
+    /// If the queue is full, returns a future that completes when half of it is routed.
     pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
         let waiting = self.waiting.lock();
         let is_full = waiting.all.len() >= MESSAGES_MAX || waiting.bytes >= BYTES_MAX;
-        is_full.then(|| self.passed(waiting.last_place - waiting.all.len() as u64 / 2))
+        is_full.then(|| self.wait_until_routed(waiting.last_sequence - waiting.all.len() as u64 / 2))
     }
 
-    fn passed(&self, place: u64) -> BoxFuture<'static, ()> {
+    fn wait_until_routed(&self, sequence: u64) -> BoxFuture<'static, ()> {
         let mut routed = self.routed.subscribe();
-        async move { drop(routed.wait_for(|routed| *routed >= place).await) }.boxed()
+        async move { drop(routed.wait_for(|routed| *routed >= sequence).await) }.boxed()
     }
 
     fn take_ready(&self) -> Vec<Entry> {
@@ -89,8 +89,8 @@ impl Line {
 }
 
 impl Router {
-    /// Takes a publish that has to wait for the log. False if it does not have to.
-    pub(in crate::router) fn line_up(
+    /// Queues a publish that must wait for the retained log. Returns `false` if the caller can route it immediately.
+    pub(in crate::router) fn defer_until_retained(
         &self,
         message: &Arc<Message>,
         cache: &mut RouteCache,
@@ -105,8 +105,8 @@ impl Router {
             return true;
         }
         let Some((retained, shared)) = self.shared_retained() else { return false };
-        if !message.retain && !shared.line.has(cache.place_in_line) {
-            cache.place_in_line = 0;
+        if !message.retain && !shared.pending.contains(cache.pending_sequence) {
+            cache.pending_sequence = 0;
             return false;
         }
         let stored = done.stored().copied();
@@ -124,7 +124,7 @@ impl Router {
                 return true;
             }
         }
-        let (outcome, moved) = (Arc::new(OnceLock::new()), Arc::clone(&shared.line.moved));
+        let (outcome, outcome_ready) = (Arc::new(OnceLock::new()), Arc::clone(&shared.pending.outcome_ready));
         let entry = Entry {
             message: Arc::clone(message),
             publisher: cache.publisher,
@@ -135,14 +135,14 @@ impl Router {
         };
         let end = move |result| {
             outcome.get_or_init(|| result);
-            moved.notify_one();
+            outcome_ready.notify_one();
         };
-        // Held during the append, so that the line has the order of the log.
-        let mut waiting = shared.line.waiting.lock();
+        // The lock is held during the append, so that the queue has the order of the log.
+        let mut waiting = shared.pending.waiting.lock();
         waiting.bytes += message.held_bytes();
-        waiting.last_place += 1;
+        waiting.last_sequence += 1;
         waiting.all.push_back(entry);
-        cache.place_in_line = waiting.last_place;
+        cache.pending_sequence = waiting.last_sequence;
         if !is_appended {
             end(Ok(None));
             return true;
@@ -154,7 +154,7 @@ impl Router {
             Arc::new(Message::clearing(message.topic.clone(), batch.now_ms()))
         };
         self.metrics.count_retained_store();
-        let record = |place| self.record(&change, stored.map(|stored| stored.attempt_id), place);
+        let record = |sequence| self.record(&change, stored.map(|stored| stored.attempt_id), sequence);
         shared.append(
             &change,
             record,
@@ -163,13 +163,13 @@ impl Router {
         true
     }
 
-    /// Routes what the log has taken. Runs until it is dropped.
-    pub(super) async fn route_line(&self, shared: &SharedLog) {
-        let line = &shared.line;
+    /// Routes pending messages in order as their appends complete. Runs until it is dropped.
+    pub(super) async fn route_pending(&self, shared: &SharedLog) {
+        let pending = &shared.pending;
         loop {
-            let ready = line.take_ready();
+            let ready = pending.take_ready();
             if ready.is_empty() {
-                line.moved.notified().await;
+                pending.outcome_ready.notified().await;
                 continue;
             }
             let count = ready.len() as u64;
@@ -181,7 +181,7 @@ impl Router {
                 }
             }
             self.route_entries(ready, shared);
-            line.routed.send_modify(|routed| *routed += count);
+            pending.routed.send_modify(|routed| *routed += count);
             tokio::task::yield_now().await;
         }
     }
@@ -232,7 +232,7 @@ impl Router {
     /// Completes when all that a publisher has sent is routed; `None` if it is.
     #[must_use]
     pub fn routed(&self, cache: &RouteCache) -> Option<BoxFuture<'static, ()>> {
-        let line = &self.shared_retained()?.1.line;
-        line.has(cache.place_in_line).then(|| line.passed(cache.place_in_line))
+        let pending = &self.shared_retained()?.1.pending;
+        pending.contains(cache.pending_sequence).then(|| pending.wait_until_routed(cache.pending_sequence))
     }
 }

@@ -13,7 +13,7 @@ use tidemill_runtime::clock::unix_ms;
 use tidemill_store::retained::{LoadError, RetainedEntry, RetainedLog, RetainedStorage};
 
 /// Damaged messages that are logged one by one. Others are only counted.
-const NAMED_MAX: u64 = 100;
+const LOGGED_MAX: u64 = 100;
 
 /// Number of stored messages that were not loaded.
 #[derive(Default)]
@@ -102,7 +102,7 @@ impl Found {
             None => "the key is not a valid topic".to_owned(),
         };
         self.damaged += 1;
-        if self.damaged <= NAMED_MAX {
+        if self.damaged <= LOGGED_MAX {
             tracing::error!(
                 topic = named,
                 error,

@@ -30,7 +30,7 @@ impl Groups {
 pub(in crate::router) struct Index {
     groups: HashMap<SharedFilter, Arc<ShareGroup>>,
     by_id: HashMap<ShareId, Arc<ShareGroup>>,
-    away: HashMap<ByteString, Away>,
+    away: HashMap<ByteString, OfflineMember>,
     next_id: u32,
     /// The groups that have a queue, with or without members.
     pub(super) with_queue: BTreeSet<SharedFilter>,
@@ -59,7 +59,7 @@ impl Default for Settings {
 
 /// A disconnected persistent session.
 #[derive(Debug)]
-struct Away {
+struct OfflineMember {
     /// When the session expires, in milliseconds of the process's clock.
     expires_at_ms: u64,
     /// Its groups. Bounded by the number of subscriptions that a session may have.
@@ -100,7 +100,7 @@ impl Index {
 
     /// A member has disconnected, and its session may come back.
     pub(super) fn note_away(&mut self, client_id: &ByteString, target: &SharedFilter, expires_at_ms: u64) {
-        let new = || Away { expires_at_ms, targets: BTreeSet::new() };
+        let new = || OfflineMember { expires_at_ms, targets: BTreeSet::new() };
         let away = self.away.entry(client_id.clone()).or_insert_with(new);
         away.expires_at_ms = expires_at_ms;
         away.targets.insert(target.clone());
