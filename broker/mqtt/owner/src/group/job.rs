@@ -5,7 +5,7 @@ use super::load::LoadOutcome;
 use super::origins::Origins;
 use super::park::ReadToPark;
 use super::queue_reader::{QueueRead, QueueReader};
-use super::truncation::Symptom;
+use super::truncation::{Symptom, TruncationSearchError};
 use crate::fence_search::AttemptLocations;
 use bytestring::ByteString;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
@@ -62,7 +62,7 @@ pub(super) enum Job {
         partition: Partition,
         below: Offset,
         symptom: Symptom,
-        found: Result<Offset, String>,
+        found: Result<Offset, TruncationSearchError>,
         read: Origins,
     },
     /// The connections of a rejected partition are closed, so it can be rewound.

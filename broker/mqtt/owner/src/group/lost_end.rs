@@ -6,7 +6,7 @@ use super::Group;
 use super::job::Job;
 use super::origins::Origins;
 use super::partition_run::{Refusal, served_one};
-use super::truncation::{Symptom, find_truncation};
+use super::truncation::{Symptom, TruncationSearchError, find_truncation};
 use crate::refused::{Acceptance, RefusedPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl Group {
         partition: Partition,
         below: Offset,
         symptom: Symptom,
-        found: Result<Offset, String>,
+        found: Result<Offset, TruncationSearchError>,
         read: Origins,
     ) {
         let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
@@ -62,7 +62,8 @@ impl Group {
             }
             // A previous leader reported a stale end, or a producer omitted records.
             Ok(_) => self.read_head(partition),
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 warn!(
                     partition = partition.0,
                     reason, "the end offset of the message log is unknown; deliveries are paused"

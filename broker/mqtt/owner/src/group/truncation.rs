@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
 use tidemill_store::truncation::{Search, find_first_unread, probe_end};
-use tidemill_store::{Sequence, StoredRecord};
+use tidemill_store::{AppendError, ReadError, Sequence, StoredRecord};
 use tokio::time::timeout;
 
 /// The timeout of the appends that determine the end of the log.
@@ -24,6 +24,19 @@ pub(super) enum Symptom {
     /// Records of a producer are missing. If the log was truncated and has since grown past the reader, they are below
     /// the reader's position.
     SequenceGap,
+}
+
+/// The search failed, so it is unknown whether the log was truncated.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TruncationSearchError {
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error("timed out appending to the message log")]
+    AppendTimeout,
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("timed out reading the message log")]
+    ReadTimeout,
 }
 
 /// Identifies the records that the owner has read.
@@ -46,29 +59,28 @@ pub(super) async fn find_truncation(
     head: Offset,
     symptom: Symptom,
     read: &Origins,
-) -> Result<Offset, String> {
+) -> Result<Offset, TruncationSearchError> {
     let end = match symptom {
         Symptom::EndTooLow => find_end(parts, partition).await?,
         Symptom::SequenceGap => head,
     };
-    let start = parts.log.bounds(partition).await.map_err(|error| error.to_string())?.start;
+    let start = parts.log.bounds(partition).await?.start;
     let history = ReadHistory { read, is_shorter: end < head };
     // If the log is shorter, the range includes the probe records.
     let search = find_first_unread(&*parts.log, partition, start..end.min(head), Search::Binary, |record| {
         history.has(record)
     });
-    let found =
-        timeout(SEARCH_TIMEOUT, search).await.map_err(|_| "timed out reading the message log".to_owned())?;
-    Ok(found.map_err(|error| error.to_string())?.unwrap_or(head))
+    let found = timeout(SEARCH_TIMEOUT, search).await.map_err(|_| TruncationSearchError::ReadTimeout)?;
+    Ok(found?.unwrap_or(head))
 }
 
-async fn find_end(parts: &OwnerParts, partition: Partition) -> Result<Offset, String> {
+async fn find_end(parts: &OwnerParts, partition: Partition) -> Result<Offset, TruncationSearchError> {
     let filler = |sequence: Sequence| {
         Record::filler(sequence.origin(&parts.member), parts.surroundings.now_ms()).encode()
     };
     match timeout(PROBE_TIMEOUT, probe_end(&*parts.log, partition, filler)).await {
-        Ok(end) => end.map_err(|error| error.to_string()),
-        Err(_) => Err("timed out appending to the message log".to_owned()),
+        Ok(end) => Ok(end?),
+        Err(_) => Err(TruncationSearchError::AppendTimeout),
     }
 }
 
