@@ -1,4 +1,4 @@
-//! Which member should own which partition group. All members compute the same result.
+//! Assigns partition groups to members. All members compute the same result.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What hosts and owners tell each other about clients: attach, detach, subscribe, deliver, acknowledge. If host and
-//! owner are one broker, these values are passed in memory; otherwise they travel as frames between brokers.
+//! The messages between hosts and owners: attach, detach, subscribe, deliver and acknowledge. Within one broker, they
+//! are passed in memory. Between brokers, they are sent as frames.
 
 pub mod call;
 pub mod group;

@@ -1,5 +1,5 @@
-//! Fields of the versioned formats that are stored: unsigned LEB128 numbers, and bytes and texts with their length. A
-//! damaged length never leads to a read beyond the input, or to an allocation of that size.
+//! The field encodings of the versioned storage formats: unsigned LEB128 numbers, and length-prefixed bytes and
+//! strings. A corrupt length never causes a read beyond the input or an allocation of that size.
 
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
-//! What keeps the records of a partition from being trimmed: everybody who may still read some of them has a claim, and
-//! the lowest one decides.
+//! Determines the trim point of a partition. Each reader that may still need records has a claim, and the lowest claim
+//! limits trimming.
 
 use crate::attach::QueueId;
 use crate::partition::{Offset, QueueKind};

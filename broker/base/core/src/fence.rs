@@ -1,11 +1,14 @@
-//! Fences: records after which certain others count for nobody.
+//! Fence records, which invalidate all later records of a publish attempt or a broker.
 //!
-//! An append can reach the log long after its broker was given up: the machine was paused, or the request lay in a socket. So
-//! whoever wants to know for good whether the log has a publish appends a fence for it first, and reads up to there.
+//! An append can reach the log long after its broker was declared dead, for example after a machine pause or a network
+//! delay. To get a final result on whether the log contains a publish, an owner appends a fence for it and then reads
+//! up to the fence.
 //!
-//! A fence is a record at QoS 0 with the topic [`TOPIC`]. Its payload: version, number of attempts, their ids (16 bytes each),
-//! number of brokers, their incarnations (8 bytes each). In the state: version, when it was read, the offset of the last record
-//! that it has stopped, the payload.
+//! A fence is a QoS 0 record with the topic [`TOPIC`].
+//! - Payload: version, number of attempts, their IDs (16 bytes each), number of brokers, their incarnations (8 bytes
+//!   each).
+//! - State value: version, the time at which it was read, the offset of the last record that it invalidated, the
+//!   payload.
 
 use crate::binary::{FormatError, Writer};
 use crate::member::Incarnation;

@@ -1,4 +1,4 @@
-//! How valid filters relate to each other. A topic is a filter without wildcards.
+//! Compares valid topic filters. A topic name counts as a filter without wildcards.
 
 /// Whether `wide` matches every topic that `narrow` matches.
 #[must_use]

@@ -1,5 +1,6 @@
-//! Every decision of the broker: no I/O, no clock, no randomness. Inputs come in as `handle_*(…, now)`, outputs are
-//! taken with `poll_*()`.
+//! The decision logic of the broker. It performs no I/O, reads no clock and generates no random numbers.
+//!
+//! The calling code (the *shell*) passes inputs to `handle_*(…, now)`, and collects outputs with `poll_*()`.
 
 pub mod assignment;
 pub mod attach;

@@ -1,10 +1,11 @@
-//! Membership and ownership by leases: who is a member, who owns which partition group, and until when this broker may
-//! act as either. Without I/O.
+//! The Lease protocol, without I/O. It determines the members, the owner of each partition group, and how long this
+//! broker may act as a member or an owner.
 //!
-//! The shell passes in what it reads and the results of its writes (`handle_*`), carries out what comes out (`poll_*`),
-//! and checks [`Membership::valid_until`] before everything that only a valid member or owner may do. After **every**
-//! `handle_*` call it polls all outputs until each returns `None`, and it calls [`Membership::handle_timeout`] at
-//! [`Membership::poll_timeout`].
+//! The caller must:
+//! - pass the Leases that it reads and the results of its writes to `handle_*`;
+//! - poll and execute all outputs (`poll_*`) after **every** `handle_*` call, until each returns `None`;
+//! - call [`Membership::handle_timeout`] at [`Membership::poll_timeout`];
+//! - check [`Membership::valid_until`] before each action that requires a valid member or owner.
 
 pub mod annotations;
 pub mod config;

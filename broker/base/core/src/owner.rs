@@ -1,13 +1,20 @@
-//! The owner of one partition group, without I/O: who is connected, which sessions there are, and what is under way of
-//! attaches, subscriptions, deliveries, QoS 2 exchanges and wills.
+//! The owner of one partition group, without I/O. It tracks connected clients and sessions, and their pending attaches,
+//! subscriptions, deliveries, QoS 2 exchanges and wills.
 //!
-//! The shell hands in what hosts ask and report, and what became of earlier effects (`handle_*`). After each of these
-//! calls it takes all effects with [`Owner::poll_effect`] and carries them out in order.
+//! The caller passes host requests, host reports and the results of effects to `handle_*`. After each call, it collects
+//! all effects with [`Owner::poll_effect`] and executes them in order.
 //!
-//! Each type below keeps one set of fields: [`Clients`] who is connected, [`OwnedPartition`] the queues and sessions of a
-//! partition, [`Changes`] the subscriptions under way, [`Wills`] the wills, [`Groups`] the shared subscriptions,
-//! [`Reattachment`] who was heard after a change of owner. What touches several of them is decided here, one file for each way:
-//! [`attach`], [`reattach`], [`subscribe`], [`join`], [`publishes`] and [`deliver`].
+//! | Type | State |
+//! |---|---|
+//! | [`Clients`] | Connected clients |
+//! | [`OwnedPartition`] | The queues and sessions of a partition |
+//! | [`Changes`] | Pending subscription changes |
+//! | [`Wills`] | Wills |
+//! | [`Groups`] | Shared subscriptions |
+//! | [`Reattachment`] | The hosts that have reported after a change of owner |
+//!
+//! Each operation that involves several of these types has its own module: [`attach`], [`reattach`], [`subscribe`],
+//! [`join`], [`publishes`] and [`deliver`].
 
 pub mod attach;
 pub mod deliver;

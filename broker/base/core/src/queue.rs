@@ -1,5 +1,5 @@
-//! The queues of one partition: who gets which record, and how far each queue has come. Each record is matched once
-//! against the subscriptions of all queues, so queues that do not want it cost nothing.
+//! The queues of one partition, with their subscriptions and progress. Each record is matched once against all
+//! subscriptions, so it causes no work for queues that do not match.
 
 pub mod backlog;
 pub mod dead_letter;

@@ -1,8 +1,8 @@
-//! The retained messages of a broker: the last message of each topic whose publisher asked to keep it.
+//! The in-memory store of retained messages, with at most one message for each topic.
 //!
-//! Topics are in a tree of levels with sorted children. A search visits only the branches that its filter can match, and
-//! can stop anywhere and continue later while the store changes. Topics that start with `$` have a tree of their own, because
-//! wildcards at the first level do not match them (MQTT-4.7.2-1).
+//! Topics form a tree of levels with sorted children. A search visits only the branches that its filter can match. It
+//! can pause at any point and resume after the store has changed. Topics that start with `$` have a separate tree,
+//! because wildcards at the first level do not match them (MQTT-4.7.2-1).
 
 pub mod copy;
 pub mod stored;

@@ -1,4 +1,4 @@
-//! Live routes: what brokers tell each other about the receivers that they serve from memory.
+//! Live routes, with which brokers announce the subscribers that they serve from memory.
 
 use crate::topic::{SharedFilter, TopicFilter};
 

@@ -1,9 +1,16 @@
-//! The session of one client, without I/O: what the client publishes ([`inbound`], [`ack_window`]), what it is sent
-//! ([`outbound`], [`aliases`]), its keep alive ([`timers`]), and its subscriptions ([`state`]).
-//! What outlives a connection is in [`in_flight`]; what the owner stores of QoS 2 is in [`exactly_once`].
+//! The session of one client, without I/O.
 //!
-//! The shell keeps `outbound`, `aliases` and `ack_window` under the lock of the mailbox, because any thread may deliver a
-//! message or complete a publish. The rest is used by the connection's task only.
+//! | Modules | Responsibility |
+//! |---|---|
+//! | [`inbound`], [`ack_window`] | Publishes from the client |
+//! | [`outbound`], [`aliases`] | Deliveries to the client |
+//! | [`timers`] | Keep-alive |
+//! | [`state`] | Subscriptions |
+//! | [`in_flight`] | Exchanges that outlive a connection |
+//! | [`exactly_once`] | The QoS 2 state that the owner stores |
+//!
+//! The mailbox lock protects `outbound`, `aliases` and `ack_window`, because any thread can deliver a message or
+//! complete a publish. Only the connection's task changes the host's other session state.
 
 pub mod ack_window;
 pub mod aliases;

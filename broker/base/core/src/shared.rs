@@ -1,5 +1,5 @@
-//! Which member of a shared subscription gets a message (MQTT 5.0 section 4.8.2): the members of one group that can be
-//! chosen now, in the order of their names, and the choice among them. The order of joining decides nothing.
+//! Selects the member of a shared subscription that receives a message (MQTT 5.0 section 4.8.2). The eligible members
+//! are sorted by name, so the join order has no effect.
 
 pub mod backlog;
 pub mod brokers;

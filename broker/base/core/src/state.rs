@@ -1,4 +1,4 @@
-//! Keys and values of the state: what an owner keeps beside the log. Each key and each value starts with its version.
+//! The keys and values that an owner writes to the state store. Each key and each value starts with its version.
 //!
 //! Key: version, kind, then the parts of the kind. A queue is its kind (one byte), its name (length, text) and its
 //! session number (8 bytes).

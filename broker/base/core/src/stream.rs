@@ -1,5 +1,5 @@
-//! Streams: queues whose messages have unique, ordered send timestamps. [`partition::StreamPartition`] is what the owner of
-//! one partition knows and decides.
+//! Streams: queues whose messages have unique, ordered send timestamps. [`partition::StreamPartition`] contains the
+//! state and the decisions of one partition's owner.
 
 pub mod call;
 pub mod entry;

@@ -1,4 +1,4 @@
-//! Which filters match a topic, for up to a million filters.
+//! Finds the filters that match a topic, among up to a million filters.
 
 mod keys;
 mod names;

@@ -1,4 +1,4 @@
-//! Gives each request to an owner the type of its reply, so that callers need not sort out replies to other requests.
+//! Associates each owner request with its reply type, so that callers do not need to handle other replies.
 
 use super::group::GroupMember;
 use super::{

@@ -1,4 +1,5 @@
-//! What hosts tell the owner of a shared subscription. That is the owner of its ShareName, not that of a member's session.
+//! The messages from hosts to the owner of a shared subscription. The ShareName determines that owner, which can differ
+//! from the owner of a member's session.
 
 use super::{QueueId, ReceiverId, SessionNumber};
 use crate::member::Member;

@@ -1,4 +1,4 @@
-//! What one start of a broker brings along to be a member.
+//! The identity and the membership settings of one broker process.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides what is due. Runs after every input.
+//! Runs all membership decisions after an input.
 
 use std::time::Duration;
 

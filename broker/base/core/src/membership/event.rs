@@ -1,4 +1,4 @@
-//! What the membership reports to the shell.
+//! The events that [`Membership`](super::Membership) reports to its caller.
 
 use super::lease::MemberLease;
 use crate::member::{Member, MemberEpoch, MemberId, OwnerEpoch};

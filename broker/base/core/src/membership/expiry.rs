@@ -1,4 +1,4 @@
-//! When another member's lease may be taken from it: with a proof that it is dead, or because it was not renewed.
+//! Decides when another member's Lease may be expired: after proof that the member is dead, or after missed renewals.
 
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,15 +1,15 @@
 //! The mode `hold`: members keep each other valid while the API server is unavailable.
 //! See `docs/decisions/0026-hold.md`.
 //!
-//! With [`Mode::Hold`], members agree on a numbered list of themselves, the view, which a lease of its own stores:
-//! - A member that cannot renew stays valid as long as more than half of its view grants that (`grants`).
-//! - Others expire it only with the consent of at least half of its view. A member that has consented grants nothing
-//!   (`consent`).
-//! - If members reach the API server but not each other, one connected side stays in the view, and the others stop
+//! With [`Mode::Hold`], members agree on the view, a numbered member list that is stored in a separate Lease.
+//! - A member that cannot renew stays valid while it has grants from more than half of its view (`grants`).
+//! - To expire it before the hold limit, other members need the consent of at least half of its view. A member that has
+//!   consented sends it no grants (`consent`).
+//! - If members reach the API server but not each other, one connected side stays in the view. The other members stop
 //!   (`split`, `view`).
 //!
-//! Members with and without this mode can run in one cluster. While a member serves outside the view, all leases say
-//! `disconnect`.
+//! Members with and without this mode can run in one cluster. While a member serves outside the view, all Leases
+//! announce `disconnect`.
 
 pub mod message;
 pub mod status;

@@ -1,4 +1,4 @@
-//! How a broker becomes a member: one write of its lease, under a boot id that no other write has used to join.
+//! Joins the cluster with one write of the broker's Lease. Each attempt uses a new boot ID.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What this broker has read of the leases, and what follows from it permanently, such as that an incarnation is dead.
+//! Caches the Leases that this broker has read, and the permanent facts derived from them, such as that an incarnation
+//! is dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 

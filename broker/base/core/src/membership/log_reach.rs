@@ -1,10 +1,11 @@
-//! A broker that reaches everything but the log's storage, which is Kafka in a cluster, would keep its partition groups and
-//! serve none of them. So it compares itself with its peers: if requests to the storage fail here and succeed there, it
-//! says in its lease that it is cut off, and all members give its groups to others. While the storage is away for
-//! everybody, nothing moves.
+//! Moves partition groups away from a broker that cannot reach the store. Such a broker would otherwise keep its groups
+//! without serving them.
 //!
-//! A link that comes and goes must not move groups each time. A broker that was cut off is trusted again only after its
-//! requests have succeeded for a while, which doubles from time to time.
+//! If store requests fail at this broker and succeed at its peers, it reports that in its Lease. All members then
+//! assign its groups to other brokers. No group moves while the store is unavailable to all brokers.
+//!
+//! An unstable link must not move groups repeatedly. The broker therefore gets groups again only after a period of
+//! successful requests. That period doubles with each recurrence, up to a limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Outputs that wait to be polled, and writes and lists without a result.
+//! Queues the outputs until they are polled, and tracks the write and list requests in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Which partition groups this broker owns: claims, hand-overs and releases through the group leases.
+//! Claims, hands over and releases partition groups through the group Leases.
 //!
-//! An owner starts only after a claim whose success is **known**, and once per claim. After a release, whether it
-//! succeeded or not, the group needs a new claim with a higher epoch.
+//! An owner starts only after a **confirmed** claim, and only once for each claim. After a release, the group needs a
+//! new claim with a higher epoch, even if the release failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

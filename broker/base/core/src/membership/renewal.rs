@@ -1,4 +1,4 @@
-//! Keeping this broker's lease: renewing it, noticing its loss, and giving it up.
+//! Renews this broker's Lease, detects its loss, and releases it.
 
 use std::time::Duration;
 

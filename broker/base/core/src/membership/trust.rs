@@ -1,4 +1,4 @@
-//! Whether the watch works. It does as long as it shows the writes of this broker.
+//! Detects a stalled watch. The watch counts as healthy while it delivers this broker's own writes.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Until when an incarnation is valid by its renewals.
+//! Computes how long its renewals keep an incarnation valid.
 //!
-//! A renewal without an answer may have been stored, or may still be. Until a later write of the lease succeeds, the
-//! member is bound by the confirmed content **and** by every unanswered one: the strictest counts.
+//! A renewal without a response may already be stored, or may be stored later. Until a later write succeeds, the
+//! confirmed content **and** every unconfirmed content apply. The earliest deadline counts.
 
 use super::lease::{MemberLease, MemberState, NamedMember, WriteId};
 use crate::time::BootTime;

@@ -1,6 +1,5 @@
-//! The encoding of a message, the same in records of the log, retained messages and frames between brokers. Each of them
-//! puts a head of its own before it. A will has a layout of its own, because it has no publisher and no time yet, and
-//! shares the properties.
+//! The message encoding that log records, retained messages and peer frames share. Each of these adds its own header. A
+//! will has no publisher or publish time yet, so it has a separate layout and shares only the properties.
 //!
 //! | field | bytes |
 //! |---|---|
@@ -9,10 +8,10 @@
 //! | properties | length, tagged fields; only if the head says that they follow |
 //! | payload | length, bytes |
 //!
-//! What messages are to carry later becomes a tagged field, and needs a change in this file only. Readers refuse tags that
-//! they do not know, so a broker may write a new one only when every broker that reads its messages knows it.
+//! Add new message data as a tagged field, which requires a change to this file only. Readers reject unknown tags, so a
+//! broker may write a new tag only when all of its readers support it.
 //!
-//! A message alone, as in frames: version (1), flags (bits 0-1 QoS, 2 retain, 3 properties follow), publish time (number),
+//! A message in a peer frame: version (1), flags (bits 0-1 QoS, 2 retain, 3 properties follow), publish time (number),
 //! then the fields above. Numbers and lengths are unsigned LEB128.
 
 use super::Message;

@@ -1,5 +1,5 @@
-//! How a client attaches: one attach at a time for each client id. The old connection is closed before the new one is
-//! granted, and the grant leaves when the session is stored.
+//! Attaches a client to its session. Each client ID has one attach in progress at a time. The previous connection is
+//! closed before the new one is granted. The grant is sent after the session is stored.
 
 use super::clients::Attached;
 use super::effect::{AfterCommit, Effect, Ticket};

@@ -1,4 +1,4 @@
-//! Who is connected where: one connection for each client id. This works without log and state.
+//! Tracks the one connection of each client ID, and its host. This does not need the message log or the state store.
 
 use super::attach::{PendingAttach, WaitingAttach};
 use super::effect::Ticket;

@@ -1,5 +1,5 @@
-//! Hands messages to the hosts of their sessions, and handles what comes back. QoS 2 messages leave when their packet
-//! ids are stored, so QoS 1 messages may overtake them.
+//! Sends messages to the hosts of their sessions, and handles the hosts' reports. A QoS 2 message is sent after its
+//! packet ID is stored, so QoS 1 messages can overtake it.
 
 use super::Owner;
 use super::Queues;

@@ -1,4 +1,4 @@
-//! Makes sure that a session which a clean connection has replaced does not come back.
+//! Ensures that a session cannot be resumed after a clean connection has replaced it.
 
 use super::Owner;
 use crate::attach::AttachRequest;

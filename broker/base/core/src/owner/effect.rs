@@ -1,4 +1,4 @@
-//! What the owner wants done. The shell carries effects out in the order in which they come.
+//! The actions that the owner requests. The caller executes them in order.
 
 use super::attach::{Conflict, WaitingAttach};
 use super::wills::DueWill;

@@ -1,8 +1,8 @@
-//! QoS 2 of persistent sessions: each step of an exchange is stored before the packet that depends on it leaves. For
-//! outgoing messages, the owner assigns the packet ids; for incoming ones, it keeps the publishes that are under way.
+//! The QoS 2 exchanges of persistent sessions. Each step is stored before the packet that depends on it is sent. The
+//! owner assigns the packet IDs of outgoing messages, and tracks the incoming publishes in flight.
 //!
-//! [`ExactlyOnce`](crate::session::exactly_once::ExactlyOnce) keeps the exchanges of one session; what is written here
-//! are the keys that its changes make in the state.
+//! [`ExactlyOnce`](crate::session::exactly_once::ExactlyOnce) contains the exchanges of one session. This module
+//! converts its changes to state writes.
 
 use super::sessions::Session;
 use crate::attach::ConnectionEpoch;

@@ -1,5 +1,7 @@
-//! The shared subscriptions of a partition group: who their members are, and how long their queues live. Members are known
-//! without log and state, and also of groups that have no queue, so that all of them receive once it has one.
+//! The members and queue lifetimes of the shared subscriptions in a partition group.
+//!
+//! Tracking members does not need the message log or the state store. Members are also tracked while a subscription has
+//! no queue, so that all of them receive messages once it has one.
 
 use super::effect::{Outbox, Ticket};
 use super::host_counts::HostCounts;

@@ -1,6 +1,7 @@
-//! How members join and leave shared subscriptions. A group is one queue, and its members are the receivers.
+//! Adds and removes the members of shared subscriptions. A shared subscription is one queue, and its members are the
+//! receivers.
 //!
-//! After a change of owner, nothing is handed out before the hosts have said what their members have.
+//! After a change of owner, deliveries wait until the hosts have reported the in-flight messages of their members.
 
 use super::effect::{AfterCommit, Effect, Ticket};
 use super::groups::{Join, keeps_secs};

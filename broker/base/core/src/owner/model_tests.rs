@@ -1,5 +1,5 @@
-//! Checks the owner against a simple model of who is connected, whose each session is, and what it subscribed to. The
-//! tests play the hosts and a state: commits may have an unknown outcome, and answers may come late.
+//! Checks the owner against a model of connections, sessions and subscriptions. The tests simulate the hosts and the
+//! state store. Commits can have an unknown outcome, and responses can be delayed.
 
 pub(super) mod checks;
 mod link;

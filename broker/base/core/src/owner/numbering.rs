@@ -1,4 +1,4 @@
-//! How an owner names sessions and connections.
+//! Assigns session numbers and connection epochs.
 
 use crate::attach::{ConnectionEpoch, SessionNumber};
 use crate::member::OwnerEpoch;

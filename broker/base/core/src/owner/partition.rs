@@ -1,5 +1,5 @@
-//! One partition as its owner keeps it: the queues, the sessions that they belong to, and the subscriptions that have
-//! not received all retained messages. A session and its queue are created, resumed and deleted together.
+//! The owner's state of one partition: queues, sessions, and subscriptions with pending retained messages. A session
+//! and its queue are created, resumed and deleted together.
 
 mod deliver;
 mod refusal;

@@ -1,9 +1,10 @@
 //! QoS 2 publishes of persistent sessions. Each attempt is stored before its host appends it.
 //!
-//! In a cluster, an attempt whose connection has ended without an outcome is abandoned, whether its host lives or not. When
-//! that is stored it is [fenced](crate::fence) and searched for. The client's repeat waits for the result, and goes as a new
-//! attempt to the places that do not have the message. A broker without peers knows all outcomes itself, and searches only
-//! when it starts.
+//! In a cluster, an attempt is abandoned if its connection closes without an outcome, even if its host is alive. The
+//! owner stores that decision, [fences](crate::fence) the attempt and searches for its records. The client's retry
+//! waits for the result. It then becomes a new attempt for the destinations that lack the message.
+//!
+//! A standalone broker has the outcomes of all its appends, so it searches only at startup.
 
 use super::Owner;
 use super::effect::{AfterCommit, Effect, Ticket};

@@ -1,7 +1,7 @@
-//! A partition is refused when its log or its state is invalid. It comes back when somebody has accepted what is lost.
+//! Rejects a partition whose log or state is invalid, and resumes it after an administrator has accepted the loss.
 //!
-//! A log that others append to and that has lost its end gets new records at offsets that the state speaks of. So everything
-//! that is known of these offsets is set back, and the queues are offered what is there.
+//! After the truncation of a shared log, new records reuse offsets that the state refers to. The owner therefore resets
+//! all state for these offsets, and offers the new records to the queues.
 
 use super::effect::Effect;
 use super::{Owner, Queues};

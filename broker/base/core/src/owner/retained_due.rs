@@ -1,9 +1,9 @@
-//! Subscriptions at QoS 1 that have not received all retained messages. They are stored, so that they receive them even
-//! if broker and connection are gone. Sending then begins again; if only the connection has ended, it continues where
-//! it was.
+//! Tracks QoS 1 subscriptions with pending retained messages. They are stored, so that delivery survives a broker
+//! failure. Delivery then restarts from the first message. After a disconnect alone, it resumes at the previous
+//! position.
 //!
-//! Subscriptions at QoS 2 are not stored: nobody would know which messages the client has, and it must not get one
-//! twice.
+//! QoS 2 subscriptions are not stored. The delivered messages would be unknown after a failure, and the client must not
+//! receive duplicates.
 
 use crate::queue::partition::QueueSlot;
 use crate::session::in_flight::{InFlight, RetainedDue, RetainedFrom};

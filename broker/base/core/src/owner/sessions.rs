@@ -1,4 +1,4 @@
-//! The persistent sessions of one partition, by client id, and when they end.
+//! The persistent sessions of one partition, indexed by client ID and by expiry time.
 
 use crate::attach::QueueId;
 use crate::queue::partition::QueueSlot;

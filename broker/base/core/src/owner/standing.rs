@@ -1,4 +1,4 @@
-//! What an owner reports to an administrator about persistent sessions and groups, including those of refused partitions.
+//! The status of persistent sessions and shared subscriptions for the admin API. It includes rejected partitions.
 
 use super::sessions::Session;
 use super::{OwnedPartition, Owner, Queues};

@@ -1,4 +1,4 @@
-//! Rebuilds the partitions of a group from what is stored of them.
+//! Rebuilds the partitions of a partition group from their state entries.
 
 use super::OwnedPartition;
 use super::prepared::PreparedPartition;

@@ -1,6 +1,8 @@
-//! How a SUBSCRIBE is carried out. The end of the log is read after the request has arrived, and the subscriptions
-//! receive records from there on. Then routes and state are written in parallel; the answer leaves when every member
-//! has the routes and the state is stored.
+//! Executes a SUBSCRIBE.
+//!
+//! The owner reads the end offset of the log after the request arrives. The subscriptions receive the records from that
+//! offset onward. Routes and state are then written in parallel. The reply is sent when every broker has the routes and
+//! the state is committed.
 
 use super::Owner;
 use super::effect::{AfterCommit, Effect, Ticket};

@@ -1,5 +1,5 @@
-//! SUBSCRIBEs and UNSUBSCRIBEs of persistent sessions that are under way: one at a time for each client id, in the order
-//! in which they came.
+//! Queues the SUBSCRIBE and UNSUBSCRIBE requests of persistent sessions. The requests of a client ID run one at a time,
+//! in arrival order.
 
 use super::effect::Ticket;
 use super::partition::Applied;

@@ -1,4 +1,4 @@
-//! Single paths through the owner, effect by effect.
+//! Checks the effects of individual owner operations.
 
 mod discards;
 mod groups;

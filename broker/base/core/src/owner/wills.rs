@@ -1,9 +1,10 @@
-//! Wills. The owner of a client id publishes them, because it alone knows whether the client is back at another broker. A host
-//! only says how the connection ended.
+//! Publishes wills. This is the owner's task, because only the owner sees a reconnect at another broker. The host only
+//! reports how the connection closed.
 //!
-//! In a cluster, a will that leaves a record is published like a QoS 2 message: its attempt is stored first, and the next owner
-//! fences and searches what it finds under way. A CONNECT of the client waits meanwhile, so that "offline" never overtakes
-//! "online". A broker without peers has that order by itself.
+//! In a cluster, a will that produces a record is published like a QoS 2 message. Its attempt is stored first, and the
+//! next owner fences and searches for unfinished attempts. A CONNECT of the client waits meanwhile, so that an
+//! "offline" will never arrives after the next "online" message. A standalone broker keeps this order without these
+//! steps.
 
 mod table;
 

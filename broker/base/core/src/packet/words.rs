@@ -1,4 +1,4 @@
-//! The reason strings of 5.0: what a reason code means in this broker.
+//! The MQTT 5.0 reason strings that this broker sends with each reason code.
 
 use super::ReasonCode;
 use bytestring::ByteString;

@@ -1,9 +1,9 @@
-//! How much waits for a queue that is behind the head of its partition, known without reading the log.
+//! Measures the backlog of a lagging queue without reading the log.
 //!
-//! Each message is counted when it arrives at the head, and again when the queue passes it. Up to 16 marks record what
-//! had been counted at which offset. They tell which offset to jump to when the oldest messages are dropped, and how
-//! long the oldest one has waited. A changed subscription can make counts wrong until the queue reaches the next mark
-//! or the head.
+//! Each message is counted when it arrives at the head of the partition, and again when the queue consumes it. Up to 16
+//! marks record the counts at specific offsets. They provide the age of the oldest message, and the offset to skip to
+//! when the oldest messages are dropped. After a subscription change, the counts can be wrong until the queue reaches
+//! the next mark or the head.
 
 use super::limits::{DropReason, QueueLimits, QueuePolicy};
 use crate::partition::Offset;

@@ -1,4 +1,4 @@
-//! The dead letter that is published for a message which a queue gave up.
+//! Builds the dead letter for an undeliverable message.
 
 use super::limits::DropReason;
 use super::partition::dead_letters::DEAD_LETTER_REASON;

@@ -1,4 +1,4 @@
-//! Limits of a queue, and what happens beyond them.
+//! The limits and the overflow policy of a queue.
 
 /// The limits of each queue of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Limits how fast queues are served behind the head of their partition.
+//! Limits the delivery rate of lagging queues.
 
 /// A burst is at most this fraction of a second's messages.
 const BURST_PART: u64 = 4;

@@ -1,5 +1,4 @@
-//! The progress of one queue: its cursor, whether it keeps up with the head of its partition, and what its receivers
-//! have.
+//! The progress of one queue: its cursor, its in-flight messages, and whether it lags behind the head of its partition.
 
 pub mod dead_letters;
 mod lost;

@@ -1,15 +1,14 @@
-//! An index of which records wait for which queue, in blocks. With it a queue behind the head reads only its own
-//! records, however many lie between them.
+//! An index from queues to their records. It lets a lagging queue skip the records of other queues.
 //!
-//! A block covers all offsets from its first to its end: a queue that was behind the head there wants the records that
-//! the block lists for it, and no others. Blocks are made at the head, where each record is matched anyway, and never
-//! change; whether a subscription has ended since is checked when the record is read. Offsets that no block covers are
-//! read one by one.
+//! The index consists of immutable blocks. Each block covers a contiguous offset range, and lists all records in it for
+//! each queue that was lagging there. Blocks are built at the head, where every record is already matched. A later
+//! unsubscribe is detected when the record is read. Offsets without a block are read sequentially.
 //!
-//! Stored value: version, number of queues, then each queue in order with its runs. A queue is stored as its 8-byte
-//! fingerprint; two queues with the same fingerprint are listed together, and each reads a few records too many. The
-//! runs are preceded by their length in bytes; each run is its distance from the end of the one before and its number
-//! of offsets.
+//! Stored value: version, number of queues, then each queue in order with its runs.
+//! - A queue is stored as an 8-byte fingerprint. Queues with equal fingerprints share a list, and read some extra
+//!   records.
+//! - The runs are preceded by their length in bytes. Each run is its distance from the end of the previous run, and its
+//!   number of offsets.
 
 use crate::attach::QueueId;
 use crate::binary::{FormatError, Reader, Writer};

@@ -1,4 +1,4 @@
-//! The receivers of one queue, and the messages that each has and is not done with.
+//! The receivers of one queue, and their in-flight messages.
 
 use super::IN_FLIGHT_BYTES;
 use super::sharing::Sharing;

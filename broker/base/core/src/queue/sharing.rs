@@ -1,7 +1,7 @@
-//! Which receiver of a queue gets a message.
+//! Selects the receiver of a message.
 //!
-//! With a hash strategy a key stays with the receiver that has messages of it in flight, so no two work on one key. If that
-//! receiver is full, the queue waits for it.
+//! With a hash strategy, a key stays assigned to a receiver while messages with that key are in flight. Two receivers
+//! therefore never process one key concurrently. If that receiver is full, the queue waits.
 
 use super::receivers::{Key, Receiver, ReceiverSlot};
 use crate::message::Message;

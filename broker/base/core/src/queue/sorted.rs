@@ -1,4 +1,4 @@
-//! A small map for millions of owners. A B-tree would allocate room for eleven entries at once.
+//! A compact map, of which a broker can have millions. A B-tree would allocate space for eleven entries at once.
 
 /// A map in key order, as an array. Inserting and removing move what comes after, which is fine up to some ten thousand
 /// entries.

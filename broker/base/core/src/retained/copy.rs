@@ -1,12 +1,16 @@
-//! Which changes a broker applies to its copy of the retained messages that are in a shared log. The offset of a change is its
-//! version. Changes come from the reader of that log, and earlier from whoever routes them; a topic never goes back.
+//! Decides which changes of the shared retained log a broker applies to its in-memory copy.
 //!
-//! A record that a replaced producer repeats, or that stands behind a [fence](crate::fence), counts for nobody. But compaction
-//! would keep it instead of the value before. So whoever reads one appends that value again, as a record with the flag `retry`
-//! whose unique id says how far its writer had read. It counts unless the topic has changed since.
+//! The offset of a change is its version. A change arrives from the log reader, and can arrive earlier from the router.
+//! A topic never returns to an older version.
 //!
-//! The same goes for a change that was on its way for so long that its publisher has left, and has changed the topic at another
-//! broker or by its will.
+//! All brokers ignore these records:
+//! - a duplicate that was appended after a producer was replaced;
+//! - a record that a [fence](crate::fence) invalidates;
+//! - a delayed change whose publisher has since changed the topic through another broker or through its will.
+//!
+//! Compaction would keep such a record instead of the valid value. A broker that reads one therefore appends the valid
+//! value again, with the flag `retry`. The unique ID of that record is the offset up to which the broker had read. The
+//! record is valid unless the topic has changed since that offset.
 
 use crate::fence::{Fence, Fences};
 use crate::member::Incarnation;

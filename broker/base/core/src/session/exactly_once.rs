@@ -1,9 +1,10 @@
-//! What the owner of a persistent session keeps of its QoS 2 exchanges, in both directions. It is stored before the
-//! next packet of an exchange leaves, so that an exchange continues where it was if host and owner die together.
+//! The owner's state of the QoS 2 exchanges of a persistent session. Each step is stored before the next packet is
+//! sent, so an exchange can resume after both the host and the owner fail.
 //!
-//! Outgoing: the owner assigns a packet id to a delivery and stores both before the first PUBLISH; PUBREC is stored
-//! before PUBREL leaves. Incoming: the packet id is stored with the unique id of the publish before the first append,
-//! and deleted before PUBCOMP leaves.
+//! - Outgoing: the owner assigns a packet ID to a delivery, and stores both before the first PUBLISH. It stores the
+//!   PUBREC before the PUBREL is sent.
+//! - Incoming: the owner stores the packet ID and the unique ID of the publish before the first append. It deletes them
+//!   before the PUBCOMP is sent.
 
 use super::in_flight::PublishStage;
 use super::in_flight::{InFlight, IncomingPublish, SentFromQueue};

@@ -1,5 +1,5 @@
-//! What a persistent session has under way in both directions when its connection ends. The host hands it to the owner,
-//! and gets it back when the client returns, so that both sides continue with the packet ids that the client knows.
+//! The in-flight messages of a persistent session, in both directions. The host passes them to the owner when the
+//! connection closes. The owner returns them on reconnect, so that the exchanges resume with the same packet IDs.
 
 use super::delivery::OutgoingDelivery;
 use crate::member::Incarnation;

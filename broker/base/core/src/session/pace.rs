@@ -1,4 +1,4 @@
-//! Limits a rate by time: everything that passes costs some, and who is more than a second ahead waits.
+//! A rate limiter that converts each amount to a duration. It allows a burst of one second.
 
 const SECOND_NS: u64 = 1_000_000_000;
 

@@ -1,4 +1,4 @@
-//! Subscriptions to streams: what their filters say, and what their deliveries carry.
+//! Parses the filters of stream subscriptions, and adds the stream properties to their deliveries.
 
 use crate::message::Message;
 use crate::stream::receipt::Receipt;

@@ -1,4 +1,4 @@
-//! What waits until a member of a group can take it.
+//! Buffers the messages of a shared subscription until a member can receive them.
 
 use crate::message::Message;
 use std::collections::VecDeque;

@@ -1,4 +1,5 @@
-//! Which broker gets a QoS 0 message of a shared subscription: each as often as it has members. That broker chooses the member.
+//! Selects the broker for a QoS 0 message of a shared subscription, weighted by its number of members. That broker
+//! selects the member.
 
 use super::scale;
 use super::strategy::Strategy;

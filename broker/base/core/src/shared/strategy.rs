@@ -1,4 +1,4 @@
-//! How the member is chosen.
+//! The strategies for selecting a member.
 
 use crate::message::Message;
 

@@ -1,8 +1,7 @@
-//! What is stored of a session besides its queue.
+//! The stored metadata of a session.
 //!
 //! Value: version, flags (bit 0 will, 1 disconnected at, 2 user), protocol level (3, 4 or 5), expiry, created at,
-//! connection (owner epoch, counter), then what the flags say: disconnected at, user, will as in
-//! [`will`](super::will).
+//! connection (owner epoch, counter). The optional fields follow: disconnected at, user, [`will`](super::will).
 
 use super::will::{read_will, write_will};
 use super::{STATE_VERSION, flag, read_flags, read_version_1};

@@ -1,10 +1,10 @@
-//! Stored wills. They are stored so that they are published even if the broker of the connection dies. A broker without peers
-//! stores wills of clean sessions only if they are retained or above QoS 0.
+//! Stored wills, which are published even if the client's broker fails. A standalone broker stores the will of a clean
+//! session only if it is retained or above QoS 0.
 //!
-//! Value of a will: version, seconds that the session outlives its connection, the will. A will is its flags (bits 0-1
-//! QoS, 2 retain, 3 properties, 4 author, 5 its user), topic, payload, delay, properties, and its author's address, listener
-//! and user. Value of a deadline: version, flags (bit 0:
-//! the broker's own reason), milliseconds since the Unix epoch.
+//! - Will value: version, the seconds that the session outlives its connection, the will.
+//! - Will: flags (bits 0-1 QoS, 2 retain, 3 properties, 4 author, 5 author's user), topic, payload, delay, properties,
+//!   and the author's address, listener and user.
+//! - Deadline value: version, flags (bit 0: the broker caused the disconnect), milliseconds since the Unix epoch.
 
 use super::{STATE_VERSION, flag, read_flags, read_version_1};
 use crate::attach::SessionLifetime;

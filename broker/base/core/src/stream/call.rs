@@ -1,4 +1,4 @@
-//! What any broker asks the owner of a stream's partition, in memory or between brokers.
+//! The requests to the owner of a stream partition, and its replies. They are passed in memory or between brokers.
 
 use super::entry::Entry;
 use super::field::{fields, variants};

@@ -1,5 +1,5 @@
-//! Random schedules over one consumer with several clients: all guarantees, keys, retries, late acknowledgements, dead letters,
-//! and owners that change with what they had not stored.
+//! Random schedules for one consumer with several clients. They cover all guarantees, keys, retries, late
+//! acknowledgments, dead letters, and failovers that lose uncommitted state.
 
 use super::call::Offer;
 use super::entry::{Logged, Place};

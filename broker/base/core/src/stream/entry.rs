@@ -1,4 +1,4 @@
-//! Messages as a stream has them.
+//! The in-memory form of stream messages.
 
 use super::timestamp::Timestamp;
 use crate::message::Message;

@@ -1,6 +1,8 @@
-//! The encoding of all that streams store, send between brokers and put into tokens: a version, then the fields in the order
-//! in which `fields!` or `variants!` names them. Numbers are LEB128, 128 bits little endian; lists, maps and texts begin with
-//! their length; an option with 0 or 1; a variant with its number.
+//! The encoding of stream state, peer messages and tokens.
+//!
+//! A value is a version, followed by the fields in the order of `fields!` or `variants!`. Numbers are LEB128, except
+//! that 128-bit numbers are little endian. Lists, maps and strings start with their length. An option starts with 0 or
+//! 1, and a variant with its number.
 
 use super::timestamp::Timestamp;
 use crate::binary::{FormatError, Reader, Writer};

@@ -1,4 +1,4 @@
-//! What the tests of streams share.
+//! Fixtures for the stream tests.
 
 use super::call::{Query, Taker};
 use super::entry::{Guarantee, Logged};

@@ -1,4 +1,4 @@
-//! The keys of a stream's partition in the state of its home: version, kind 14, stream, partition, part.
+//! The keys of a stream partition in the state of its home partition: version, kind 14, stream, partition, part.
 
 use super::field::{Field, fields, variants};
 use super::segment::SegmentName;

@@ -1,4 +1,5 @@
-//! Where the messages of a partition are: segments of the archive below the seam, blocks of the log from there on.
+//! Locates the messages of a stream partition. Offsets below the archive boundary (`seam`) are in archive segments. All
+//! other offsets are in blocks of the log.
 
 use super::entry::{Entry, Logged, Place, Run};
 use super::field::fields;

@@ -1,6 +1,6 @@
-//! Random schedules over log, timestamps, `last` and archive: former owners that go on working, clock steps, repeats, commits
-//! with an unknown outcome, slow uploads, sweeps and power cuts. The model plays the tasks of the broker, and can leave out one
-//! of their rules.
+//! Random schedules for the log, timestamps, `last` and the archive. They cover stale owners, clock steps, duplicates,
+//! commits with an unknown outcome, slow uploads, cleanup and power failures. The model simulates the broker's tasks,
+//! and can disable one of their rules.
 
 use super::call::{Query, keep_oldest};
 use super::entry::{Entry, Logged, Place, Run};

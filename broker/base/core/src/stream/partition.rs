@@ -1,5 +1,5 @@
-//! What the owner of one partition of a stream knows. It folds the log into timestamps and blocks, which any later owner
-//! would do alike, so nothing has to be committed before a timestamp is told.
+//! The owner's state of one stream partition. Timestamps and blocks are derived deterministically from the log. Any
+//! later owner computes the same values, so a timestamp can be returned without a commit.
 
 mod admin;
 mod buffer;

@@ -1,4 +1,4 @@
-//! One consumer in one partition: one value, however many messages it has had.
+//! The progress of one consumer in one partition. It is stored as one value, regardless of the number of messages.
 
 use super::call::{ConsumerStatus, Offer, Taker};
 use super::entry::{Entry, Guarantee};

@@ -1,4 +1,4 @@
-//! A set of numbers that mostly follow each other.
+//! A set of mostly consecutive numbers, stored as ranges.
 
 use super::field::fields;
 use std::collections::BTreeMap;

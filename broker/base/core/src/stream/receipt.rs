@@ -1,4 +1,4 @@
-//! What a consumer says about a delivery.
+//! Delivery receipts, and a consumer's responses to a delivery.
 
 use crate::partition::{Offset, Partition};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Which records repeat an earlier one. It follows from the log alone, also what is forgotten, so all owners agree.
+//! Detects duplicate records. Both detection and eviction depend only on the log, so all owners get the same result.
 
 use super::field::fields;
 use super::key::Part;

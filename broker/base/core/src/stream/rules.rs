@@ -1,4 +1,4 @@
-//! What the definition of a stream means for one of its partitions.
+//! The settings of one partition, derived from the stream definition.
 
 use super::entry::{DELIVERIES_PROPERTY, Entry, Guarantee};
 use super::field::variants;

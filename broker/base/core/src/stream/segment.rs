@@ -1,4 +1,4 @@
-//! What the state says of a file of the archive.
+//! The stored metadata of an archive segment.
 
 use super::timestamp::Timestamp;
 use crate::partition::Offset;

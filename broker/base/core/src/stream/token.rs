@@ -1,4 +1,4 @@
-//! `last`: where a reader stands in each partition.
+//! The token `last`, which contains a reader's position in each partition.
 
 use super::field::{Field, fields, variants};
 use super::timestamp::Timestamp;

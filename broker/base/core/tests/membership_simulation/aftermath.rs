@@ -1,4 +1,4 @@
-//! What tests ask about a world after a run.
+//! Queries and assertions on the result of a simulation run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Hands inputs to a process, as its shell would.
+//! Passes inputs to a simulated broker process.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

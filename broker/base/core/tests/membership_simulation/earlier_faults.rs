@@ -1,4 +1,4 @@
-//! Faults that earlier drafts of this protocol had, one test each.
+//! One regression test for each known design error of the protocol.
 
 use std::time::Duration;
 

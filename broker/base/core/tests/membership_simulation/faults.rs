@@ -1,4 +1,4 @@
-//! What can go wrong, and random schedules of it.
+//! The simulated faults, and random schedules of them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What can happen at a moment.
+//! The events of the simulation.
 
 use std::time::Duration;
 

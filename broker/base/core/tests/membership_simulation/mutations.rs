@@ -1,4 +1,4 @@
-//! The checker finds brokers that break a rule: without this, a simulation that passes proves nothing.
+//! Verifies that the checker detects brokers that violate a rule. Otherwise a passing simulation would prove nothing.
 
 use super::faults::{Action, Kubelet};
 use super::happening::ApiPath;

@@ -1,4 +1,4 @@
-//! Carries out what a membership asks for.
+//! Executes the outputs of a simulated broker.
 
 use std::time::Duration;
 

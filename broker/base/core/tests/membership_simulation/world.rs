@@ -1,4 +1,4 @@
-//! The world of a run: true time, the network, the processes, and the order in which things happen.
+//! The state of a simulation run: the true time, the network, the processes and the event queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};

@@ -1,4 +1,4 @@
-//! Reading the text format.
+//! Parses the fields and annotations of a Lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Consent to the expiry of a member that may still hold.
+//! Collects and gives consent to the expiry of a member that grants may still keep valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Grants keep a member valid that cannot renew its lease.
+//! Grants, which keep a member valid while it cannot renew its Lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

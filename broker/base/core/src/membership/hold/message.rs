@@ -1,4 +1,4 @@
-//! Messages between members that hold.
+//! The peer messages of the mode `hold`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the shell reports about the mode `hold`.
+//! The status of the mode `hold`, for monitoring.
 
 use crate::partition::PartitionGroup;
 use std::time::Duration;

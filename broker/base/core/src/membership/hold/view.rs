@@ -1,5 +1,5 @@
-//! The view: what a member's place in it means, and its changes (joining, removal of the dead, the verdict on a network
-//! split, and restoring a view lease that was created again).
+//! Derives a member's mode and permission to serve from the view, and computes the next view. The view changes when a
+//! member joins, when a member is dead, after a network split, and when the view Lease was recreated.
 
 use crate::membership::timings::Mode;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Turns what the queues of a partition hand out into deliveries. Those of QoS 2 wait until their packet ids are
-//! stored.
+//! Converts the messages that the queues of a partition dispatch into deliveries. QoS 2 deliveries wait until their
+//! packet IDs are stored.
 
 use super::{Outbox, OwnedPartition};
 use crate::attach::{Deliver, Delivery};

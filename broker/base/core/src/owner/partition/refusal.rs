@@ -1,4 +1,4 @@
-//! A partition that is refused because its log or state is invalid, and what is set back when the log has lost its end.
+//! Rejects a partition whose log or state is invalid, and rewinds its queues after a truncation.
 
 use super::OwnedPartition;
 use crate::attach::QueueId;

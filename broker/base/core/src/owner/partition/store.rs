@@ -1,4 +1,4 @@
-//! What a commit stores of a partition besides single changes: the cursors, and how far the log was processed.
+//! Adds the cursors and the processed offset of a partition to a commit.
 
 use super::{Outbox, OwnedPartition};
 use crate::owner::numbering::Numbering;

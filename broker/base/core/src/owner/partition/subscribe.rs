@@ -1,4 +1,4 @@
-//! Subscriptions of persistent sessions: created, ended, and taken back when a SUBSCRIBE fails after all.
+//! Creates and removes the subscriptions of persistent sessions, and reverts a failed SUBSCRIBE.
 
 use super::{Outbox, OwnedPartition};
 use crate::attach::{QueueId, StoredSubscription};

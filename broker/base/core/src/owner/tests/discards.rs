@@ -1,4 +1,4 @@
-//! A session that a client was told is gone does not come back.
+//! A session cannot be resumed after its deletion was reported to the client.
 
 use super::request;
 use super::stage::{Stage, end_of};

@@ -1,4 +1,4 @@
-//! One owner after the other on the same state, with a clock and commits that the test steers. The test plays the hosts.
+//! A fixture that runs successive owners on the same state. The test controls the clock, the commits and the hosts.
 
 use super::{TestOwner, request};
 use crate::attach::{

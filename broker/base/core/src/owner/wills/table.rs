@@ -1,5 +1,5 @@
-//! The wills of a partition group by connection and by deadline, and what is to be stored of them. Changes are written when a
-//! commit begins, so a will that comes and goes while the log is away leaves nothing behind.
+//! Indexes the wills of a partition group by connection and by deadline, and tracks their unstored changes. Writes are
+//! generated when a commit starts, so a will that is added and removed during a store outage causes none.
 
 use super::LeftWill;
 use crate::attach::{ConnectionEpoch, QueueId, ReceiverId, SessionNumber};

@@ -1,4 +1,4 @@
-//! Messages that wait for a queue and that the log does not have any more, and records that a queue must not take.
+//! Adjusts a backlog for messages that the log has lost, and for records that the queue must skip.
 
 use super::{Backlog, SKIPPED_MAX, Skipped, Tally, share};
 use crate::partition::Offset;

@@ -1,4 +1,4 @@
-//! Which cursors of a partition are to be stored.
+//! Selects the cursors that the next commit stores.
 
 use super::{PartitionQueues, Queue};
 use crate::attach::QueueId;

@@ -1,4 +1,4 @@
-//! Messages that the queues of a partition give up, and the dead letters that are made of them.
+//! Converts the undeliverable messages of a partition's queues to dead letters.
 
 use super::offer::ReadBehind;
 use super::{DeadLetter, PartitionQueues, QueueSlot};

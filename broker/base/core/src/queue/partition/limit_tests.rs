@@ -1,4 +1,4 @@
-//! One queue with bounds against a log: what waits, what is given up, and where it goes.
+//! Checks the backlog, the drops and the dead letters of a queue with limits.
 
 use super::fixture::{Queues, c, filter, handed_out, id, message_of, receiver, subscription};
 use super::offer::{CatchUp, ReadBehind};

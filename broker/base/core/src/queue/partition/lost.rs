@@ -1,4 +1,4 @@
-//! What the log has lost, and what it has twice: the queues go on, and each is told what it lost.
+//! Handles lost and duplicate records. The queues continue, and each queue counts its lost messages.
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;

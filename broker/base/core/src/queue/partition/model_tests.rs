@@ -1,4 +1,4 @@
-//! One queue with several receivers against a log, whenever it changes between head and reader.
+//! Model tests for a queue with several receivers that switches between the head and a catch-up reader.
 
 mod reading;
 mod steps;

@@ -1,4 +1,5 @@
-//! Offers records to the queues of a partition: at its head to all queues that match, behind it to one.
+//! Offers records to queues. A record at the head goes to all matching queues. A record from a catch-up read goes to
+//! one queue.
 
 use super::{DeadLetter, HandOut, PartitionQueues, QueueSlot};
 use crate::message::Message;

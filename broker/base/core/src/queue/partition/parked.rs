@@ -1,4 +1,4 @@
-//! Messages of the queues of a partition that are parked: kept in memory and in the state, not in the log.
+//! The parked messages of a partition. They are kept in memory and in the state store instead of the log.
 
 use super::offer::ReadBehind;
 use super::{PartitionQueues, QueueSlot};

@@ -1,5 +1,4 @@
-//! Makes the index of a partition while its records are offered, and lets a queue pass what the index does not list for
-//! it.
+//! Builds the queue index while records are offered. A queue skips the records that the index does not list for it.
 
 use super::{PartitionQueues, QueueSlot};
 use crate::partition::Offset;

@@ -1,4 +1,4 @@
-//! The receivers of the queues of a partition: who begins, who is gone, and what they are done with.
+//! Adds and removes the receivers of a partition's queues, and handles their acknowledgments.
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::ReceiverId;

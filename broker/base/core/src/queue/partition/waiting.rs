@@ -1,4 +1,4 @@
-//! Counts and limits what waits in the queues of a partition.
+//! Counts and limits the backlogs of a partition's queues.
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;

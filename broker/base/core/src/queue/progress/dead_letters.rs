@@ -1,4 +1,4 @@
-//! Open messages that a queue gives up: how often each was handed out, and the dead letters that are not durable yet.
+//! Tracks the delivery counts of unacknowledged messages, and the dead letters that are not durable yet.
 
 use super::{Mode, Progress};
 use crate::partition::Offset;

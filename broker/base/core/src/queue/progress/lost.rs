@@ -1,4 +1,4 @@
-//! What a queue loses because the log does not have it any more.
+//! Adjusts the progress of a queue for records that the log has lost.
 
 use super::{Mode, Progress};
 use crate::partition::Offset;

@@ -1,5 +1,5 @@
-//! Parked messages: a receiver has had them for so long that they are kept in the state, where they do not keep the log
-//! from being trimmed.
+//! Parked messages. A message that stays unacknowledged for a long time is copied to the state store, so that the log
+//! can be trimmed.
 
 use super::Progress;
 use crate::partition::Offset;

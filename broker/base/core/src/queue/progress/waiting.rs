@@ -1,4 +1,4 @@
-//! Counts and limits what waits for a queue behind the head.
+//! Counts and limits the backlog of a lagging queue.
 
 use super::{Disposition, Mode, Progress};
 use crate::message::Message;

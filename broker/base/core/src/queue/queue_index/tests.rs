@@ -1,4 +1,4 @@
-//! Blocks against what was noted.
+//! Compares index blocks with the offsets that were added to them.
 
 use super::*;
 use crate::attach::SessionNumber;

@@ -1,4 +1,4 @@
-//! Deliveries of shared subscriptions that a connection leaves behind, for other members of the group.
+//! Collects the unfinished shared subscription deliveries of a closed connection, for redelivery to other members.
 
 use super::{Exchange, Held, Outbound};
 use crate::session::delivery::Source;

@@ -1,4 +1,4 @@
-//! A client and an owner against the outbound half, over any number of connections and over deaths of the host.
+//! Model tests for outgoing deliveries with a simulated client and owner, across reconnects and host failures.
 
 use super::fixture::{number_of, outgoing, window};
 use super::*;

@@ -1,4 +1,4 @@
-//! What a host tells owners about the deliveries from their queues.
+//! The delivery reports that a host sends to the owners of queues.
 
 use super::{Exchange, Outbound};
 use crate::packet::PacketId;

@@ -1,7 +1,12 @@
-//! The stored backlog of a queue: counted to; counted (messages, bytes); passed (the same); number of dropped messages
-//! and the number of the reason (0: none); messages between marks; latest publish time; number of marks, and for each
-//! its distance from the one before in offset, messages, bytes and milliseconds (zigzag, because time may go back);
-//! number of refused ranges, and for each its distance from the one before and its length (0: still open).
+//! The stored backlog of a queue. The fields are:
+//!
+//! - the offset up to which messages were counted;
+//! - the counted messages and bytes, then the consumed messages and bytes;
+//! - the number of dropped messages, and the reason code (0 for none);
+//! - the number of messages between marks, and the latest publish time;
+//! - the number of marks, then each mark's distance from the previous one in offsets, messages, bytes and milliseconds
+//!   (zigzag-encoded, because time can decrease);
+//! - the number of skipped ranges, then each range's distance from the previous one and its length (0 if still open).
 
 use super::read_reason;
 use crate::binary::{FormatError, Reader, Writer};

@@ -1,5 +1,5 @@
-//! Which files of the archive are written and deleted. A partition deletes only files that its state knows: a copy of the
-//! state, such as a backup, has the same identity and uses the same archive.
+//! Decides which archive files are written and deleted. A partition deletes only files that its state lists, because a
+//! copy of the state, such as a backup, has the same identity and uses the same archive.
 
 use super::{HOUR_MS, StreamPartition};
 use crate::partition::Offset;

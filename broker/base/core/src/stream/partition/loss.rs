@@ -1,6 +1,7 @@
-//! Messages that the log or the archive has lost. After a truncation the log uses offsets again, and the stream must not:
-//! an offset of the stream is the offset in the log plus a shift. All offsets here are those of the stream, unless their name
-//! says otherwise.
+//! Tracks messages that the log or the archive has lost.
+//!
+//! The log reuses offsets after a truncation, but the stream must not. A stream offset is therefore the log offset plus
+//! a shift. Offsets in this module are stream offsets, unless their name refers to the log.
 
 use super::StreamPartition;
 use crate::partition::Offset;

@@ -1,4 +1,4 @@
-//! What a consumer has yet to learn: that it has expired, or has missed messages.
+//! Pending notices that a consumer has expired or has missed messages.
 
 use super::StreamPartition;
 use crate::stream::call::{Page, Taker};

@@ -1,4 +1,4 @@
-//! What readers, consumers and senders ask of a partition. `runs` gives the closed runs that are in memory.
+//! Handles the requests of readers, consumers and senders. `runs` provides the closed runs that are in memory.
 
 use super::StreamPartition;
 use crate::partition::Offset;

@@ -1,4 +1,4 @@
-//! What a partition stores in the state.
+//! The state writes of a stream partition.
 
 use super::{Head, StreamPartition};
 use crate::stream::field::Field;

@@ -1,4 +1,4 @@
-//! The readers behind the head.
+//! The model's catch-up readers.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What can happen to a queue, and how often.
+//! The steps of the model and their probabilities.
 
 use super::*;
 
