@@ -1,4 +1,4 @@
-//! Looks at topics, creates, alters and deletes them, and deletes records from their front.
+//! Describes, creates, alters and deletes topics, and deletes their oldest records.
 
 mod creation;
 mod preferences;

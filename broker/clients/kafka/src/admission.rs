@@ -1,4 +1,4 @@
-//! Whether Kafka lets a client in, and if not, why.
+//! Checks whether a client can connect and authenticate, and reports the cause of a failure.
 
 use crate::consumer::start;
 use crate::security::Credentials;

@@ -1,4 +1,4 @@
-//! Passes what librdkafka reports to the program's log.
+//! Logs the events of librdkafka, and keeps the last connection error.
 
 use crate::log_throttle::should_log;
 use crate::security::Security;

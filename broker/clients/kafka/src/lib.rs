@@ -1,5 +1,4 @@
-//! How Tidemill's programs reach Kafka. Everything that is configured on a Kafka client is configured here; the log of
-//! the broker and the operator use what comes out.
+//! Configures and creates all Kafka clients of the broker and the operator.
 
 mod admin;
 mod admission;

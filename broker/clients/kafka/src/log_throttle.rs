@@ -1,5 +1,5 @@
-//! Keeps the program's log readable while Kafka is away: every client says the same about each Kafka broker, several times a
-//! second.
+//! Suppresses repeated warnings. While Kafka is unavailable, every client reports the same error for each Kafka broker
+//! several times a second.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

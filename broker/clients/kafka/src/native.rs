@@ -1,11 +1,13 @@
-//! What rust-rdkafka does not offer of librdkafka: descriptions of topics with their ids, alterations of single settings,
-//! fetch queues, tokens with SASL extensions, and the errors of admin clients. This is the only module of the
-//! project with unsafe code.
+//! Bindings for librdkafka features that rust-rdkafka lacks: topic descriptions with IDs, incremental config changes,
+//! fetch queues, tokens with SASL extensions, and admin client errors. This is the project's only module with unsafe
+//! code.
 //!
-//! A request blocks until Kafka has answered or its time is over, so callers run it where a thread may wait.
+//! A request blocks until Kafka responds or the request times out. Call it on a thread that may block.
 //!
-//! Who owns what: librdkafka copies all arguments, so they may be dropped when a call returns. What an answer consists of
-//! belongs to its event and is copied before the event is dropped. Nothing outlives the client, which the caller borrows.
+//! Ownership rules:
+//! - librdkafka copies all arguments, so they can be dropped when a call returns.
+//! - Response data belongs to its event, and is copied before the event is dropped.
+//! - Nothing outlives the client, which the caller borrows.
 
 #![expect(unsafe_code, reason = "rust-rdkafka does not wrap these functions of librdkafka")]
 

@@ -1,4 +1,4 @@
-//! What all producers have in common.
+//! The settings that all producers share.
 
 use crate::settings::{ClientSettings, RoleConfig};
 

@@ -1,4 +1,4 @@
-//! Whether Kafka answers, asked with requests that cost next to nothing.
+//! Checks whether Kafka responds, with inexpensive requests.
 
 use crate::consumer::{Consumer, serve};
 use rdkafka::consumer::Consumer as _;

@@ -1,4 +1,4 @@
-//! Names the right that a user of Kafka lacks.
+//! Derives the missing Kafka ACL permission from an authorization error.
 
 /// What to tell when Kafka refuses something with `reason` for want of the right to do `operation` on `topic`, both as ACLs
 /// call them. `None` if it refuses for something else.

@@ -1,4 +1,4 @@
-//! How connections to Kafka are protected, and how a client proves who it is.
+//! TLS and authentication for Kafka connections.
 
 mod aws;
 mod clients;

@@ -1,4 +1,4 @@
-//! What all clients of one Kafka cluster have in common.
+//! The settings that all clients of one Kafka cluster share.
 
 use crate::context::Context;
 use crate::security::{Security, TokenClient};

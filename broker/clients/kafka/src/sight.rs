@@ -1,9 +1,8 @@
-//! Shows Kafka to clients that have lost sight of it.
+//! Adds the bootstrap servers again to a client that has no known brokers.
 //!
-//! librdkafka forgets each Kafka broker that an answer does not list, and the configured ones with the first answer. After a
-//! pause of a Kafka's process none may be listed for a moment, because its controller takes them for dead. Then the client
-//! has nobody left to ask, and often never asks again (confluentinc/librdkafka#5430): it has to be told the configured ones
-//! once more.
+//! librdkafka removes each broker that a metadata response does not list. It removes the bootstrap servers after the
+//! first response. After a Kafka process was paused, a response can list no brokers, because the controller has fenced
+//! them. The client then has no broker to query, and often never recovers (confluentinc/librdkafka#5430).
 
 use crate::native;
 use parking_lot::Mutex;

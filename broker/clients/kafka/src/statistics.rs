@@ -1,4 +1,4 @@
-//! What a producer tells of itself.
+//! Parses the statistics that librdkafka reports for a producer.
 
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Transactions: of their records all are stored, or none.
+//! A transactional producer. Kafka commits either all records of a transaction or none.
 
 pub(crate) mod cursor;
 

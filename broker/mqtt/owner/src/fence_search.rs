@@ -1,5 +1,7 @@
-//! Finds out for good which places have the records of abandoned attempts: appends a fence to every partition and to the
-//! retained messages, and reads up to it. One search serves all attempts that wait, of all groups of this broker.
+//! Determines which destinations contain the records of abandoned publish attempts.
+//!
+//! The search appends a fence record to every partition and to the retained log, and reads up to it. The result is
+//! therefore final. One search covers the pending attempts of all partition groups of this broker.
 
 use super::parts::OwnerParts;
 use futures::future::{OptionFuture, join, join_all};

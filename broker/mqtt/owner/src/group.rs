@@ -1,5 +1,5 @@
-//! The task of one partition group. It owns everything of the group: the registry of connected clients, which needs
-//! only the lease, and the queues, once log and state are open. Everything that it waits for is a [`Job`].
+//! The task that owns all state of one partition group. The registry of connected clients needs only the Lease. The
+//! queues also need the message log and the state store. Each asynchronous operation runs as a [`Job`].
 
 mod alarm;
 mod catch_up;

@@ -1,7 +1,7 @@
-//! Searches the log for the records of QoS 2 publishes that were under way when a broker without peers died.
+//! Searches the log for the QoS 2 publishes that were in flight when a standalone broker failed.
 //!
-//! After a start, all groups open at about the same time, and each searches every partition. What was read for one
-//! serves the others: the unique ids of the last seconds are kept until each group has opened once.
+//! At startup, all partition groups open at about the same time, and each searches every partition. They share the
+//! results: the unique IDs of the last seconds are cached until each group has opened once.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

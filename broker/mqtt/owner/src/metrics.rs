@@ -1,4 +1,4 @@
-//! What the owner counts.
+//! The metrics of the owner.
 
 mod hand_over;
 

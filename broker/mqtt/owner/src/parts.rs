@@ -1,4 +1,4 @@
-//! What the owner needs from the rest of the broker.
+//! The dependencies of the owner on the rest of the broker.
 
 use super::metrics::OwnerMetrics;
 use crate::stream_state::Home;

@@ -1,4 +1,4 @@
-//! Partitions that are refused because their log has lost something, and what becomes of the loss.
+//! The status of rejected partitions, and the result of accepting their data loss.
 
 use tidemill_core::partition::Partition;
 

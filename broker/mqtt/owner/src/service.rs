@@ -1,4 +1,4 @@
-//! The entry to the owner: passes requests to the task of their group, and returns the replies.
+//! The interface of the owner. It passes each request to the task of its partition group, and returns the reply.
 
 use super::fence_search::FenceSearch;
 use super::group::{self, GroupHandle, ReplySender, Request};

@@ -1,4 +1,5 @@
-//! A stream's partition has no lease and no fence of its own: it is owned and stored with a partition group.
+//! State storage for stream partitions. A stream partition uses the Lease, the fencing and the state of a partition
+//! group.
 
 use crate::release::Release;
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Where the log of a stream ended when its broker stopped. With it, `log check` can distinguish a truncated or corrupt last
-//! batch from a write that a crash interrupted. The file is beside the directory of the log, because earlier releases reject
+//! Records the end of a stream log at shutdown. `log check` uses it to distinguish a truncated or corrupt last batch
+//! from a write that a crash interrupted. The file is next to the log directory, because earlier releases reject
 //! unknown files inside it.
 
 use std::io::{self, ErrorKind};

@@ -1,5 +1,5 @@
-//! The thread that writes one log. In each turn it takes the appends that wait, writes them with one write, syncs as the
-//! durability demands, and answers them.
+//! The writer thread of one log. Each iteration writes the pending appends in one batch, syncs as the durability
+//! setting requires, and completes the appends.
 
 mod copying;
 mod roll;

@@ -1,4 +1,4 @@
-//! Where the copied records of one partition are: runs of offsets, each in one segment.
+//! Locates the copied records of one partition, as offset ranges that are each in one segment.
 
 use std::collections::BTreeMap;
 use tidemill_core::partition::Offset;

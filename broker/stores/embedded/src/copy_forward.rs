@@ -1,11 +1,15 @@
-//! When the records that are still needed of the oldest segment are copied to the one that is written, so that a slow
-//! queue does not keep everything that came after its messages on the disk.
+//! Decides when the live records of the oldest segment are copied to the active segment.
 //!
-//! Segments go in order. Without copies one record keeps all segments from its own on. Copying costs writes; the rule
-//! bounds them. Between two copies of one record all segments that were there at the first copy have gone. Under
-//! [`LOG_SHARE`] at most a fifth of their bytes was copied, so at least four fifths were freed; under [`SEGMENT_SHARE`]
-//! at most an eighth of a segment is copied for seven eighths that are freed. So for each byte appended at most a
-//! quarter of a byte is copied in the long run, and while the disk is short at most one.
+//! Segments are deleted in order. Without copying, one record of a slow queue would keep its segment and all later
+//! segments on disk.
+//!
+//! The thresholds limit write amplification. Between two copies of a record, all segments that existed at the first
+//! copy are deleted.
+//! - With [`LOG_SHARE`], at most a fifth of their bytes is copied, and at least four fifths are freed.
+//! - With [`SEGMENT_SHARE`], at most an eighth of a segment is copied, and at least seven eighths are freed.
+//!
+//! In the long run, at most 0.25 bytes are therefore copied for each appended byte. While disk space is low, the limit
+//! is 1 byte.
 
 use super::segments::SpaceUsage;
 

@@ -1,5 +1,5 @@
-//! A slow queue does not pin the disk, and copying loses and repeats nothing, whenever the broker is killed or the power
-//! fails.
+//! A slow queue does not prevent the deletion of segments. Copying neither loses nor duplicates records after a crash
+//! or a power failure.
 
 use super::fixture::{PARTITION, Scene, append, cases, partitioning, read_all, start, until};
 use super::*;

@@ -1,4 +1,4 @@
-//! What a record costs on the disk, and what a start reads.
+//! The disk usage of a record, and the amount of data that is read at startup.
 
 use super::fixture::{PARTITION, Scene, append, partitioning, start};
 use super::*;

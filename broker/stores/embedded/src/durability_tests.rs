@@ -1,4 +1,4 @@
-//! What each durability keeps, when a broker is killed and when the power fails.
+//! The data that each durability setting preserves after a crash and after a power failure.
 
 use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts, until};
 use super::*;

@@ -1,4 +1,4 @@
-//! A log of the tests on a disk that fails as told.
+//! A test log on a disk with fault injection.
 
 use super::disk::{Disk, DiskBudget};
 use super::segment::segment_path;

@@ -1,5 +1,5 @@
-//! The bytes of the embedded log. `docs/internals/formats.md#embedded-log` describes them; every version ever released stays
-//! readable. All numbers of fixed size are little endian, those of variable size unsigned LEB128.
+//! The file formats of the embedded log, as described in `docs/internals/formats.md#embedded-log`. Every released
+//! version stays readable. Fixed-size numbers are little endian, and variable-size numbers are unsigned LEB128.
 
 mod frame;
 mod header;

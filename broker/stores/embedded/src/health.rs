@@ -1,4 +1,4 @@
-//! Whether the storage is open, closed or has failed, as logs, readers and state share it.
+//! The status of the store: open, closed or failed. The logs, the readers and the state store share it.
 
 use futures::future::BoxFuture;
 use tidemill_runtime::health::Troubles;

@@ -1,4 +1,4 @@
-//! Looks at a data directory without changing it, also at one that the broker refuses to start with.
+//! Inspects a data directory without changing it. This also works if the broker rejects the directory at startup.
 
 mod check;
 mod contents;

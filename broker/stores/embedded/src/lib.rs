@@ -1,8 +1,8 @@
-//! The embedded logs of one broker, in one data directory: records in segments, the state and the retained messages in
-//! fjall. `docs/internals/formats.md#embedded-log` describes the files.
+//! The embedded store of a standalone broker, in one data directory. Records are in segment files. The state and the
+//! retained messages are in fjall. `docs/internals/formats.md#embedded-log` describes the files.
 //!
-//! All partitions of a log share the file that is written, so that one write and one sync carry the appends of everyone.
-//! Each log has files and a committer thread of its own, because logs are trimmed by different rules.
+//! All partitions of a log share the active segment, so one write and one sync commit all their appends. Each log has
+//! its own files and committer thread, because logs are trimmed by different rules.
 
 mod clean_stop;
 mod committer;

@@ -1,4 +1,4 @@
-//! One log of a data directory: its handle, and what handle, readers and committer work on together.
+//! The handle of one log, and the state that it shares with the readers and the committer.
 
 use super::Occupancy;
 use super::disk::Disk;

@@ -1,4 +1,5 @@
-//! Which partitions of a stream's log have to leap, because an earlier run showed readers records before they were synced.
+//! Tracks the partitions of a stream log that must skip offsets. A run without `fsync` exposes records to readers
+//! before they are synced. A power failure can lose these records, and their offsets must not be reused.
 
 use super::durability::Durability;
 use parking_lot::Mutex;

@@ -1,5 +1,5 @@
-//! Opens the logs of a data directory: checks that they fit the configuration, cuts off an unfinished batch, and finds
-//! where to continue.
+//! Opens the logs of a data directory. It checks them against the config, truncates an incomplete batch, and finds the
+//! next write position.
 
 use super::clean_stop;
 use super::committer::{Resume, new_salt, now_ms};

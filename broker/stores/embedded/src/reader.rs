@@ -1,4 +1,4 @@
-//! Reads one partition: at the head from memory, behind it from the segments.
+//! Reads one partition. Recent records come from memory, and older records from the segments.
 
 use super::log::Inner;
 use super::segment::{Positions, SegmentFault};

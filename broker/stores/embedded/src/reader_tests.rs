@@ -1,4 +1,4 @@
-//! What readers take from segments.
+//! Reads from segments.
 
 use super::fixture::{PARTITION, Scene, append, partitioning};
 use super::reader::EmbeddedReader;

@@ -1,4 +1,4 @@
-//! Reads a segment from its beginning to find what is committed in it.
+//! Scans a segment from its start to find the committed batches.
 
 use super::disk::{Disk, FileAt};
 use super::format::{

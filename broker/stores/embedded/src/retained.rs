@@ -1,4 +1,4 @@
-//! Retained messages of the embedded log: a keyspace beside the state, written by its committer in the same commits.
+//! Stores retained messages in a separate keyspace of the state database. They share the commits of the state.
 
 use super::disk::Disk;
 use super::state::{FULL_PAUSE, Queue, is_below};

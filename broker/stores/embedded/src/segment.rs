@@ -1,5 +1,5 @@
-//! One file of the log, shared by all partitions. Only the last one is written; the others are sealed and have an
-//! index file that tells where each partition's records are.
+//! One file of the log, shared by all partitions. Only the last segment is written. Each earlier segment is sealed, and
+//! has an index file with the record positions of each partition.
 
 mod read;
 

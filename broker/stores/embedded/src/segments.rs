@@ -1,4 +1,4 @@
-//! All segments of the log, and which of them has a record.
+//! Lists the segments of a log, and finds the segment of a record.
 
 use super::copies::{CopiedRun, Copies, share};
 use super::format::RunKind;

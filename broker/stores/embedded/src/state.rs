@@ -1,6 +1,7 @@
-//! The state of the embedded log: a fjall database behind one committer thread, because fjall holds its lock while it
-//! syncs. The retained messages beside it share its commits. Owners are fenced by a generation number of this process;
-//! other processes by the lock of the data directory.
+//! The embedded state store, a fjall database. One thread performs all commits, because fjall holds its lock while it
+//! syncs. Retained messages share these commits.
+//!
+//! A generation number fences previous owners in this process. The data directory lock excludes other processes.
 
 mod memtable;
 mod queue;

@@ -1,4 +1,4 @@
-//! What only the log of a stream does: it leaps, spares the disk, and is deleted.
+//! Behavior specific to stream logs: offset skips, reserved disk space and deletion.
 
 use super::fixture::{OpenScene, PARTITION, Scene, append, read_all, start, texts, until};
 use super::inspect::Inspection;

@@ -1,4 +1,4 @@
-//! The embedded log across processes: what a killed broker leaves behind, and two brokers on one directory.
+//! Recovery after the process is killed, and two processes that open one data directory.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use bytes::Bytes;

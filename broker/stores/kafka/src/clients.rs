@@ -1,4 +1,4 @@
-//! Clients that all logs of a storage use.
+//! The Kafka clients that all logs of a store share.
 
 use super::KafkaSettings;
 use super::metrics::KafkaMetrics;

@@ -1,5 +1,5 @@
-//! A small pool of consumers that many readers share. A consumer can have each partition only once, so a second reader of
-//! a partition gets a place in the next consumer. Readers at the head usually share the first one.
+//! A small pool of consumers that many readers share. A partition can be assigned to a consumer only once, so a second
+//! reader of that partition uses the next consumer. Readers at the head usually share the first consumer.
 
 use super::KafkaSettings;
 use parking_lot::{Condvar, Mutex};

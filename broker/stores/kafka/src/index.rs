@@ -1,8 +1,8 @@
-//! The index of queues in Kafka: blocks in the topic `<prefix>.index`, in the partition of the same number as that of the
-//! log. They are written in the transaction that commits the state, and read when a queue needs them.
+//! Stores the queue index in the topic `<prefix>.index`, with the same partition numbers as the message log. Blocks are
+//! written in the transaction that commits the state, and are read on demand.
 //!
-//! Everything here may be missing: then the log is read record by record. So a record that cannot be decoded is passed over,
-//! and a block that does not fit into a record is left out.
+//! The index is optional: without a block, the log is read sequentially. A record that cannot be decoded is therefore
+//! skipped, and a block that exceeds the record size is omitted.
 
 mod block_cache;
 mod pause;

@@ -1,4 +1,4 @@
-//! Watches whether Kafka answers, with or without traffic.
+//! Monitors the availability of Kafka, even while there is no traffic.
 
 use super::KafkaSettings;
 use super::clients::SharedClients;

@@ -1,5 +1,5 @@
-//! Reads one partition of a topic. A position that Kafka does not have is reported with the bounds; the reader never moves to
-//! another one by itself.
+//! Reads one partition of a topic. An out-of-range offset causes an error that includes the partition's bounds. The
+//! reader never resets its offset automatically.
 
 use super::reader_slots::{Assignment, ReaderSlot};
 use super::source::Source;

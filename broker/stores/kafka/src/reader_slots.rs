@@ -1,5 +1,7 @@
-//! A slot is a reader's place in a consumer. There are fewer slots than readers may want, so a reader that nobody is waiting
-//! for can lose its slot to another. It keeps its position and takes a slot again when it goes on.
+//! Assigns readers to consumers. A slot is one such assignment.
+//!
+//! Slots are limited, so an idle reader can lose its slot to another reader. It keeps its position, and acquires a slot
+//! at its next read.
 
 use super::consumers::{AttachError, Attachment, Consumers};
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
-//! Uses changed certificates and passwords without a restart.
+//! Reloads changed certificates and passwords without a restart.
 //!
-//! The files are read again and again instead of watched: a mounted Secret changes by a link that moves (`..data`), and not
-//! every file system tells of changes.
+//! The files are polled instead of watched. Kubernetes updates a mounted Secret by replacing the symlink `..data`, and
+//! some file systems do not report changes.
 
 use super::KafkaStorage;
 use std::sync::Weak;

@@ -1,5 +1,5 @@
-//! How records lie in `<prefix>.retained`, which Kafka compacts: the key is the topic of the message, the value the record. A
-//! record that clears its topic has no value, and stands in a header.
+//! The layout of the compacted topic `<prefix>.retained`. The key is the MQTT topic, and the value is the encoded
+//! record. A deletion is a tombstone with the encoded record in a header.
 
 use bytes::Bytes;
 use rdkafka::message::{BorrowedMessage, Headers, Message as _};

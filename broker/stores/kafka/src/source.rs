@@ -1,4 +1,4 @@
-//! A topic as its readers see it: where its partitions begin and end, and what is in them.
+//! The read access to one topic, which its readers share: partition bounds and consumers.
 
 use super::KafkaSettings;
 use super::clients::SharedClients;

@@ -1,5 +1,5 @@
-//! The state in a compacted topic. One transactional id per partition group: whoever initialises it fences all former
-//! owners in Kafka itself.
+//! Stores the state in a compacted topic. Each partition group has one transactional ID. When an owner initializes that
+//! ID, Kafka fences all previous owners.
 
 mod group_topic;
 mod load;

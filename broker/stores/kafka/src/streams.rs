@@ -1,5 +1,7 @@
-//! The logs of streams. They share one pool of consumers, which is not that of the sessions. Each has its own producer,
-//! from its first append on: a producer fails as a whole, and one stream's topic must not stop the others.
+//! The logs of streams. They share a consumer pool that is separate from that of the sessions.
+//!
+//! Each stream creates its own producer at its first append. A producer fails as a whole, and one stream's topic must
+//! not block other streams.
 
 use super::KafkaSettings;
 use super::clients::SharedClients;

@@ -1,5 +1,5 @@
-//! The check of the topics. A broker starts while Kafka is away; nothing is acknowledged and no group is opened until Kafka
-//! has answered and its topics are as they must be.
+//! Validates the topics at startup. A broker can start while Kafka is unavailable. It acknowledges no append and opens
+//! no partition group until Kafka responds and the topics are valid.
 
 use super::clients::SharedClients;
 use super::{KafkaSettings, topic_watch};

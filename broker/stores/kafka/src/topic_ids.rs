@@ -1,5 +1,5 @@
-//! Which log and which state this process works with. A topic that was deleted and made again has the same name and offsets,
-//! and another id.
+//! Tracks the topic IDs of the message log and the state. A recreated topic reuses the name and the offsets, but has a
+//! different ID.
 
 use std::sync::OnceLock;
 use tidemill_contract::names::Topics;

@@ -1,4 +1,4 @@
-//! Notices what somebody does to the topics while the broker runs.
+//! Detects external changes to the topics while the broker runs.
 
 use super::KafkaSettings;
 use super::clients::SharedClients;

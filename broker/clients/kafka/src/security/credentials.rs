@@ -1,4 +1,4 @@
-//! What a client needs so that Kafka lets it in, as values.
+//! The TLS and SASL credentials of a Kafka client.
 
 use super::aws::AwsIam;
 use rdkafka::ClientConfig;

@@ -1,4 +1,5 @@
-//! When a group checks its deadlines. A group without a near deadline sleeps, because an idle broker has many groups.
+//! Schedules the deadline checks of a partition group. A group without a near deadline sleeps, because an idle broker
+//! has many groups.
 
 use super::Group;
 use super::partition_run::{ServedPartition, served};

@@ -1,5 +1,5 @@
-//! Queues behind their partition's head: served from the newest records in memory, else by a reader of their own,
-//! which ends when the queue has reached the head.
+//! Serves lagging queues. A queue reads from the recent messages in memory if possible. Otherwise it has a separate log
+//! reader until it reaches the head.
 
 use super::Group;
 use super::job::Jobs;

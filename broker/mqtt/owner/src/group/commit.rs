@@ -1,4 +1,4 @@
-//! Group commit of the state: one commit at a time, each with everything that waits.
+//! Batches state writes. One commit runs at a time, and includes all pending writes.
 
 use super::job::Job;
 use super::partition_run::served_one;

@@ -1,5 +1,5 @@
-//! Publishes the messages that queues gave up to the dead-letter topic. A queue's cursor passes such a message once it
-//! is durable there.
+//! Publishes undeliverable messages to the dead-letter topic. A queue's cursor advances past such a message when its
+//! dead letter is durable.
 
 use super::Group;
 use super::job::Job;

@@ -1,4 +1,4 @@
-//! Carrying out what the owner decides: answers, calls to hosts and routers, and writes for the next commit.
+//! Executes the owner's effects: replies, calls to hosts and routers, and writes for the next commit.
 
 use super::commit::CommitWaiter;
 use super::job::Job;

@@ -1,4 +1,4 @@
-//! Reading at the head of each partition: every record once and in order, offered to all queues.
+//! Reads the new records of each partition, and offers each record to the queues once and in order.
 
 use super::Group;
 use super::origins::SequenceCheck;

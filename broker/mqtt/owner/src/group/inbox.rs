@@ -1,4 +1,4 @@
-//! How requests and reports reach the task of a group.
+//! The channels for requests and reports to the task of a partition group.
 
 use crate::refused::{Acceptance, RefusedPartition};
 use crate::release::Release;

@@ -1,4 +1,4 @@
-//! What runs in the background for the task of a group, so that nothing blocks it.
+//! The background operations of a partition group, which must not block its task.
 
 use super::dead_letter::DeadLetterOutcome;
 use super::load::LoadOutcome;

@@ -1,4 +1,4 @@
-//! Opening a group: fence, load, check against the log, store the epoch, serve.
+//! Opens a partition group. It fences previous owners, loads the state, checks it against the log and stores the epoch.
 
 use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;

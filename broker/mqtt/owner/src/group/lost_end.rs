@@ -1,6 +1,8 @@
-//! Partitions that are refused, and how they are served again. Most often the log has lost its end, and with it acknowledged
-//! records. Where other brokers append as well, new records are at the lost offsets by then. So the queues are set back to
-//! where the log was cut off, and are offered whatever is there.
+//! Rejects partitions after a data loss, and resumes them when the loss is accepted.
+//!
+//! The usual cause is a truncation that removed acknowledged records. In a shared log, other brokers can already have
+//! appended new records at the lost offsets. The queues are therefore rewound to the truncation point, and read these
+//! records.
 
 use super::Group;
 use super::job::Job;

@@ -1,5 +1,6 @@
-//! Tells a partition that has never had an owner from one whose state is gone, because its topic was deleted, say. That the
-//! log has records proves nothing: brokers append to every partition whose routes they do not know yet.
+//! Distinguishes a new partition from one whose state was lost, for example because the state topic was deleted.
+//! Records in the log do not prove a loss, because brokers append to every partition whose routes they have not
+//! received yet.
 
 use crate::parts::OwnerParts;
 use std::ops::Range;

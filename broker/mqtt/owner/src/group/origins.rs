@@ -1,5 +1,5 @@
-//! Which records a partition has already had. A producer that was replaced appends again what it had no answer for, so a
-//! record may be in the log twice, the second time also behind newer ones.
+//! Detects duplicate and missing records by their sequence numbers. A replacement producer resends unconfirmed records,
+//! so the log can contain a record twice. The duplicate can follow newer records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

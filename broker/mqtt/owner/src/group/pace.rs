@@ -1,4 +1,4 @@
-//! How fast the queues of a partition are served behind its head.
+//! Limits the delivery rate of a partition's lagging queues.
 
 use crate::parts::QueueRules;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
-//! Parks messages that a receiver has not acknowledged for long: they are kept in the state, so that the log can be
-//! trimmed.
+//! Copies messages that stay unacknowledged for a long time to the state store, so that the log can be trimmed.
 
 use super::Group;
 use super::job::Job;

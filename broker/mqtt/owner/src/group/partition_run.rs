@@ -1,4 +1,4 @@
-//! What the shell keeps of one partition: what it reads of the log, and when it last checked it.
+//! The runtime state of one partition: its log readers, its rejection status and the times of its periodic checks.
 
 use super::head::HeadBatch;
 use super::origins::Origins;

@@ -1,5 +1,5 @@
-//! Reads what one queue wants behind the head: through the index, as far as its blocks go, and record by record where
-//! no block covers the offsets.
+//! Reads the records of one lagging queue. It uses the queue index where blocks exist, and reads sequentially
+//! elsewhere.
 
 use std::sync::Arc;
 use tidemill_core::attach::QueueId;

@@ -1,4 +1,4 @@
-//! The readers behind the head of one partition, and their positions.
+//! The catch-up readers of one partition, and their positions.
 
 use super::pace::Pace;
 use super::queue_reader::QueueReader;

@@ -1,4 +1,5 @@
-//! From the entries of the state to the sessions and queues of a group. Clients wait meanwhile, so each large partition has a thread.
+//! Rebuilds the sessions and queues of a partition group from its state entries. Clients wait for this, so each large
+//! partition uses a separate thread.
 
 use super::load::LoadOutcome;
 use super::unreadable::pass_foreign;

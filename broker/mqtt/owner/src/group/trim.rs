@@ -1,4 +1,4 @@
-//! Trims the log: removes records that no queue needs, once the state that says so is durable.
+//! Deletes records that no queue needs. The state that allows the deletion is committed first.
 
 use super::Group;
 use super::job::Job;

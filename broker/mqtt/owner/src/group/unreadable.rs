@@ -1,5 +1,5 @@
-//! Records that cannot be read: they are not of a broker, or damaged. Where other programs can write, such a record must
-//! not keep the queues of a partition from what comes behind it.
+//! Handles records that are corrupt or were not written by a broker. If other programs can write to the log, such a
+//! record must not block the delivery of later records.
 
 use super::partition_run::PartitionRun;
 use crate::parts::OwnerParts;

@@ -1,4 +1,4 @@
-//! Who is let in, and what happens to sessions.
+//! Attach requests and their effects on sessions.
 
 use super::parts::host;
 use super::values::{options, payloads, request, subscription, within};

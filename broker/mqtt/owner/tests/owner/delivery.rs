@@ -1,4 +1,4 @@
-//! What is delivered, to whom, in which order, and what is delivered again.
+//! The receivers, the order and the redelivery of messages.
 
 use super::values::{message, options, payloads, request, subscription};
 use super::world::World;

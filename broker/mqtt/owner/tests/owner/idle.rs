@@ -1,4 +1,4 @@
-//! A group without work sleeps, and still does in time what is due. These tests advance the clock step by step.
+//! An idle partition group sleeps and still meets its deadlines. These tests advance the clock in steps.
 
 use super::parts::Around;
 use super::values::request;

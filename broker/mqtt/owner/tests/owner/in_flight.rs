@@ -1,4 +1,4 @@
-//! What a session has in flight passes from one connection to the next.
+//! In-flight messages pass from one connection of a session to the next.
 
 use super::parts::host;
 use super::values::{request, within};

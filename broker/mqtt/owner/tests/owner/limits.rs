@@ -1,4 +1,4 @@
-//! What a queue may hold, what happens above the limits, and what happens to messages that are never acknowledged.
+//! Queue limits, overflow policies, and messages that are never acknowledged.
 
 use super::values::{message, options, payloads, request, subscription};
 use super::world::{Client, World};

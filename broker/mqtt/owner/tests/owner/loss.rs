@@ -1,4 +1,4 @@
-//! What the log has lost, what it has twice, and what another program has written into it: the queues go on.
+//! Queues continue after lost records, duplicates, and records of other programs.
 
 use super::values::{message, options, payloads, request, subscription, within};
 use super::world::{Client, World};

@@ -1,4 +1,4 @@
-//! A partition without any state, beside a log that has records.
+//! A partition that has records in the log but no state.
 
 use super::values::{message, request};
 use super::world::World;

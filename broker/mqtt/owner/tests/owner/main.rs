@@ -1,4 +1,4 @@
-//! The owner's behaviour, tested on the log in memory, with hosts and peers played by the test.
+//! Tests the owner on the in-memory log, with simulated hosts and peers.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

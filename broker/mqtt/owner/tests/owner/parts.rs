@@ -1,4 +1,4 @@
-//! Hosts, peers and the rest of the owner's surroundings, played by the test.
+//! Test doubles for hosts, peers and the owner's other dependencies.
 
 use bytestring::ByteString;
 use futures::FutureExt;

@@ -1,4 +1,4 @@
-//! How fast queues behind the head are served, and that no queue starves the others.
+//! The delivery rate of lagging queues, and fairness between them.
 
 use super::values::{message, payloads, request};
 use super::world::{Client, World};

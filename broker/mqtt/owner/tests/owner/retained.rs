@@ -1,4 +1,4 @@
-//! Subscriptions that have not received all retained messages get the rest, whatever died in between.
+//! Subscriptions receive their pending retained messages after a failure.
 
 use super::parts::NOTHING_RETAINED;
 use super::values::{options, request, subscription};

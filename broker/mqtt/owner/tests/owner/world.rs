@@ -1,4 +1,4 @@
-//! One owner on one log, and what tests do with them.
+//! A fixture with one owner and one log.
 
 use super::parts::{Around, DeadLetterTopic, Hosts, Routes, host};
 use super::values::{message, options, queue, record, request, subscription, within};

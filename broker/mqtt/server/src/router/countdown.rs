@@ -1,4 +1,4 @@
-//! Waits until all parts of a publish are done, and notifies whoever waits for that.
+//! Counts the unfinished parts of a publish, and notifies the publisher when all are complete.
 
 use super::Router;
 use super::unsettled::Unsettled;

@@ -1,4 +1,4 @@
-//! The publishes that this broker has lately delivered from memory and that may be repeated, at any broker.
+//! Tracks the publishes that this broker recently delivered from memory, because a client can retry them at any broker.
 
 use std::collections::{HashSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The receivers of a topic, and the cache that each publisher has of them.
+//! The receivers of a topic, and each publisher's cache of them.
 
 use super::shared::ShareGroup;
 use super::sink::Sink;

@@ -1,16 +1,15 @@
 //! Retained messages: stores them when they are published, and sends them to new subscriptions.
 //!
-//! Two rules ensure that a subscription never gets an older message of a topic after a newer one:
-//! - A retained publish holds the lock of its topic until the message is stored, in all mailboxes and appended. So all
-//!   receivers get the messages of a topic in the order in which they were retained.
-//! - A retained message is put into the mailbox of a new subscription under the read lock of the store, so no newer message of
-//!   the topic can be published at that moment.
+//! Two rules ensure that a subscription never receives an older message of a topic after a newer one:
+//! - A retained publish holds its topic lock until the message is stored, appended and in all mailboxes. All receivers
+//!   therefore get the messages of a topic in the order in which they were retained.
+//! - A new subscription receives a retained message under the read lock of the store, which blocks newer messages.
 //!
-//! A third rule ensures the same order on disk: every change of the store is passed to the [`RetainedLog`] under the store's
-//! write lock. Locks are taken in the order topic, store, mailbox, and no socket is written while one is held.
+//! A third rule ensures the same order on disk: every change is passed to the [`RetainedLog`] under the write lock of
+//! the store. The lock order is topic, store, mailbox. No socket is written while one of these locks is held.
 //!
-//! A log that brokers share gives the order instead: a message is routed when it is there ([`line`]), and the store is a
-//! [`copy`] of it.
+//! If brokers share a retained log, that log defines the order instead. A message is routed after its append
+//! ([`mod@line`]), and the store is a [`copy`] of the log.
 
 mod bans;
 mod copy;

@@ -1,12 +1,12 @@
-//! Shared subscriptions: groups, their members, and messages of a lost member that others get.
+//! Manages shared subscriptions, and redelivers the messages of a disconnected member to other members.
 //!
-//! A group is identified by its ShareName and filter, and is in the routing table like any other receiver. Its members are
-//! connected clients and disconnected persistent sessions. What is here serves them from memory:
+//! A shared subscription is identified by its ShareName and filter, and is an ordinary entry in the routing table. Its
+//! members are connected clients and offline persistent sessions. This module handles the deliveries from memory:
 //!
-//! | | QoS 0 | QoS 1 | QoS 2 |
+//! | Deployment | QoS 0 | QoS 1 | QoS 2 |
 //! |---|---|---|---|
-//! | one broker | here | here, unless the group has a queue | the same; but here if a member takes QoS 2 |
-//! | cluster | here, or at the broker that is chosen here | the queue | the queue |
+//! | Standalone | Memory | The queue if one exists, else memory | Memory if a member uses QoS 2, else as QoS 1 |
+//! | Cluster | Memory, at the broker that this module selects | The queue | The queue |
 
 mod group;
 mod groups;

@@ -1,7 +1,7 @@
 //! The routing table: local receivers, shared subscriptions, peers, partitions and streams by topic filter.
 //!
-//! Filters without wildcards are spread over shards, and those with wildcards have one of their own. Each shard has a version
-//! number, so that a cached match knows when it is stale.
+//! Filters without wildcards are distributed over shards. Filters with wildcards share one separate shard. Each shard
+//! has a version number, which invalidates cached matches.
 
 use super::shared::ShareGroup;
 use super::sink::Sink;

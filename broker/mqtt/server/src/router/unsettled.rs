@@ -1,5 +1,5 @@
-//! QoS 2 publishes of persistent sessions that are being appended, by unique id. If the connection ends meanwhile and the
-//! client repeats the PUBLISH on the next one, that waits for the same outcome instead of publishing again.
+//! Tracks the QoS 2 publishes of persistent sessions by unique ID while they are appended. If the client reconnects and
+//! resends the PUBLISH, the retry waits for the same outcome and is not published again.
 
 use crate::mailbox::Mailbox;
 use parking_lot::Mutex;

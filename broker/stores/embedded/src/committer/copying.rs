@@ -1,4 +1,4 @@
-//! Copies what is still needed of the oldest segment to the one that is written, some of it in each turn.
+//! Copies the live records of the oldest segment to the active segment, a part in each iteration.
 
 use super::super::copies::CopiedRun;
 use super::super::copy_forward::{Space, should_copy};

@@ -1,4 +1,4 @@
-//! The end of one segment and the beginning of the next.
+//! Seals the active segment and starts the next one.
 
 use super::super::format::{Base, Layout, SegmentHeader};
 use super::super::log::LossRequest;

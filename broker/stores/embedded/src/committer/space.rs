@@ -1,4 +1,4 @@
-//! Waiting for space on the disk.
+//! Blocks appends until the disk has free space.
 
 use super::super::copy_forward::Space;
 use super::super::disk::is_full;

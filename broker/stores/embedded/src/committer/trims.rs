@@ -1,4 +1,4 @@
-//! Trimming: applies new floors and removes segments that nobody needs.
+//! Applies new trim points, and deletes unneeded segments.
 
 use super::super::log::TrimRequest;
 use super::{Committer, Stopped};

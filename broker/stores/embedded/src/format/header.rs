@@ -1,4 +1,4 @@
-//! The first bytes of a segment.
+//! The header of a segment.
 
 use super::{Fields, FormatFault, SEGMENT_MAGIC, VERSION_1, VERSION_2};
 use bytes::BufMut;

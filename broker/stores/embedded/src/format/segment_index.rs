@@ -1,4 +1,4 @@
-//! Where the records of one sealed segment are.
+//! The index file, which locates the records of one sealed segment.
 
 use super::{Fields, FormatFault, INDEX_MAGIC, SegmentHeader, VERSION_1, VERSION_2, put_number};
 use bytes::BufMut;

@@ -1,4 +1,4 @@
-//! Reads everything in a data directory and says what does not fit.
+//! Verifies a data directory, and reports corruption and inconsistencies.
 
 use super::super::clean_stop;
 use super::super::format::decode_partitioning;

@@ -1,4 +1,4 @@
-//! What of a segment can be read, before and behind damage.
+//! The readable contents of a segment, before and after corrupt ranges.
 
 use super::super::format::{FormatFault, Frame, FrameBody, PriorBatches, RunKind, SegmentHeader};
 use super::walk::{Step, Walk};

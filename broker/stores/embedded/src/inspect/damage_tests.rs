@@ -1,4 +1,4 @@
-//! What a check says about everything else when something is damaged or missing.
+//! The report on the remaining data when a file is corrupt or missing.
 
 use super::super::fixture::{PARTITION, Scene, append};
 use super::super::*;

@@ -1,4 +1,4 @@
-//! Tells every record of a log.
+//! Lists the records of a log.
 
 use super::super::copies::{CopiedRun, Copies};
 use super::super::format::{FormatFault, Frame, FrameBody, SegmentHeader, decode_partitioning};

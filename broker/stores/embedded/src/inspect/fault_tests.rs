@@ -1,4 +1,4 @@
-//! Whether a check finds any single fault, wherever it is.
+//! The check detects a single fault at any position.
 
 use super::super::fixture::{PARTITION, Scene, append, cases, partitioning, read_all};
 use super::super::*;

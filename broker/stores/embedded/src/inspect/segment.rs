@@ -1,4 +1,4 @@
-//! Checks one segment and its index, and how it goes on from the one before.
+//! Checks one segment, its index, and its continuity with the previous segment.
 
 use super::super::copies::{CopiedRun, Copies};
 use super::super::format::{IndexHeader, RunKind, SegmentHeader};

@@ -1,4 +1,4 @@
-//! Goes through the frames of a segment, over damage as well.
+//! Iterates over the frames of a segment, and continues after corrupt ranges.
 
 use super::super::format::{FormatFault, Frame, PriorBatches, SegmentHeader, decode_frame, is_plausible};
 use std::ops::Range;

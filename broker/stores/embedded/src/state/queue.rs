@@ -1,4 +1,4 @@
-//! The queue in front of the committer of the state.
+//! The job queue of the state committer.
 
 use crate::retained::{Change, Waiting};
 use bytes::Bytes;

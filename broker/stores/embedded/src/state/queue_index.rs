@@ -1,4 +1,4 @@
-//! The index: a keyspace of the same database, so that blocks are committed with the state.
+//! Stores the queue index in a keyspace of the state database, so that blocks are committed with the state.
 //!
 //! Key: partition and first offset, both big endian, so that the blocks of one partition follow each other. Value: one
 //! past the last offset (8 bytes, little endian), then the block.

@@ -1,7 +1,7 @@
-//! What is known of the index of one partition, and where in its topic to read next.
+//! Caches the index blocks of one partition, and selects the next position to read in the index topic.
 //!
-//! The topic has the blocks in the order of their offsets. So the blocks for an offset are found by halving the range that
-//! they can be in, and what was read on the way narrows later searches.
+//! The topic contains the blocks in offset order, so a binary search finds the blocks for an offset. The results of
+//! earlier reads narrow later searches.
 
 use std::collections::VecDeque;
 use tidemill_core::partition::Offset;

@@ -1,4 +1,4 @@
-//! Keeps the index from holding up the state, which is written in the same transaction.
+//! Suspends index writes after a failure, so that they do not block the state writes in the same transaction.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The records of the index topic: one for each block, without a key.
 //!
-//! Value: version, the log that the block speaks of, its first offset and its end, then its bytes with their length. The log is
-//! named by the id that Kafka gave its topic: blocks that outlived a deleted log would hide the records of the next one.
+//! Value: version, the topic ID of the message log, the block's first offset and end offset, then its length-prefixed
+//! bytes. Without the topic ID, the blocks of a deleted log would hide the records of a recreated one.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,4 +1,4 @@
-//! The part of the state topic that belongs to one partition group, and the claim to it.
+//! Accesses and claims the state topic partitions of one partition group.
 
 use super::StateTopic;
 use super::marker::{self, Nonce};

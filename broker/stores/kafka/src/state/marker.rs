@@ -1,10 +1,10 @@
-//! Records by which an owner finds the end of what was written before it, and an owner that was fenced finds out whether
-//! another one has taken its place.
+//! Marker records. A new owner uses its marker to find the end of the existing state. A fenced owner uses markers to
+//! detect a successor.
 //!
-//! A marker is a deletion of a key that nobody has. So whoever loads the state passes over it, and compaction removes it.
+//! A marker is a tombstone for an unused key, so loading ignores it and compaction removes it.
 //!
-//! Key: 0 (keys of the state start with their version, which is never 0), 16 random bytes, and if the owner had opened the
-//! group before, the offset of its first marker in this partition (8 bytes, little endian).
+//! Key: the byte 0, then 16 random bytes. If the owner has already opened the group, the offset of its first marker in
+//! this partition follows (8 bytes, little endian). State keys start with their version, which is never 0.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;

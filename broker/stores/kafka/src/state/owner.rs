@@ -1,7 +1,7 @@
 //! The thread that commits the state of one partition group: one transaction for each commit.
 //!
-//! After any error the producer is replaced. That settles what became of the last transaction, whatever the fault was: a
-//! client that has lost a partition for good, an answer that never came, a transaction that took Kafka too long.
+//! The producer is replaced after any error. This resolves the last transaction regardless of the cause, such as a
+//! partition that the client has permanently lost, a missing response or a transaction timeout.
 
 use super::group_topic::GroupTopic;
 use super::succession::{Failure, OwnerPosition, check_not_truncated, claim_again};

@@ -1,7 +1,7 @@
-//! What the state of a partition was written for: a number of partitions, and a log. It is a header of the partition's own
-//! record, which is part of every commit. Releases that do not know it neither read nor write it.
+//! Identifies the partition count and the message log that a partition's state belongs to. The stamp is a header of the
+//! partition's owner record, which every commit includes. Releases without stamps neither read nor write it.
 //!
-//! Format 1, as text: `1 <partitions> <id of the log's topic>`; the id is empty if Kafka gives none.
+//! Format 1, as text: `1 <partitions> <id of the log's topic>`. The ID is empty if Kafka does not provide one.
 //!
 //! From storage format 2 on: `1 0 <storage format> <partitions> <id of the log's topic>`. Commit `d4fde9e` skips a stamp of
 //! another version, but exits when the number of partitions differs from its own. The zero makes it exit.

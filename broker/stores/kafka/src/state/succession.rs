@@ -1,5 +1,7 @@
-//! Keeps a group that Kafka has fenced although nobody else wants it: it does so when a transaction took too long, and each
-//! time when an owner needs a new producer. Only what was written since tells whether another owner is there.
+//! Lets a fenced owner keep its partition group if it has no successor.
+//!
+//! Kafka also fences a producer after a transaction timeout, and whenever an owner creates a new producer. Only the
+//! records that were written since then show whether another owner exists.
 
 use super::group_topic::{GroupTopic, close};
 use super::marker;

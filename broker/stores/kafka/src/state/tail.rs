@@ -1,4 +1,4 @@
-//! Reads one partition of the state forward, through a client that may read others too.
+//! Reads one partition of the state topic sequentially. Other partitions can share the consumer.
 
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::Consumer as _;

@@ -1,5 +1,5 @@
-//! Keeps the store a copy of a log of retained messages that all brokers share: reads it without end, tells subscribers when
-//! the copy is up to date, and fences brokers that are gone.
+//! Keeps the in-memory store in sync with the shared retained log. It follows the log, notifies subscribers when the
+//! copy is up to date, and fences dead brokers.
 
 use super::bans::{ban_id, ban_message};
 use super::line::PendingPublishes;

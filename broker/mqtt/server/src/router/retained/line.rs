@@ -1,5 +1,7 @@
-//! Publishes that wait for a shared log of retained messages. A retained message is routed when it is there, so whoever
-//! subscribes finds it either in the log or is found by it. What its publisher sends meanwhile waits behind it.
+//! Queues publishes until the shared retained log has stored them.
+//!
+//! A retained message is routed after its append. A concurrent subscriber therefore either reads it from the log or
+//! receives it from the router. Later messages of the same publisher wait in the same queue to keep their order.
 
 use super::super::countdown::{Countdown, PublishDone};
 use super::super::publish::{Publication, Waiting};

@@ -1,4 +1,4 @@
-//! Finds the groups of the broker by name and by id, and remembers disconnected members.
+//! Indexes shared subscriptions by name and by ID, and tracks their offline members.
 
 use super::group::ShareGroup;
 use crate::mailbox::MailboxLimits;
