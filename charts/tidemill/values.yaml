@@ -1,6 +1,7 @@
-# Container image of the operator.
+# Container image of the operator. No image is published. The default is the name that `make images` uses, so that
+# image must be loaded on the nodes.
 image:
-  repository: tidemill/operator
+  repository: localhost/tidemill-operator
   # Default: the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
@@ -9,7 +10,7 @@ image:
 replicas: 1
 
 # Broker image for new clusters that do not set spec.image. Changing this value does not upgrade existing clusters.
-# Default: tidemill/broker with the chart's appVersion.
+# Default: localhost/tidemill-broker with the chart's appVersion.
 brokerImage: ""
 
 # Pull secrets for the operator image, such as `[{name: registry}]`.

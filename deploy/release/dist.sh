@@ -5,7 +5,8 @@
 #   dist.sh [TAG [REGISTRY [PART...]]]    parts: charts manifest programs images; all by default
 #
 # TAG is a semantic version without a `v`, by default that of the workspace. REGISTRY is where REGISTRY/broker and
-# REGISTRY/operator will be pulled from; charts and install.yaml name them. Default: docker.io/tidemill.
+# REGISTRY/operator will be pulled from; charts and install.yaml name them. Without REGISTRY, the images are
+# localhost/tidemill-broker and localhost/tidemill-operator.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repo=$(cd "$here/../.." && pwd)
@@ -15,7 +16,8 @@ cd "$repo"
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
 helm=$TIDEMILL_CACHE/tools/helm-$HELM_VERSION/bin/helm
 tag=${1:-$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)}
-registry=${2:-docker.io/tidemill}
+image_prefix=localhost/tidemill-
+[ -z "${2:-}" ] || image_prefix=$2/
 out=${TIDEMILL_DIST:-$repo/dist}
 parts=("${@:3}")
 [ ${#parts[@]} -gt 0 ] || parts=(charts manifest programs images)
@@ -52,7 +54,7 @@ images() {
     return 0
   fi
   deploy/local/packages.sh images
-  TIDEMILL_IMAGE_PREFIX=$registry/ TIDEMILL_IMAGE_TAG=$tag TIDEMILL_IMAGE_FOLDER=$work/images deploy/images/build.sh all
+  TIDEMILL_IMAGE_PREFIX=$image_prefix TIDEMILL_IMAGE_TAG=$tag TIDEMILL_IMAGE_FOLDER=$work/images deploy/images/build.sh all
   for name in broker operator; do mv "$work/images/tidemill-$name.tar" "$out/tidemill-$name-$tag-$platform.oci.tar"; done
 }
 
@@ -60,7 +62,7 @@ images() {
 charts() {
   local chart
   cp -r charts "$work/charts"
-  sed -e "s|^  repository: .*|  repository: $registry/operator|" -e "s|^brokerImage: .*|brokerImage: $registry/broker:$tag|" \
+  sed -e "s|^  repository: .*|  repository: ${image_prefix}operator|" -e "s|^brokerImage: .*|brokerImage: ${image_prefix}broker:$tag|" \
     charts/tidemill/values.yaml > "$work/charts/tidemill/values.yaml"
   for chart in "$work"/charts/*/; do
     "$helm" package "$chart" --version "$tag" --app-version "$tag" --destination "$out" >/dev/null

@@ -2,11 +2,11 @@
 # Pushes the images in dist/: for each program one name that stands for all architectures. Needs buildah, logged in
 # (`buildah login`).
 #
-#   push-images.sh TAG DESTINATION    such as: push-images.sh 0.2.0 docker://ghcr.io/tidemill/tidemill
+#   push-images.sh TAG DESTINATION    such as: push-images.sh 0.2.0 docker://registry.example.com/tidemill
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../dist"
 tag=${1:?push-images.sh takes a tag}
-destination=${2:?push-images.sh takes a destination, such as docker://ghcr.io/tidemill/tidemill}
+destination=${2:?push-images.sh takes a destination, such as docker://registry.example.com/tidemill}
 
 for name in broker operator; do
   list=localhost/tidemill-release-$name:$tag

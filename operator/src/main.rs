@@ -79,7 +79,7 @@ struct RunArguments {
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     class: Option<String>,
     /// Broker image for new clusters that do not set spec.image.
-    #[arg(long, value_name = "IMAGE", default_value = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION")))]
+    #[arg(long, value_name = "IMAGE", default_value = concat!("localhost/tidemill-broker:", env!("CARGO_PKG_VERSION")))]
     broker_image: String,
     /// Allow an additional volume type in spec.pod.volumes, such as csi. Can be repeated. The types configMap,
     /// secret, emptyDir and downwardAPI are always allowed.

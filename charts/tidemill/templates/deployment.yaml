@@ -60,7 +60,7 @@ spec:
             - --leader-election-lease
             - {{ include "tidemill.fullname" . }}
             - --broker-image
-            - {{ .Values.brokerImage | default (printf "tidemill/broker:%s" .Chart.AppVersion) | quote }}
+            - {{ .Values.brokerImage | default (printf "localhost/tidemill-broker:%s" .Chart.AppVersion) | quote }}
             {{- with .Values.operatorClass }}
             - --class
             - {{ . | quote }}
