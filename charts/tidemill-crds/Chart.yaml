@@ -5,5 +5,3 @@ type: application
 version: 0.2.0
 appVersion: 0.2.0
 kubeVersion: ">=1.30.0-0"
-sources:
-  - https://github.com/tidemill/tidemill

@@ -24,7 +24,6 @@ from urllib.parse import unquote
 
 INDEX = "docs/README.md"
 SOURCE_SUFFIXES = (".rs", ".sh", ".yml", ".yaml")
-REPOSITORY_URL = "https://github.com/tidemill/tidemill/"
 
 # Patterns and their replacements. A space in a pattern also matches a line break.
 # Words that also have a correct use ("make", "bound", "room", "answer") are not listed.
@@ -279,7 +278,7 @@ def check_index(repository: Repository) -> Iterator[Finding]:
 def check_source(repository: Repository, path: str) -> Iterator[Finding]:
     text = repository.read(path)
     for match in SOURCE_REFERENCE.finditer(text):
-        if match[1] and not match[1].startswith(REPOSITORY_URL):
+        if match[1]:  # The path is part of a URL.
             continue
         target, _, anchor = match[2].partition("#")
         if error := repository.target_error(target, anchor):

@@ -5,7 +5,6 @@ ARG REVISION
 LABEL org.opencontainers.image.title="tidemill-operator" \
       org.opencontainers.image.description="Reconciles MqttCluster resources into Tidemill brokers" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.source="https://github.com/tidemill/tidemill" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.revision="$REVISION"
 ADD base.tar /
