@@ -278,6 +278,7 @@ fn no_source_file_is_longer_than_800_lines_before_its_tests() {
     let long: Vec<_> = all_sources()
         .into_iter()
         .filter(|(path, _)| !path.contains("/tests/") && !path.ends_with("/tests.rs"))
+        .filter(|(path, _)| !path.ends_with("/generated.rs"))
         .map(|(path, text)| (path, without_tests(&text).lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .collect();

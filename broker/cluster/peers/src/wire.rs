@@ -1,14 +1,17 @@
 //! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
 //!
-//! `proto/peer.proto` describes the same messages, and a test compares the two. Field numbers are never reused. A frame
-//! with an unknown body closes the link, because a peer sends only what the link has negotiated. Every conversion into
-//! core types validates its input and never panics.
+//! The message types are generated from `proto/peer.proto`. Each submodule exports its messages, and converts them to and
+//! from core types. Every conversion validates its input and never panics. A frame with an unknown body closes the link,
+//! because a peer sends only what the link has negotiated.
 
 pub mod attach;
 pub mod call;
 pub mod deliver;
 pub mod exactly_once;
 pub mod forward;
+#[rustfmt::skip]
+#[allow(unreachable_pub, reason = "prost-build makes the module of each oneof public")]
+mod generated;
 pub mod group;
 pub mod in_flight;
 pub mod link;
@@ -24,6 +27,9 @@ mod values;
 
 #[cfg(test)]
 pub(crate) mod golden;
+
+pub use generated::Frame;
+pub use generated::frame::Body;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
@@ -76,104 +82,6 @@ pub enum WireError {
     Record(#[from] FormatError),
     #[error("the frame is not part of peer protocol {version}")]
     Version { version: u16 },
-}
-
-/// One message between brokers: its body, the sender's epoch, and its number on the data lane.
-#[derive(Clone, PartialEq, Message)]
-pub struct Frame {
-    /// Member epoch of the sender. Frames of an older epoch than the link's are dropped.
-    #[prost(uint64, tag = "1")]
-    pub sender_epoch: u64,
-    /// Number of this frame on the data lane of this link, from 1; 0 on the control lane.
-    #[prost(uint64, tag = "2")]
-    pub data_sequence: u64,
-    #[prost(
-        oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 16, 17, 18, 33, 34, 40, 42, 43, 45, 48, 50, 51, 52, 53, 60, 61, 62, 64, 65, 66, 67, 68, 69"
-    )]
-    pub body: Option<Body>,
-}
-
-/// The numbers are part of the protocol and are never reused; version 1 used 24 to 32, 35 to 37, 41, 44 and 49.
-#[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Body {
-    /// First frame of each connection, both ways.
-    #[prost(message, tag = "8")]
-    Hello(link::Hello),
-    /// Sent regularly to find out whether the peer still answers.
-    #[prost(message, tag = "9")]
-    Ping(link::Ping),
-    /// The answer to [`Body::Ping`].
-    #[prost(message, tag = "10")]
-    Pong(link::Pong),
-    /// Allows the peer to send more.
-    #[prost(message, tag = "11")]
-    Credit(link::Credit),
-    /// The sender gives up this link.
-    #[prost(message, tag = "12")]
-    Break(link::Break),
-    /// All routes of the sender.
-    #[prost(message, tag = "16")]
-    RouteSnapshot(routes::RouteSnapshot),
-    /// Changes of the sender's routes.
-    #[prost(message, tag = "17")]
-    RouteDelta(routes::RouteDelta),
-    /// The sender has the routes up to a sequence.
-    #[prost(message, tag = "18")]
-    RouteAck(routes::RouteAck),
-    /// Owner to host, data lane: messages of a queue.
-    #[prost(message, tag = "40")]
-    Deliver(deliver::Deliver),
-    /// Data lane: a message for the peer's live receivers.
-    #[prost(message, tag = "42")]
-    Forward(deliver::Forward),
-    /// Control lane: forwards that were taken.
-    #[prost(message, tag = "43")]
-    ForwardAck(deliver::ForwardAck),
-    /// Owner to host, data lane, so that it follows its deliveries: PUBRECs are stored.
-    #[prost(message, tag = "45")]
-    Release(exactly_once::Release),
-    /// First frame on the data lane after `Hello`: where the numbering of forwards stands.
-    #[prost(message, tag = "48")]
-    Resume(deliver::Resume),
-    /// Host to owner: a report.
-    #[prost(message, tag = "52")]
-    Tell(call::Tell),
-    /// Control lane: a part of a larger frame.
-    #[prost(message, tag = "53")]
-    Part(part::Part),
-    /// Needs the capability `hold`.
-    #[prost(message, tag = "60")]
-    Membership(membership::Membership),
-    /// Needs the capability `append-hints`.
-    #[prost(message, tag = "61")]
-    AppendHint(link::AppendHint),
-    /// Data lane. Needs the capability `direct-path`.
-    #[prost(message, tag = "62")]
-    Appended(link::Appended),
-    #[prost(message, tag = "68")]
-    Request(request::Request),
-    /// On the lane that it names.
-    #[prost(message, tag = "69")]
-    Response(request::Response),
-
-    // The requests and responses of protocol 3.
-    #[prost(message, tag = "33")]
-    TakeOver(v3::TakeOver),
-    #[prost(message, tag = "34")]
-    TakenOver(v3::TakenOver),
-    #[prost(message, tag = "50")]
-    Ask(v3::Ask),
-    #[prost(message, tag = "51")]
-    Answer(v3::Answer),
-    #[prost(message, tag = "64")]
-    Inquiry(v3::Document),
-    #[prost(message, tag = "65")]
-    Report(v3::Document),
-    #[prost(message, tag = "66")]
-    StreamCall(v3::Piece),
-    #[prost(message, tag = "67")]
-    StreamAnswer(v3::Piece),
 }
 
 impl Body {

@@ -1,5 +1,8 @@
 //! The bodies of owner requests and responses, and the notices that a host sends to an owner without a response.
 
+pub use super::generated::owner_response::Outcome as OwnerOutcome;
+pub use super::generated::{OwnerResponse, Tell};
+
 use super::attach::{Client, Detach, Ends, Grant, Reattach, Reattached};
 use super::deliver::Acked;
 use super::exactly_once::{ExactlyOnce, Repeats};
@@ -21,43 +24,6 @@ const MEMBER: u32 = 4;
 const LEAVE: u32 = 5;
 
 pub(crate) type OwnerResult = Result<OwnerReply, Refusal>;
-
-/// The response of every owner method.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct OwnerResponse {
-    #[prost(oneof = "OwnerOutcome", tags = "1, 2, 3, 4, 5, 6")]
-    pub outcome: Option<OwnerOutcome>,
-}
-
-#[derive(Clone, PartialEq, prost::Oneof)]
-pub enum OwnerOutcome {
-    /// See [`Refusal::number`].
-    #[prost(uint32, tag = "1")]
-    Rejected(u32),
-    #[prost(message, tag = "2")]
-    Attached(Box<Grant>),
-    /// One MQTT reason code for each topic filter.
-    #[prost(bytes = "vec", tag = "3")]
-    ReasonCodes(Vec<u8>),
-    #[prost(message, tag = "4")]
-    Stored(Empty),
-    #[prost(message, tag = "5")]
-    Reattached(Reattached),
-    #[prost(message, tag = "6")]
-    Repeats(Repeats),
-}
-
-/// Host to owner: a report.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Tell {
-    #[prost(uint32, tag = "1")]
-    pub group: u32,
-    /// Which report it is.
-    #[prost(uint32, tag = "2")]
-    pub kind: u32,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub content: Bytes,
-}
 
 /// Why a request was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Steps of QoS 2 exchanges of persistent sessions on the wire. A request is bounded by the receive maximum of its
 //! client, a release by the window.
 
-use super::attach::Connection;
-use super::deliver::Receiver;
-use super::routes::{Digest, digest_of};
+pub use super::generated::{ExactlyOnce, IncomingPublish, Release, Repeats};
+
+use super::routes::digest_of;
 use super::values::packet_id;
 use super::{WireError, narrow, required};
 use std::collections::BTreeMap;
@@ -11,38 +11,6 @@ use tidemill_core::attach as core;
 use tidemill_core::packet::PacketId;
 use tidemill_core::session::in_flight;
 use tidemill_core::session::in_flight::{Found, PublishStage};
-
-/// A QoS 2 publish that is not released.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct IncomingPublish {
-    #[prost(uint32, tag = "1")]
-    pub packet_id: u32,
-    /// 128 bits; the same in every repeat of the publish.
-    #[prost(message, optional, tag = "2")]
-    pub unique_id: Option<Digest>,
-    /// Partitions whose log has its record from before a crash, as bits.
-    #[prost(fixed64, tag = "3")]
-    pub found: u64,
-    /// When it was stored, milliseconds since the Unix epoch.
-    #[prost(uint64, tag = "4")]
-    pub since_ms: u64,
-    /// As [`PublishStage`] numbers it.
-    #[prost(uint32, tag = "5")]
-    pub stage: u32,
-    /// Absent for the first attempt.
-    #[prost(message, optional, tag = "6")]
-    pub attempt_id: Option<Digest>,
-    /// It was found among the retained messages.
-    #[prost(bool, tag = "7")]
-    pub is_retained: bool,
-}
-
-/// What is stored of repeated publishes.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Repeats {
-    #[prost(message, repeated, tag = "1")]
-    pub publishes: Vec<IncomingPublish>,
-}
 
 impl Repeats {
     pub(super) fn new(repeats: &BTreeMap<PacketId, in_flight::IncomingPublish>) -> Self {
@@ -52,37 +20,6 @@ impl Repeats {
     pub(super) fn read(self) -> Result<BTreeMap<PacketId, in_flight::IncomingPublish>, WireError> {
         self.publishes.into_iter().map(IncomingPublish::read).collect()
     }
-}
-
-/// Steps in the QoS 2 publishes of a persistent session.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ExactlyOnce {
-    #[prost(string, tag = "1")]
-    pub client_id: String,
-    #[prost(message, optional, tag = "2")]
-    pub connection: Option<Connection>,
-    /// Publishes that are appended once this is stored. Only their ids are set.
-    #[prost(message, repeated, tag = "3")]
-    pub begin: Vec<IncomingPublish>,
-    /// Packet ids of publishes that are in the log.
-    #[prost(uint32, repeated, tag = "4")]
-    pub settled: Vec<u32>,
-    /// Packet ids whose PUBREL has arrived.
-    #[prost(uint32, repeated, tag = "5")]
-    pub releases: Vec<u32>,
-    /// As `begin`, for new attempts of repeated publishes.
-    #[prost(message, repeated, tag = "6")]
-    pub again: Vec<IncomingPublish>,
-}
-
-/// Owner to host: PUBRECs are stored.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Release {
-    #[prost(message, optional, tag = "1")]
-    pub receiver: Option<Receiver>,
-    /// In the order of the PUBRECs.
-    #[prost(uint32, repeated, tag = "2")]
-    pub packet_ids: Vec<u32>,
 }
 
 impl From<&core::ExactlyOnceRequest> for ExactlyOnce {

@@ -1,47 +1,11 @@
 //! Members of shared subscriptions on the wire. The fields are those of [`tidemill_core::attach::group`].
 
-use super::deliver::Receiver;
-use super::link::MemberName;
+pub use super::generated::{GroupLeave, GroupMember};
+
 use super::{WireError, narrow, required};
 use tidemill_core::attach::group as core;
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::topic::SharedFilter;
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GroupMember {
-    /// `$share/<name>/<filter>`.
-    #[prost(string, tag = "1")]
-    pub target: String,
-    #[prost(message, optional, tag = "2")]
-    pub receiver: Option<Receiver>,
-    #[prost(message, optional, tag = "3")]
-    pub host: Option<MemberName>,
-    #[prost(uint64, tag = "4")]
-    pub version: u64,
-    #[prost(uint32, tag = "5")]
-    pub window: u32,
-    /// Its place in [`Strategy::ALL`].
-    #[prost(uint32, tag = "6")]
-    pub strategy: u32,
-    #[prost(uint32, optional, tag = "7")]
-    pub keeps_secs: Option<u32>,
-    #[prost(uint64, repeated, tag = "8")]
-    pub in_flight: Vec<u64>,
-    #[prost(uint64, repeated, tag = "9")]
-    pub done: Vec<u64>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GroupLeave {
-    #[prost(string, tag = "1")]
-    pub target: String,
-    #[prost(message, optional, tag = "2")]
-    pub receiver: Option<Receiver>,
-    #[prost(uint64, tag = "3")]
-    pub version: u64,
-    #[prost(uint32, tag = "4")]
-    pub keeps_secs: u32,
-}
 
 impl From<&core::GroupMember> for GroupMember {
     fn from(member: &core::GroupMember) -> Self {

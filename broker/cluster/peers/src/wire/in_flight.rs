@@ -1,9 +1,10 @@
 //! What a session has in flight, on the wire: sent to the owner when the connection ends, and back with the next grant.
 
+pub use super::generated::{InFlight, LiveDelivery, RetainedDue, SentFromQueue};
+
 use super::WireError;
 use super::exactly_once::IncomingPublish;
 use super::values::{packet_id, qos, retained_filter};
-use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_core::message::Message;
 use tidemill_core::packet::PacketId;
@@ -14,73 +15,6 @@ use tidemill_core::session::in_flight as core;
 /// Bytes of messages after which further deliveries from memory are left out, as if their host had died. All else is small,
 /// and exactly once depends on it.
 const LIVE_BYTES_MAX: usize = 16 << 20;
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct InFlight {
-    /// Packet ids received at QoS 2 and not released.
-    #[prost(uint32, repeated, tag = "1")]
-    pub received: Vec<u32>,
-    /// The packet id to continue with.
-    #[prost(uint32, tag = "2")]
-    pub next_id: u32,
-    /// Packet ids that wait for PUBCOMP, in order.
-    #[prost(uint32, repeated, tag = "3")]
-    pub released: Vec<u32>,
-    /// Sent from the queue, in offset order.
-    #[prost(message, repeated, tag = "4")]
-    pub queue: Vec<SentFromQueue>,
-    /// What did not come from the queue, in order.
-    #[prost(message, repeated, tag = "5")]
-    pub live: Vec<LiveDelivery>,
-    /// What the owner has stored of QoS 2 publishes.
-    #[prost(message, repeated, tag = "6")]
-    pub incoming: Vec<IncomingPublish>,
-    /// Subscriptions that have not received all retained messages, in order.
-    #[prost(message, repeated, tag = "7")]
-    pub retained: Vec<RetainedDue>,
-}
-
-/// A subscription that has not received all retained messages.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct RetainedDue {
-    #[prost(string, tag = "1")]
-    pub filter: String,
-    /// Where to continue; absent at the start.
-    #[prost(string, optional, tag = "2")]
-    pub position: Option<String>,
-    /// All were sent, but not all are acknowledged.
-    #[prost(bool, tag = "3")]
-    pub sent: bool,
-}
-
-/// A PUBLISH of a message of the queue.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct SentFromQueue {
-    #[prost(uint64, tag = "1")]
-    pub offset: u64,
-    #[prost(uint32, tag = "2")]
-    pub packet_id: u32,
-    #[prost(uint32, tag = "3")]
-    pub qos: u32,
-}
-
-/// A delivery with its message.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct LiveDelivery {
-    /// Absent if it was not sent.
-    #[prost(uint32, optional, tag = "1")]
-    pub packet_id: Option<u32>,
-    #[prost(uint32, tag = "2")]
-    pub qos: u32,
-    #[prost(bool, tag = "3")]
-    pub retain: bool,
-    /// Subscription identifiers.
-    #[prost(uint32, repeated, tag = "4")]
-    pub identifiers: Vec<u32>,
-    /// As [`Message::encode`] writes it.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub message: Bytes,
-}
 
 impl From<&core::InFlight> for InFlight {
     fn from(in_flight: &core::InFlight) -> Self {

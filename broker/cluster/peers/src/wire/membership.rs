@@ -1,6 +1,7 @@
 //! The frame for the messages with which members stay valid while the Kubernetes API is unavailable.
 
-use super::link::MemberName;
+pub use super::generated::Membership;
+
 use super::{WireError, required};
 use std::time::Duration;
 use tidemill_core::membership::hold::message::PeerMessage;
@@ -11,23 +12,6 @@ const GRANT_ASK: u32 = 1;
 const GRANT: u32 = 2;
 const CONSENT_ASK: u32 = 3;
 const CONSENT: u32 = 4;
-
-/// One [`PeerMessage`]. Each kind uses the fields that its variant has.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Membership {
-    #[prost(uint32, tag = "1")]
-    pub kind: u32,
-    #[prost(uint64, tag = "2")]
-    pub asked_at_nanos: u64,
-    #[prost(uint64, tag = "3")]
-    pub progress: u64,
-    #[prost(message, optional, tag = "4")]
-    pub victim: Option<MemberName>,
-    #[prost(uint64, tag = "5")]
-    pub version: u64,
-    #[prost(uint64, tag = "6")]
-    pub duration_ms: u64,
-}
 
 impl From<&PeerMessage> for Membership {
     fn from(message: &PeerMessage) -> Self {

@@ -2,6 +2,8 @@
 //! the largest packet, so one that is larger than a part travels in several. They follow each other on the lane; only
 //! urgent frames, which are small, come in between.
 
+pub use super::generated::Part;
+
 use super::{Body, Frame, WireError, required};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -10,17 +12,6 @@ use prost::Message;
 pub const PART_BYTES: usize = 32 * 1024;
 /// Largest frame that is reassembled; far above what the connections of one broker need.
 const WHOLE_BYTES_MAX: usize = 1 << 30;
-
-/// Some bytes of a larger frame.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Part {
-    /// Without the length of the whole frame.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub content: Bytes,
-    /// Another part of the same frame follows.
-    #[prost(bool, tag = "2")]
-    pub more: bool,
-}
 
 impl Frame {
     /// Encodes the frame in parts, in order.

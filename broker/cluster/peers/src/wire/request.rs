@@ -1,5 +1,7 @@
 //! The two frames of all requests in protocol 4.
 
+pub use super::generated::{Empty, Request, Response};
+
 use super::method::{Method, Service};
 use super::{Body, WireError};
 use bytes::Bytes;
@@ -14,45 +16,6 @@ const OK: u32 = 0;
 const UNIMPLEMENTED: u32 = 1;
 const INVALID: u32 = 2;
 const OVERLOADED: u32 = 3;
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Request {
-    /// Unique among the sender's requests on this link.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    #[prost(string, tag = "2")]
-    pub method: String,
-    /// The partition group, for the methods of [`Service::Owner`] and [`Service::HandOver`].
-    #[prost(uint32, tag = "3")]
-    pub group: u32,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub body: Bytes,
-}
-
-/// A response, or one chunk of it.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Response {
-    /// The id of the request.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    #[prost(uint32, tag = "2")]
-    pub status: u32,
-    /// Describes a status other than OK.
-    #[prost(string, tag = "3")]
-    pub reason: String,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub body: Bytes,
-    /// Another chunk of the body follows.
-    #[prost(bool, tag = "5")]
-    pub more: bool,
-    /// The frame is on the data lane instead of the control lane.
-    #[prost(bool, tag = "6")]
-    pub data_lane: bool,
-}
-
-/// A oneof member that has no fields.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct Empty {}
 
 impl Request {
     pub(crate) fn new(id: u64, method: Method, group: PartitionGroup, body: Bytes) -> Self {

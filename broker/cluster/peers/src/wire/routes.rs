@@ -4,6 +4,8 @@
 //! has the next sequence; a snapshot has the sequence of the last change in it. Parts of one snapshot or delta are not
 //! mixed with other route frames. The receiver starts to apply them when the last one has arrived.
 
+pub use super::generated::{Digest, LiveRoute, PartitionRoutes, RouteAck, RouteDelta, RouteSnapshot};
+
 use super::{WireError, narrow, required};
 use bytestring::ByteString;
 use tidemill_core::member::OwnerEpoch;
@@ -12,22 +14,6 @@ use tidemill_core::routes as core;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::topic::TopicFilter;
 use xxhash_rust::xxh3::xxh3_128;
-
-/// A live route.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct LiveRoute {
-    #[prost(string, tag = "1")]
-    pub filter: String,
-    /// 1 any QoS, 2 only publishes at QoS 0.
-    #[prost(uint32, tag = "2")]
-    pub class: u32,
-    /// `ShareName` of a live shared group; empty for a plain route.
-    #[prost(string, tag = "3")]
-    pub share: String,
-    /// Members of the shared group at this broker; 0 for a plain route.
-    #[prost(uint32, tag = "4")]
-    pub members: u32,
-}
 
 impl From<&core::LiveRoute> for LiveRoute {
     fn from(route: &core::LiveRoute) -> Self {
@@ -56,27 +42,6 @@ impl TryFrom<LiveRoute> for core::LiveRoute {
         }
         Ok(Self { filter: filter(route.filter, "filter")?, class })
     }
-}
-
-/// The durable routes of one partition.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct PartitionRoutes {
-    #[prost(uint32, tag = "1")]
-    pub partition: u32,
-    /// Epoch of the owner that announces them.
-    #[prost(uint32, tag = "2")]
-    pub owner_epoch: u32,
-    /// Filters added; all of them when `replaces`.
-    #[prost(string, repeated, tag = "3")]
-    pub added: Vec<String>,
-    #[prost(string, repeated, tag = "4")]
-    pub removed: Vec<String>,
-    /// `added` replaces all routes of the partition.
-    #[prost(bool, tag = "5")]
-    pub replaces: bool,
-    /// The sender no longer speaks for the partition; its routes stay valid.
-    #[prost(bool, tag = "6")]
-    pub released: bool,
 }
 
 /// A change of the durable routes of one partition, checked.
@@ -139,15 +104,6 @@ impl TryFrom<PartitionRoutes> for PartitionChange {
     }
 }
 
-/// 128 bits; protobuf has no such number.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Digest {
-    #[prost(fixed64, tag = "1")]
-    pub high: u64,
-    #[prost(fixed64, tag = "2")]
-    pub low: u64,
-}
-
 impl From<u128> for Digest {
     fn from(value: u128) -> Self {
         let bytes = value.to_be_bytes();
@@ -162,62 +118,6 @@ impl From<Digest> for u128 {
     fn from(digest: Digest) -> Self {
         Self::from(digest.high) << 64 | Self::from(digest.low)
     }
-}
-
-/// All routes of the sender.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RouteSnapshot {
-    /// Sequence of the last change in it.
-    #[prost(uint64, tag = "1")]
-    pub sequence: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub live: Vec<LiveRoute>,
-    /// Partitions that the sender speaks for; one may be in several parts.
-    #[prost(message, repeated, tag = "3")]
-    pub partitions: Vec<PartitionRoutes>,
-    /// Digest of all routes; in the last part only.
-    #[prost(message, optional, tag = "4")]
-    pub digest: Option<Digest>,
-    #[prost(bool, tag = "5")]
-    pub last: bool,
-    /// Number of the last data frame sent before it.
-    #[prost(uint64, tag = "6")]
-    pub data_sequence: u64,
-}
-
-/// Changes of the sender's routes.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RouteDelta {
-    /// One more than that of the change before.
-    #[prost(uint64, tag = "1")]
-    pub sequence: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub live_added: Vec<LiveRoute>,
-    #[prost(message, repeated, tag = "3")]
-    pub live_removed: Vec<LiveRoute>,
-    #[prost(message, repeated, tag = "4")]
-    pub partitions: Vec<PartitionRoutes>,
-    /// Digest of all routes after this change; in the last part only.
-    #[prost(message, optional, tag = "5")]
-    pub digest: Option<Digest>,
-    #[prost(bool, tag = "6")]
-    pub last: bool,
-    /// Number of the last data frame sent before it.
-    #[prost(uint64, tag = "7")]
-    pub data_sequence: u64,
-}
-
-/// The sender has the routes up to `sequence`.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct RouteAck {
-    #[prost(uint64, tag = "1")]
-    pub sequence: u64,
-    /// Number of the last data frame sent before it: a gate counts the acknowledgement once that frame was processed.
-    #[prost(uint64, tag = "2")]
-    pub data_sequence: u64,
-    /// The routes do not match their digest or sequence: nothing is acknowledged, and all must be sent again.
-    #[prost(bool, tag = "3")]
-    pub wants_snapshot: bool,
 }
 
 /// What a live route adds to the digest.

@@ -1,55 +1,13 @@
 //! Subscriptions of persistent sessions on the wire.
 
-use super::attach::Connection;
+pub use super::generated::{Subscribe, Subscription, Unsubscribe};
+
 use super::values::qos;
 use super::{WireError, required};
 use tidemill_core::attach as core;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{RetainHandling, SubscriptionOptions};
 use tidemill_core::topic::SubscriptionTarget;
-
-/// One subscription.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Subscription {
-    /// As a client writes it: a topic filter, or `$share/name/filter`.
-    #[prost(string, tag = "1")]
-    pub filter: String,
-    #[prost(uint32, tag = "2")]
-    pub qos: u32,
-    #[prost(bool, tag = "3")]
-    pub no_local: bool,
-    #[prost(bool, tag = "4")]
-    pub retain_as_published: bool,
-    /// 0 send, 1 if new, 2 never.
-    #[prost(uint32, tag = "5")]
-    pub retain_handling: u32,
-    #[prost(uint32, optional, tag = "6")]
-    pub identifier: Option<u32>,
-}
-
-/// Adds subscriptions to a persistent session.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Subscribe {
-    #[prost(string, tag = "1")]
-    pub client_id: String,
-    #[prost(message, optional, tag = "2")]
-    pub connection: Option<Connection>,
-    /// In the order of the SUBSCRIBE.
-    #[prost(message, repeated, tag = "3")]
-    pub subscriptions: Vec<Subscription>,
-}
-
-/// Ends subscriptions of a persistent session.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Unsubscribe {
-    #[prost(string, tag = "1")]
-    pub client_id: String,
-    #[prost(message, optional, tag = "2")]
-    pub connection: Option<Connection>,
-    /// As a client writes them, in the order of the UNSUBSCRIBE.
-    #[prost(string, repeated, tag = "3")]
-    pub filters: Vec<String>,
-}
 
 impl From<&StoredSubscription> for Subscription {
     fn from(subscription: &StoredSubscription) -> Self {

@@ -3,7 +3,9 @@
 //!
 //! `docs/internals/peer-protocol.md#remove-protocol-3` lists what to delete together with this module.
 
-use super::attach::{Connection, Grant, Reattached, TakeOverRequest};
+pub use super::generated::{Answer, Ask, Document, Piece, TakeOver, TakenOver};
+
+use super::attach::{Grant, Reattached, TakeOverRequest};
 use super::call::{self, OwnerResult, Refusal};
 use super::exactly_once::Repeats;
 use super::method::{Method, Service};
@@ -38,72 +40,6 @@ const SUBSCRIPTIONS: u32 = 3;
 const STORED: u32 = 4;
 const REATTACHED: u32 = 5;
 const REPEATS: u32 = 6;
-
-/// A request to an owner.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Ask {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    #[prost(uint32, tag = "2")]
-    pub group: u32,
-    #[prost(uint32, tag = "3")]
-    pub kind: u32,
-    /// The same body as in protocol 4.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub content: Bytes,
-}
-
-/// The response to [`Ask`].
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Answer {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    #[prost(uint32, tag = "2")]
-    pub kind: u32,
-    /// One byte for a rejection, one byte for each reason code, nothing for `STORED`, and otherwise protobuf.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub content: Bytes,
-}
-
-/// The request to close a connection.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct TakeOver {
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
-    #[prost(string, tag = "2")]
-    pub client_id: String,
-    #[prost(message, optional, tag = "3")]
-    pub connection: Option<Connection>,
-}
-
-/// The response to [`TakeOver`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct TakenOver {
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
-}
-
-/// An admin request or its response.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Document {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// The same JSON as in protocol 4.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub content: Bytes,
-}
-
-/// A stream request, or a chunk of its response.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Piece {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// In the positional encoding of [`Field`].
-    #[prost(bytes = "bytes", tag = "2")]
-    pub content: Bytes,
-    #[prost(bool, tag = "3")]
-    pub more: bool,
-}
 
 /// The frame for a request; `None` if protocol 3 cannot express it.
 pub(crate) fn request_frame(request: Request) -> Option<Body> {
