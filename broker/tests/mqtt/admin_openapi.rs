@@ -2,6 +2,7 @@
 
 mod released;
 mod traces;
+mod typescript;
 
 use crate::broker::Broker;
 use crate::client::{Client, publish};
@@ -85,6 +86,22 @@ fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<Strin
         }
     }
     errors
+}
+
+#[tokio::test]
+async fn the_console_types_are_generated_from_the_document() {
+    const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/admin/console/api/documents.d.ts");
+    const UPDATE: &str = "TIDEMILL_UPDATE_GOLDEN=1 cargo test --workspace --test mqtt console_types";
+    let broker = Broker::start().await;
+    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+
+    let types = typescript::declarations(&document);
+    let generated = format!("// @generated from /v1/openapi.json. Do not edit. Run: {UPDATE}\n{types}");
+    if std::env::var_os("TIDEMILL_UPDATE_GOLDEN").is_some() {
+        std::fs::write(PATH, &generated).unwrap();
+    }
+
+    assert!(std::fs::read_to_string(PATH).unwrap() == generated, "{PATH} is outdated; run: {UPDATE}");
 }
 
 #[tokio::test]

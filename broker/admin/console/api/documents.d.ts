@@ -1,292 +1,695 @@
-// The fields of the admin API that the console reads. `/v1/openapi.json` describes them.
+// @generated from /v1/openapi.json. Do not edit. Run: TIDEMILL_UPDATE_GOLDEN=1 cargo test --workspace --test mqtt console_types
 
-export interface MissingBroker {
-  broker: string
-  reason: string
-}
-
-export interface ClusterAnswer {
-  missing: MissingBroker[]
-}
-
-export interface Caller {
-  name: string
-  role: 'admin' | 'readOnly'
-}
-
-export interface Overview extends ClusterAnswer {
-  cluster: string
-  broker: string
-  partitionGroups: number
-  brokers: Broker[]
-}
-
-export interface Broker {
-  status: BrokerStatus
-  uptimeMs: number
-  counters: Counters
-  gauges: Record<'subscriptions' | 'sessions' | 'backlog' | 'retained' | 'memoryBytes', number>
-  acknowledgementLatency: Histogram
-  deliveryLatency: Histogram
-  bridges: Bridge[]
-}
-
-export interface Counters {
-  connectionsOpened: number
-  messagesReceived: number
-  messagesSent: number
-  messagesDropped: number
-  bytesReceived: number
-  bytesSent: number
-  cpuMs: number
-}
-
-export interface Histogram {
-  boundsMicros: number[]
-  cumulativeCounts: number[]
-  count: number
-}
-
-export interface BrokerStatus {
-  member: string
-  version: string
-  incarnation: string
-  ready: boolean
-  waitingFor: string[]
-  connections: number
-  partitionGroups: { group: number, epoch: number, serving: boolean }[]
-  members: { member: string, state: string, reachable: boolean }[]
-  troubles: { affected: string, numbers?: number[], since: string, reason: string }[]
-  store?: { kind: string, state: string, reason?: string, version?: string, replicas?: number, warnings?: string[] }
-}
-
-export interface BridgePart {
-  name: string
-  state: 'standby' | 'paused' | 'running' | 'connecting' | 'failing'
-  backlog: number
-  backlogAgeMs: number
-  error?: string
-}
-
-export interface Bridge extends BridgePart {
-  lastError?: { time: string, reason: string }
-  topics: BridgePart[]
-  tasks: BridgePart[]
-  deadLetters: { time: string, topic: string, clientId: string, reason: string }[]
-}
-
-export interface Finding {
-  kind: string
-  subject: string
-  count: number
-  summary: string
-  evidence: string[]
-  remedy: string
-}
-
-export interface Lag {
-  messages: number
-  bytes: number
-  ageSecs: number
-}
-
-export interface Subscription {
-  filter: string
-  qos: number
-  noLocal: boolean
-  retainAsPublished: boolean
-  identifier?: number
-}
-
-export interface ClientSummary {
-  clientId: string
-  user?: string
-  address: string
-  port: number
-  listener: string
-  protocolVersion: string
-  broker: string
-  connectedTime: string
-  keepAliveSecs: number
-  persistent: boolean
-  subscriptionCount: number
-  inFlight: number
-  queued: number
-  queuedBytes: number
-  blocked: boolean
-  backlog?: Lag
-}
-
-export interface Client extends ClientSummary {
-  receiveMaximum: number
-  willTopic?: string
-  subscriptions: Subscription[]
-}
-
-export interface ClientEvent {
-  kind: string
-  time: string
-  lastTime: string
-  count: number
-  broker: string
-  reason: string
-  address?: string
-  topic?: string
-  rule?: string
-}
-
-export interface Ban {
-  id: string
-  kind: string
-  value: string
-  reason: string
+export type Ban = {
   author: string
   createTime: string
   expiryTime: string
+  id: string
+  kind: BanKind
+  reason: string
+  value: string
 }
 
-export interface Queue {
-  lag: Lag
-  inFlight: number
-  unacknowledged: number
-  redeliveries: number
-  dropped: Record<string, number>
+export type BanChange = {
+  ban: Ban
+  missing: MissingBroker[]
 }
 
-export interface Session extends Queue {
+export type BanKind = "clientId" | "user" | "address"
+
+export type BanPage = {
+  bans: Ban[]
+  next?: string
+}
+
+export type BanRequest = {
+  duration: Span
+  kind: BanKind
+  reason?: string
+  value: string
+}
+
+export type BridgeDeadLetter = {
   clientId: string
-  connected: boolean
-  host?: string
-  expirySecs?: number
-  createdTime: string
-  disconnectedTime?: string
-  lastAcknowledgementTime?: string
-  subscriptionCount: number
-  subscriptions?: Subscription[]
-}
-
-export interface Group {
-  name: string
-  shareName: string
-  filter: string
-  strategy?: string
-  members: { clientId: string, host: string }[]
-  queue?: Queue
-  endTime?: string
-}
-
-export interface TopicNode {
-  name: string
+  reason: string
+  time: string
   topic: string
-  hasChildren: boolean
-  lastPublishTime?: string
-  retained?: { payloadBytes: number, text?: string }
 }
 
-export interface Retained {
+export type BridgeError = {
+  reason: string
+  time: string
+}
+
+export type BridgeList = {
+  bridges: BridgeStatus[]
+}
+
+export type BridgeStatus = {
+  backlog: number
+  backlogAgeMs: number
+  deadLetters: BridgeDeadLetter[]
+  lastError?: BridgeError
+  name: string
+  state: "standby" | "paused" | "running" | "connecting" | "failing"
+  tasks: BridgeTask[]
+  topics: BridgeTopic[]
+}
+
+export type BridgeTask = {
+  backlog: number
+  backlogAgeMs: number
+  error?: string
+  name: string
+  state: "standby" | "paused" | "running" | "connecting" | "failing"
+}
+
+export type BridgeTopic = {
+  backlog: number
+  backlogAgeMs: number
+  error?: string
+  name: string
+  partitions?: number
+  state: "standby" | "paused" | "running" | "connecting" | "failing"
+}
+
+export type BrokerOverview = {
+  acknowledgementLatency: Histogram
+  bridges: BridgeStatus[]
+  counters: Counters
+  deliveryLatency: Histogram
+  gauges: Gauges
+  status: BrokerStatus
+  uptimeMs: number
+}
+
+export type BrokerStatus = {
+  connections: number
+  epoch: number
+  incarnation: string
+  member: string
+  members: MemberStatus[]
+  partitionGroups: OwnedGroup[]
+  ready: boolean
+  storageFormat?: StorageFormatStatus
+  store?: StoreStatus
+  troubles: Trouble[]
+  version: string
+  waitingFor: string[]
+}
+
+export type Caller = {
+  name: string
+  role: Role
+}
+
+export type Client = {
+  address: string
+  backlog?: SessionLag
+  blocked: boolean
+  broker: string
+  clientId: string
+  connectedTime: string
+  inFlight: number
+  keepAliveSecs: number
+  listener: string
+  missing: MissingBroker[]
+  persistent: boolean
+  port: number
+  protocolVersion: string
+  queued: number
+  queuedBytes: number
+  receiveMaximum: number
+  sessionExpirySecs: number
+  subscriptionCount: number
+  subscriptions: ClientSubscription[]
+  user?: string
+  willTopic?: string
+}
+
+export type ClientEvent = {
+  action?: string
+  address?: string
+  broker: string
+  byAddress?: string
+  byBroker?: string
+  cause?: string
+  cleanStart?: boolean
+  connection?: number
+  count: number
+  kind: EventKind
+  lastTime: string
+  listener?: string
+  noLocal?: boolean
+  persistent?: boolean
+  qos?: number
+  reason: string
+  reasonCode?: number
+  rule?: string
+  sessionPresent?: boolean
+  time: string
+  topic?: string
+  user?: string
+}
+
+export type ClientEvents = {
+  clientId: string
+  completeSince: string
+  connectionsCompleteSince: string
+  events: ClientEvent[]
+  missing: MissingBroker[]
+}
+
+export type ClientPage = {
+  clients: ClientSummary[]
+  missing: MissingBroker[]
+  next?: string
+  total: number
+}
+
+export type ClientSubscription = {
+  filter: string
+  identifier?: number
+  noLocal: boolean
   qos: number
-  publisher: string
-  publishTime: string
-  expiryTime?: string
-  payloadBytes: number
-  payloadBase64: string
-  payloadText?: string
-  properties?: { contentType?: string, responseTopic?: string, userProperties?: { name: string, value: string }[] }
+  retainAsPublished: boolean
+  retainHandling: number
 }
 
-export interface Message {
+export type ClientSummary = {
+  address: string
+  backlog?: SessionLag
+  blocked: boolean
+  broker: string
+  clientId: string
+  connectedTime: string
+  inFlight: number
+  keepAliveSecs: number
+  listener: string
+  persistent: boolean
+  port: number
+  protocolVersion: string
+  queued: number
+  queuedBytes: number
+  subscriptionCount: number
+  user?: string
+}
+
+export type Counters = {
+  bytesReceived: number
+  bytesSent: number
+  connectionsOpened: number
+  cpuMs: number
+  messagesDropped: number
+  messagesReceived: number
+  messagesSent: number
+}
+
+export type Deliveries = number | "untilAcked"
+
+export type EventKind = "connected" | "rejected" | "takenOver" | "closed" | "subscribed" | "unsubscribed" | "denied" | "dropped" | "sessionExpired"
+
+export type ExplainedMessage = {
+  broker: string
+  bytes: number
   publisher: string
+  qos: number
+  retain: boolean
+  time: string
+}
+
+export type Explanation = {
+  client: string
+  gaps: string[]
+  links: Link[]
+  message?: ExplainedMessage
+  missing: MissingBroker[]
+  outcome: ExplanationOutcome
+  remedy?: string
+  since?: string
+  summary: string
+  topic: string
+  traceCommand?: string
+  verdict: Verdict
+}
+
+export type ExplanationOutcome = "delivered" | "pending" | "notDelivered" | "unknown"
+
+export type Finding = {
+  brokers: string[]
+  count: number
+  evidence: string[]
+  kind: FindingKind
+  remedy: string
+  subject: string
+  summary: string
+}
+
+export type FindingKind = "duplicateClientId" | "reconnectLoop" | "slowSubscriber" | "sessionBacklog" | "groupBacklog" | "noSubscribers"
+
+export type Findings = {
+  findings: Finding[]
+  missing: MissingBroker[]
+}
+
+export type Gauges = {
+  backlog: number
+  memoryBytes: number
+  retained: number
+  sessions: number
+  subscriptions: number
+}
+
+export type Group = {
+  endTime?: string
+  filter: string
+  members: GroupMember[]
+  name: string
+  queue?: GroupQueue
+  shareName: string
+  strategy?: "random" | "roundRobin" | "sticky" | "leastInFlight" | "hashPublisher" | "hashTopic"
+}
+
+export type GroupMember = {
+  clientId: string
+  host: string
+}
+
+export type GroupPage = {
+  groups: Group[]
+  next?: string
+}
+
+export type GroupQueue = {
+  dropped: Record<string, number>
+  inFlight: number
+  lag: SessionLag
+  redeliveries: number
+  unacknowledged: number
+}
+
+export type Histogram = {
+  boundsMicros: number[]
+  count: number
+  cumulativeCounts: number[]
+}
+
+export type ImportStatus = {
+  error?: string
+  omitted: Record<string, number>
+  queued: number
+  retained: number
+  sessions: number
+  state: string
+  subscriptions: number
+}
+
+export type Link = {
+  evidence: string[]
+  name: LinkName
+  state: LinkState
+}
+
+export type LinkName = "publish" | "connection" | "subscription" | "queue" | "authorization" | "delivery"
+
+export type LinkState = "ok" | "broken" | "pending" | "unknown" | "skipped"
+
+export type MemberStatus = {
+  epoch: number
+  member: string
+  reachable: boolean
+  state: "Joining" | "Serving" | "Leaving"
+}
+
+export type MessageProperties = {
+  contentType?: string
+  correlationDataBase64?: string
+  payloadIsUtf8?: boolean
+  responseTopic?: string
+  userProperties?: UserProperty[]
+}
+
+export type MissingBroker = {
+  broker: string
+  reason: string
+}
+
+export type Overview = {
+  broker: string
+  brokers: BrokerOverview[]
+  cluster: string
+  missing: MissingBroker[]
+  partitionGroups: number
+}
+
+export type OwnedGroup = {
+  epoch: number
+  group: number
+  serving: boolean
+}
+
+export type Problem = {
+  detail: string
+  last?: string
+  status: number
+  title: string
+}
+
+export type PublishRequest = {
+  expirySecs?: number
+  payloadBase64?: string
+  payloadText?: string
+  properties?: MessageProperties
   qos?: number
   retain?: boolean
-  payloadBytes?: number
-  payloadText?: string
-  payloadBase64?: string
-}
-
-export interface TailMessage extends Message {
-  type: 'message'
-  time: string
   topic: string
 }
 
-export interface Trace {
-  id: string
-  client?: string
-  filter?: string
-  payloads: boolean
-  startedAt: string
-  endsAt: string
-  running: boolean
+export type Published = {
+  hasReceivers: boolean
 }
 
-export interface TraceEntry {
-  time: string
-  broker: string
-  kind: string
-  client: string
-  topic?: string
-  detail?: string
-  message?: Message
-}
-
-export interface TracePage extends ClusterAnswer {
-  trace: Trace
-  entries: TraceEntry[]
-  skipped: number
-  next: string
-  more: boolean
-}
-
-export interface StreamDefinition {
-  name: string
-  filters: string[]
-  key: string
-  partitions: number
-  deliveries: string | number
-  visibilityTimeout: string
-  retention?: { time?: string, bytes?: number }
-  hotBytes: number
-  archive?: object
-}
-
-export interface StreamPartition {
+export type RefusedPartition = {
+  accepted: boolean
   partition: number
-  owner?: string
-  hotMessages: number
-  hotBytes: number
-  archivedMessages: number
-  archivedBytes: number
-  trouble?: string
+  reason: string
 }
 
-export interface Consumer {
-  name: string
-  lag: number
-  unfinished: number
-  highestAttempt: number
-  lastActiveAt?: string
+export type RefusedPartitions = {
+  partitions: RefusedPartition[]
 }
 
-export interface StreamMessage extends Message {
+export type RetainedMessage = {
+  expiryTime?: string
+  payloadBase64: string
+  payloadBytes: number
+  payloadText?: string
+  properties?: MessageProperties
+  publishTime: string
+  publisher: string
+  qos: 0 | 1 | 2
+  topic: string
+}
+
+export type RetainedPage = {
+  messages: RetainedSummary[]
+  next?: string
+}
+
+export type RetainedPreview = {
+  payloadBytes: number
+  text?: string
+}
+
+export type RetainedSummary = {
+  expiryTime?: string
+  payloadBytes: number
+  publishTime: string
+  publisher: string
+  qos: 0 | 1 | 2
+  topic: string
+}
+
+export type Role = "admin" | "readOnly"
+
+export type Session = {
+  clientId: string
+  connected: boolean
+  createdTime: string
+  disconnectedTime?: string
+  dropped: Record<string, number>
+  expirySecs?: number
+  host?: string
+  inFlight: number
+  lag: SessionLag
+  lastAcknowledgementTime?: string
+  parked: number
+  protocolVersion: "3.1" | "3.1.1" | "5.0"
+  redeliveries: number
+  subscriptionCount: number
+  subscriptions: SessionSubscription[]
+  unacknowledged: number
+}
+
+export type SessionLag = {
+  ageSecs?: number
+  bytes: number
+  messages: number
+}
+
+export type SessionPage = {
+  next?: string
+  sessions: SessionSummary[]
+}
+
+export type SessionSubscription = {
+  filter: string
+  identifier?: number
+  noLocal: boolean
+  qos: 0 | 1 | 2
+  retainAsPublished: boolean
+}
+
+export type SessionSummary = {
+  clientId: string
+  connected: boolean
+  createdTime: string
+  disconnectedTime?: string
+  dropped: Record<string, number>
+  expirySecs?: number
+  host?: string
+  inFlight: number
+  lag: SessionLag
+  lastAcknowledgementTime?: string
+  parked: number
+  protocolVersion: "3.1" | "3.1.1" | "5.0"
+  redeliveries: number
+  subscriptionCount: number
+  unacknowledged: number
+}
+
+export type Span = string
+
+export type StartedTrace = {
+  client?: string
+  endsAt: string
+  filter?: string
   id: string
-  sentAt: string
+  missing: MissingBroker[]
+  payloads: boolean
+  running: boolean
+  startedAt: string
+}
+
+export type StorageFormatStatus = {
+  active: number
+  supported: number
+  waitingFor: string[]
+}
+
+export type StoreLoss = {
+  member: string
+  reason: string
+  time: string
+}
+
+export type StoreState = "Connecting" | "Reached" | "Unreachable" | "Refused" | "TooFewReplicas"
+
+export type StoreStatus = {
+  generation?: number
+  id?: string
+  kind: string
+  lastLoss?: StoreLoss
+  reason?: string
+  replicas?: number
+  state: StoreState
+  version?: string
+  warnings?: string[]
+}
+
+export type Stream = {
+  archive?: {
+    credentialsFile?: string
+    endpoint?: string
+    region?: string
+    url: string
+  }
+  consumerExpiry?: Span
+  deliveries?: Deliveries
+  filters: string[]
+  hotBytes?: number
+  hotFor?: Span
+  key?: string
+  maxAttempts?: number
+  name?: string
+  partitions?: number
+  purgeEvery?: Span
+  retention?: {
+    bytes?: number
+    time?: Span
+  }
+  visibilityTimeout?: Span
+}
+
+export type StreamConsumer = {
+  highestAttempt: number
+  lag: number
+  lastActiveAt: string
+  name: string
+  unfinished: number
+}
+
+export type StreamMessage = {
+  attempt: number
+  contentType?: string
+  deliveredAt: string
+  id: string
   payload?: string
+  payloadBase64?: string
+  publisher: string
+  sentAt: string
+  timestamp: string
+  topic: string
+  userProperties?: {
+    name: string
+    value: string
+  }[]
+}
+
+export type StreamSend = {
+  contentType?: string
+  deliveries?: Deliveries
+  idempotencyKey?: string
+  payload?: string
+  payloadBase64?: string
+  topic: string
+  ttl?: Span
+  userProperties?: UserProperty[] | Record<string, string>
+}
+
+export type StreamStatus = {
+  capturing: boolean
+  definition: Stream
+  partitions: {
+    archivedBytes: number
+    archivedMessages: number
+    consumers: number
+    hotBytes: number
+    hotMessages: number
+    lastTimestamp: string | null
+    owner: string | null
+    partition: number
+    segments: number
+    trouble?: string
+  }[]
+  revision: number
+}
+
+export type TailLine = {
+  filter: string
+  missing: MissingBroker[]
+  type: "started"
+} | {
+  broker: string
+  id: string
+  payloadBase64?: string
+  payloadBytes: number
+  payloadText?: string
+  publisher: string
+  qos: number
+  retain: boolean
+  time: string
+  topic: string
+  truncated: boolean
+  type: "message"
+} | {
+  count: number
+  type: "skipped"
+} | {
+  missing: MissingBroker[]
+  type: "heartbeat"
+} | {
+  reason: string
+  type: "ended"
+}
+
+export type TopicNode = {
+  hasChildren: boolean
+  lastPublishTime?: string
+  name: string
+  retained?: RetainedPreview
   topic: string
 }
 
-export interface Explanation extends ClusterAnswer {
+export type TopicPage = {
+  missing: MissingBroker[]
+  next?: string
+  topics: TopicNode[]
+}
+
+export type Trace = {
+  client?: string
+  endsAt: string
+  filter?: string
+  id: string
+  payloads: boolean
+  running: boolean
+  startedAt: string
+}
+
+export type TraceEntry = {
+  broker: string
   client: string
-  topic: string
-  outcome: 'delivered' | 'pending' | 'notDelivered' | 'unknown'
-  summary: string
-  remedy?: string
-  message?: { time: string, publisher: string, broker: string, qos: number, bytes: number }
-  links: { name: string, state: 'ok' | 'broken' | 'pending' | 'unknown' | 'skipped', evidence: string[] }[]
-  gaps: string[]
+  detail?: string
+  kind: string
+  message?: TracedMessage
+  time: string
+  topic?: string
 }
 
-export type TailLine =
-  | TailMessage
-  | { type: 'started' | 'heartbeat', missing: MissingBroker[] }
-  | { type: 'skipped', count: number }
-  | { type: 'ended', reason: string }
+export type TraceList = {
+  missing: MissingBroker[]
+  tails: number
+  traces: Trace[]
+}
+
+export type TracePage = {
+  entries: TraceEntry[]
+  missing: MissingBroker[]
+  more: boolean
+  next: string
+  skipped: number
+  trace: Trace
+}
+
+export type TraceRequest = {
+  client?: string
+  durationSecs?: number
+  filter?: string
+  payloads?: boolean
+}
+
+export type TracedMessage = {
+  id: string
+  payloadBase64?: string
+  payloadBytes: number
+  payloadText?: string
+  publisher: string
+  qos: number
+  retain: boolean
+  truncated: boolean
+}
+
+export type Trouble = {
+  affected: "storage" | "topics" | "appends" | "membership" | "partitionGroups" | "partitions" | "clock" | "access" | "memory" | "streams" | "config" | "bridges"
+  numbers?: number[]
+  reason: string
+  since: string
+}
+
+export type UserProperty = {
+  name: string
+  value: string
+}
+
+export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "unknown"

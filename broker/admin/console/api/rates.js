@@ -1,9 +1,9 @@
 // Computes rates and latency percentiles from two responses of `/v1/overview`.
 
 import { sum } from '../ui/format.js'
-/** @import { Broker, Counters, Overview } from './documents.js' */
+/** @import { BrokerOverview, Counters, Overview } from './documents.js' */
 
-/** @typedef {{before: Broker, now: Broker}} Interval */
+/** @typedef {{before: BrokerOverview, now: BrokerOverview}} Interval */
 
 /** Omits brokers that were missing or have restarted. @param {Overview | undefined} previous @param {Overview} latest */
 export const intervalsBetween = (previous, latest) => latest.brokers.flatMap((now) => {
@@ -28,7 +28,7 @@ export function percentile99 (intervals, name) {
   if (rank <= 0) return undefined
   let [lower, below] = [0, 0]
   for (const upper of intervals[0].now[name].boundsMicros) {
-    const upTo = (/** @type {Broker} */ { [name]: histogram }) =>
+    const upTo = (/** @type {BrokerOverview} */ { [name]: histogram }) =>
       histogram.cumulativeCounts[histogram.boundsMicros.findLastIndex((bound) => bound <= upper)] ?? 0
     const within = sum(intervals, ({ before, now }) => upTo(now) - upTo(before))
     if (within >= rank) return (lower + (upper - lower) * (rank - below) / (within - below)) / 1e6

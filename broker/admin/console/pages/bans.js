@@ -8,7 +8,7 @@ import { field, input, select } from '../ui/forms.js'
 import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { ago, badge, clientLink, empty, heading, remaining, table } from '../ui/widgets.js'
-/** @import { Ban } from '../api/documents.js' */
+/** @import { Ban, BanPage } from '../api/documents.js' */
 
 /** @type {Record<string, string>} */
 const KINDS = { clientId: 'Client ID', user: 'User', address: 'Address' }
@@ -45,7 +45,7 @@ const removeButton = ({ id, value }) => actionButton({
 
 /** @param {AbortSignal} closed */
 export function bansPage (closed) {
-  /** @type {PagedList<{bans: Ban[], next?: string}>} */
+  /** @type {PagedList<BanPage>} */
   const list = new PagedList(closed, ['prefix'], (query) => get('bans', query))
   return () => [
     heading('Bans', 'Client IDs, users and addresses that cannot connect.', banButton()),

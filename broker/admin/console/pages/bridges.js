@@ -5,19 +5,19 @@ import { count, duration, plural, sum, words } from '../ui/format.js'
 import { literal } from '../ui/text.js'
 import { ago, badge, card, clientLink, empty, heading, loaded, missingBrokers, notice, table, timestamp, topicLink } from '../ui/widgets.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { Bridge, BridgePart } from '../api/documents.js' */
+/** @import { BridgeStatus, BridgeTask } from '../api/documents.js' */
 /** @import { Tone } from '../ui/widgets.js' */
 
-/** From best to worst. @type {Record<BridgePart['state'], Tone>} */
+/** From best to worst. @type {Record<BridgeTask['state'], Tone>} */
 const STATES = { standby: 'neutral', paused: 'neutral', running: 'good', connecting: 'warn', failing: 'bad' }
 
-/** @param {BridgePart} part */
+/** @param {BridgeTask} part */
 const stateBadge = ({ state }) => badge(words(state), STATES[state])
 
 /** @template {{time: string}} T @param {T[]} items */
 const newestFirst = (items) => items.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time))
 
-/** @param {string} name @param {(Bridge & {broker: string})[]} reports The status of this bridge on each broker. */
+/** @param {string} name @param {(BridgeStatus & {broker: string})[]} reports The status of this bridge on each broker. */
 function bridgeCard (name, reports) {
   const order = Object.keys(STATES)
   const [worst] = reports.toSorted((a, b) => order.indexOf(b.state) - order.indexOf(a.state))

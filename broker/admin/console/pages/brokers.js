@@ -8,7 +8,7 @@ import { bytes, compact, count, duration, words } from '../ui/format.js'
 import { literal } from '../ui/text.js'
 import { badge, card, facts, heading, loaded, missingBrokers, notice, table } from '../ui/widgets.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { Broker, BrokerStatus, Counters, Overview } from '../api/documents.js' */
+/** @import { BrokerOverview, BrokerStatus, Counters, Overview } from '../api/documents.js' */
 /** @import { Interval } from '../api/rates.js' */
 
 /** The chart colors, without the orange of dropped messages. */
@@ -24,7 +24,7 @@ function stateBadge ({ member, members, ready, troubles }) {
 
 /** @param {Overview} overview @param {Interval[]} intervals */
 export function brokerTable ({ brokers, missing }, intervals) {
-  /** @type {(Partial<Broker> & {name: string})[]} */
+  /** @type {(Partial<BrokerOverview> & {name: string})[]} */
   const rows = [...brokers.map((broker) => ({ ...broker, name: broker.status.member })), ...missing.map(({ broker }) => ({ name: broker }))]
   /** @param {keyof Counters} counter */
   const perSecond = (counter, format = compact) => (/** @type {{name: string}} */ { name }) => {
@@ -57,7 +57,7 @@ function partitionGroups (overview) {
   h('span.note', {}, 'The owner of a group serves its sessions and queues.'))
 }
 
-/** @param {Broker} broker */
+/** @param {BrokerOverview} broker */
 function brokerCard ({ status }) {
   const { store } = status
   const peers = status.members.filter(({ member }) => member !== status.member)

@@ -12,7 +12,7 @@ import { banButton } from './bans.js'
 import { eventTimeline } from './events.js'
 import { queueFacts } from './sessions.js'
 import { traceButton } from './traces.js'
-/** @import { Client, Session } from '../api/documents.js' */
+/** @import { Client, ClientSubscription, Session, SessionSubscription } from '../api/documents.js' */
 
 const SHOWN_SUBSCRIPTIONS = 500
 
@@ -42,7 +42,7 @@ const sessionFacts = (session) => facts({
   Disconnected: ago(session.disconnectedTime)
 })
 
-/** @param {Client | Session} subscriber */
+/** @param {{subscriptions: (ClientSubscription | SessionSubscription)[], subscriptionCount: number}} subscriber */
 function subscriptionsCard ({ subscriptions = [], subscriptionCount }) {
   const shown = subscriptions.slice(0, SHOWN_SUBSCRIPTIONS)
   return card('Subscriptions', table(shown, ({ filter }) => filter, {

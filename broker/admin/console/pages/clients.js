@@ -8,7 +8,7 @@ import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { ago, badge, clientLink, empty, heading, missingBrokers, table } from '../ui/widgets.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { ClientSummary, ClusterAnswer } from '../api/documents.js' */
+/** @import { ClientPage, ClientSummary } from '../api/documents.js' */
 
 function noClients () {
   const search = parameter('search')
@@ -33,7 +33,7 @@ const clientTable = (clients) => table(clients, ({ clientId }) => clientId, {
 
 /** @param {AbortSignal} closed @param {Cluster} cluster */
 export function clientsPage (closed, cluster) {
-  /** @type {PagedList<ClusterAnswer & {clients: ClientSummary[], total: number, next?: string}>} */
+  /** @type {PagedList<ClientPage>} */
   const list = new PagedList(closed, ['search', 'broker'], (query) => get('clients', query))
   // A search scans all connections.
   list.poll.intervalMs = 10000

@@ -6,7 +6,7 @@ import { h } from '../ui/dom.js'
 import { clock, count, words } from '../ui/format.js'
 import { literal } from '../ui/text.js'
 import { badge, card, empty, loaded, marker, missingBrokers, timestamp } from '../ui/widgets.js'
-/** @import { ClientEvent, ClusterAnswer } from '../api/documents.js' */
+/** @import { ClientEvent, ClientEvents } from '../api/documents.js' */
 /** @import { Tone } from '../ui/widgets.js' */
 
 /** The color of each kind of event and trace entry. @type {Record<string, Tone | undefined>} */
@@ -35,7 +35,7 @@ function eventItem ({ kind, time, lastTime, count: repeats, broker, reason, addr
 
 /** @param {AbortSignal} closed @param {string} client */
 export function eventTimeline (closed, client) {
-  /** @type {Poll<ClusterAnswer & {events: ClientEvent[], completeSince: string}>} */
+  /** @type {Poll<ClientEvents>} */
   const poll = new Poll(closed, () => get('events', { client }))
   return () => card('Events', loaded(poll, ({ events, missing }) => [
     missingBrokers(missing),

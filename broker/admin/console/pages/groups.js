@@ -9,7 +9,7 @@ import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { backLink, badge, card, clientLink, empty, facts, heading, loaded, remaining, table } from '../ui/widgets.js'
 import { QUEUE_COLUMNS, queueFacts } from './sessions.js'
-/** @import { Group } from '../api/documents.js' */
+/** @import { Group, GroupPage } from '../api/documents.js' */
 
 const SHOWN_MEMBERS = 500
 
@@ -24,7 +24,7 @@ const groupTable = (groups) => table(groups.map((group) => ({ ...group, ...group
 
 /** @param {AbortSignal} closed */
 export function groupsPage (closed) {
-  /** @type {PagedList<{groups: Group[], next?: string}>} */
+  /** @type {PagedList<GroupPage>} */
   const list = new PagedList(closed, ['prefix'], ({ prefix = '', ...page }) =>
     get('groups', { ...page, prefix: `$share/${String(prefix).replace(/^\$share\//, '')}` }))
   return () => [

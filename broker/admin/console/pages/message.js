@@ -5,9 +5,9 @@ import { h } from '../ui/dom.js'
 import { bytes } from '../ui/format.js'
 import { literal, payloadBlock, payloadPreview } from '../ui/text.js'
 import { clientLink, facts } from '../ui/widgets.js'
-/** @import { Message } from '../api/documents.js' */
+/** @import { TracedMessage } from '../api/documents.js' */
 
-/** @param {Message & {topic?: string}} message */
+/** @param {Partial<TracedMessage> & {publisher: string, topic?: string}} message */
 export function messageButton (message) {
   const { topic, publisher, qos, retain, payloadBytes } = message
   const preview = payloadPreview(message)

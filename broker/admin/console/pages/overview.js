@@ -12,7 +12,7 @@ import { literal } from '../ui/text.js'
 import { ago, badge, card, empty, heading, loaded, marker, missingBrokers } from '../ui/widgets.js'
 import { brokerTable } from './brokers.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { ClusterAnswer, Finding, Overview } from '../api/documents.js' */
+/** @import { Finding, Findings, Overview } from '../api/documents.js' */
 
 /** @type {Record<string, string | undefined>} */
 const FINDING_UNITS = { duplicateClientId: 'takeover', reconnectLoop: 'attempt' }
@@ -55,7 +55,7 @@ const totals = ({ cluster, brokers, missing }) => [
 
 /** @param {AbortSignal} closed @param {Cluster} cluster */
 export function overviewPage (closed, cluster) {
-  /** @type {Poll<ClusterAnswer & {findings: Finding[]}>} */
+  /** @type {Poll<Findings>} */
   const poll = new Poll(closed, () => get('findings'), 10000)
   return () => [
     heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),

@@ -5,23 +5,23 @@ import { h } from '../ui/dom.js'
 import { bytes, count, duration, sum } from '../ui/format.js'
 import { PagedList } from '../ui/list.js'
 import { ago, badge, clientLink, empty, heading, table } from '../ui/widgets.js'
-/** @import { Queue, Session } from '../api/documents.js' */
+/** @import { GroupQueue, SessionPage } from '../api/documents.js' */
 /** @import { View } from '../ui/dom.js' */
 
-/** @param {Queue} queue @returns {Record<string, View>} */
+/** @param {GroupQueue} queue @returns {Record<string, View>} */
 export const queueFacts = ({ lag, unacknowledged, redeliveries, dropped }) => ({
   Backlog: `${count(lag.messages)} (${bytes(lag.bytes)})`,
-  'Oldest message': lag.messages > 0 && duration(lag.ageSecs),
+  'Oldest message': lag.messages > 0 && duration(lag.ageSecs ?? 0),
   Unacknowledged: count(unacknowledged),
   Redeliveries: count(redeliveries),
   Dropped: Object.entries(dropped).flatMap(([cause, messages]) => messages ? [`${count(messages)} (${cause})`] : []).join(', ') || '0'
 })
 
-/** @type {Record<string, (row: Partial<Queue>) => View>} */
+/** @type {Record<string, (row: Partial<GroupQueue>) => View>} */
 export const QUEUE_COLUMNS = {
   '>Backlog': ({ lag }) => lag?.messages ? h('strong', {}, count(lag.messages)) : lag?.messages,
   '>Size': ({ lag }) => lag?.messages ? bytes(lag.bytes) : undefined,
-  '>Oldest': ({ lag }) => lag?.messages ? duration(lag.ageSecs) : undefined,
+  '>Oldest': ({ lag }) => lag?.messages ? duration(lag.ageSecs ?? 0) : undefined,
   '>Unacknowledged': ({ unacknowledged }) => count(unacknowledged),
   '>Dropped': ({ dropped }) => {
     const total = dropped && sum(Object.values(dropped), Number)
@@ -31,7 +31,7 @@ export const QUEUE_COLUMNS = {
 
 /** @param {AbortSignal} closed */
 export function sessionsPage (closed) {
-  /** @type {PagedList<{sessions: Session[], next?: string}>} */
+  /** @type {PagedList<SessionPage>} */
   const list = new PagedList(closed, ['prefix'], (query) => get('sessions', query))
   return () => [
     heading('Sessions', 'Persistent sessions queue messages while their clients are offline.'),

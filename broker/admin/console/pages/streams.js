@@ -11,22 +11,22 @@ import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { ago, backLink, badge, card, empty, facts, heading, loaded, table, timestamp, topicLink } from '../ui/widgets.js'
 import { messageButton } from './message.js'
-/** @import { Consumer, StreamDefinition, StreamMessage, StreamPartition } from '../api/documents.js' */
+/** @import { Stream, StreamConsumer, StreamMessage, StreamStatus } from '../api/documents.js' */
 
-/** @param {StreamDefinition} definition */
+/** @param {Stream} definition */
 function retentionOf ({ retention, archive, hotBytes }) {
   const limits = { ...!archive && { time: '7d', bytes: hotBytes }, ...retention }
   return [limits.time, limits.bytes && bytes(limits.bytes)].filter(Boolean).join(' or ') || 'Unlimited'
 }
 
-/** @param {StreamDefinition} definition */
+/** @param {Stream} definition */
 const filtersOf = ({ filters }) => filters[0] === '$tidemill/buffer'
   ? badge('Bridge buffer')
   : h('div.wrap', {}, filters.map((filter, index) => [index > 0 && ', ', literal(filter)]))
 
 /** @param {AbortSignal} closed */
 export function streamsPage (closed) {
-  /** @type {Poll<{streams: StreamDefinition[]}>} */
+  /** @type {Poll<{streams: (Stream & {name: string})[]}>} */
   const poll = new Poll(closed, () => get('streams'), 10000)
   return () => [
     heading('Streams', 'Streams store the messages of their topics for consumers and for replay.'),
@@ -78,10 +78,10 @@ const purgeButton = (path, name) => actionButton({
   done: 'Stream purged'
 })
 
-/** @param {StreamPartition[]} partitions */
+/** @param {StreamStatus['partitions']} partitions */
 const partitionTable = (partitions) => table(partitions, ({ partition }) => partition, {
   Partition: ({ partition }) => partition,
-  Owner: ({ owner }) => owner,
+  Owner: ({ owner }) => owner ?? undefined,
   State: ({ trouble }) => trouble ? h('div.wrap', {}, badge('Degraded', 'bad'), ' ', trouble) : badge('Healthy', 'good'),
   '>Messages in the log': ({ hotMessages }) => count(hotMessages),
   '>Log size': ({ hotBytes }) => bytes(hotBytes),
@@ -93,9 +93,9 @@ const partitionTable = (partitions) => table(partitions, ({ partition }) => part
 export function streamPage (closed, name) {
   if (!/^[a-z0-9-]+$/.test(name)) return () => empty('Invalid stream name', 'A name consists of a-z, 0-9 and "-".')
   const path = `streams/${name}`
-  /** @type {Poll<{definition: StreamDefinition, partitions: StreamPartition[]}>} */
+  /** @type {Poll<StreamStatus>} */
   const status = new Poll(closed, () => get(path))
-  /** @type {PagedList<{consumers: Consumer[], next?: string}>} */
+  /** @type {PagedList<{consumers: StreamConsumer[], next?: string}>} */
   const list = new PagedList(closed, ['prefix'], (query) => get(`${path}/consumers`, query))
   /** @type {Poll<{messages: StreamMessage[]}>} */
   const latest = new Poll(closed, () => request('POST', `${path}/history`, { max: 10 }), 0)

@@ -8,7 +8,7 @@ import { field, form, input } from '../ui/forms.js'
 import { literal } from '../ui/text.js'
 import { badge, card, empty, missingBrokers, notice, table, timestamp } from '../ui/widgets.js'
 import { messageButton } from './message.js'
-/** @import { MissingBroker, TailLine, TailMessage } from '../api/documents.js' */
+/** @import { MissingBroker, TailLine } from '../api/documents.js' */
 
 const KEPT_MESSAGES = 100
 const REDRAW_MS = 250
@@ -16,7 +16,7 @@ const REDRAW_MS = 250
 const SILENCE_MS = 20000
 
 export class Tail {
-  /** @type {(TailMessage & {key: number})[]} */
+  /** @type {(TailLine & {type: 'message', key: number})[]} */
   #messages = []
   /** @type {MissingBroker[]} */
   #missing = []

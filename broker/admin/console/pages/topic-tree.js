@@ -9,10 +9,9 @@ import { input } from '../ui/forms.js'
 import { icon } from '../ui/icons.js'
 import { literal, payloadPreview } from '../ui/text.js'
 import { ago, empty, loaded, missingBrokers } from '../ui/widgets.js'
-/** @import { ClusterAnswer, TopicNode } from '../api/documents.js' */
+/** @import { TopicNode, TopicPage } from '../api/documents.js' */
 /** @import { View } from '../ui/dom.js' */
 
-/** @typedef {ClusterAnswer & {topics: TopicNode[], next?: string}} TopicPage */
 /** @typedef {{poll: Poll<TopicPage>, collapsed: AbortController, cursors: string[]}} Level */
 
 /** Each expanded level is polled. Above this number, the oldest other branch is collapsed. */

@@ -12,7 +12,7 @@ import { ago, card, clientLink, facts, heading, loaded, remaining, topicLink } f
 import { Tail } from './tail.js'
 import { TopicTree } from './topic-tree.js'
 import { traceButton } from './traces.js'
-/** @import { Retained } from '../api/documents.js' */
+/** @import { RetainedMessage } from '../api/documents.js' */
 
 /** @param {string | undefined} selected */
 const publishButton = (selected) => actionButton({
@@ -45,7 +45,7 @@ const deleteButton = (topic) => actionButton({
   done: 'Retained message deleted'
 })
 
-/** @param {Retained} message */
+/** @param {RetainedMessage} message */
 function retainedMessage (message) {
   const { contentType, responseTopic, userProperties } = message.properties ?? {}
   return h('div.padded.stack', {}, payloadBlock(message), facts({
@@ -63,7 +63,7 @@ function retainedMessage (message) {
 
 /** @param {AbortSignal} closed */
 export function topicsPage (closed) {
-  /** @type {Poll<Retained | null>} */
+  /** @type {Poll<RetainedMessage | null>} */
   const retained = new Poll(closed, async () => {
     const topic = parameter('topic')
     return topic ? find(`retained/${segment(topic)}`) : null

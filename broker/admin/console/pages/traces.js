@@ -11,7 +11,7 @@ import { literal } from '../ui/text.js'
 import { ago, backLink, badge, card, clientLink, empty, facts, heading, loaded, missingBrokers, remaining, table, timestamp } from '../ui/widgets.js'
 import { EVENT_TONES } from './events.js'
 import { messageButton } from './message.js'
-/** @import { ClusterAnswer, Trace, TracePage } from '../api/documents.js' */
+/** @import { Trace, TraceList, TracePage } from '../api/documents.js' */
 /** @import { View } from '../ui/dom.js' */
 
 const DURATIONS = { 60: '1 minute', 300: '5 minutes', 3600: '1 hour', 86400: '1 day' }
@@ -62,7 +62,7 @@ const PROPERTIES = {
 
 /** @param {AbortSignal} closed */
 export function tracesPage (closed) {
-  /** @type {Poll<ClusterAnswer & {traces: Trace[]}>} */
+  /** @type {Poll<TraceList>} */
   const poll = new Poll(closed, () => get('traces'))
   return () => [
     heading('Traces', 'A trace records one client or topic filter for a limited time.', traceButton({})),
