@@ -209,6 +209,25 @@ impl<L> OpenLogs<L> {
         Ok(log)
     }
 
+    /// Implements [`Logs::open_log`] for the `store` that owns these logs. `partitioning` is that of the cluster.
+    pub fn open_log(
+        &self,
+        store: &Arc<impl Logs>,
+        id: LogId,
+        partitioning: Partitioning,
+    ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>>
+    where
+        L: Log,
+    {
+        match id {
+            LogId::Cluster => {
+                let log = self.get_or_open(&id, || Err(OpenLogError::Closed));
+                Box::pin(std::future::ready(log.map(|log| log as _)))
+            }
+            LogId::Stream(name) => Arc::clone(store).open_stream(name, partitioning.partition_count()),
+        }
+    }
+
     /// All that are open now.
     pub fn present(&self) -> Vec<(LogId, Arc<L>)> {
         self.logs.lock().iter().flatten().map(|(id, log)| (id.clone(), Arc::clone(log))).collect()

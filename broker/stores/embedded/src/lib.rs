@@ -226,13 +226,7 @@ impl LogParts {
 
 impl Logs for EmbeddedStorage {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
-        let partitions = self.parts.partitioning.partition_count();
-        match log {
-            LogId::Cluster => {
-                Box::pin(async move { Ok(self.logs.get(&log)?.ok_or(OpenLogError::Closed)? as _) })
-            }
-            LogId::Stream(name) => self.open_stream(name, partitions),
-        }
+        self.logs.open_log(&self, log, self.parts.partitioning)
     }
 
     fn open_stream(

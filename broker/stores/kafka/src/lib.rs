@@ -269,13 +269,7 @@ impl KafkaStorage {
 
 impl Logs for KafkaStorage {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
-        let partitions = self.settings.partitioning.partition_count();
-        match log {
-            LogId::Cluster => {
-                Box::pin(async move { Ok(self.logs.get(&log)?.ok_or(OpenLogError::Closed)? as _) })
-            }
-            LogId::Stream(name) => self.open_stream(name, partitions),
-        }
+        self.logs.open_log(&self, log, self.settings.partitioning)
     }
 
     fn open_stream(

@@ -113,13 +113,7 @@ impl Drop for RemoteStore {
 
 impl Logs for RemoteStore {
     fn open_log(self: Arc<Self>, log: LogId) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
-        let partitions = self.session.settings.partitioning.partition_count();
-        match log {
-            LogId::Stream(name) => self.open_stream(name, partitions),
-            LogId::Cluster => {
-                ready(self.logs.get_or_open(&log, || Err(OpenLogError::Closed)).map(|log| log as _)).boxed()
-            }
-        }
+        self.logs.open_log(&self, log, self.session.settings.partitioning)
     }
 
     fn open_stream(
