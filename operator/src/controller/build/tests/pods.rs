@@ -2,15 +2,17 @@
 
 use super::*;
 use crate::controller::fixtures::chosen_streams_cluster;
-use crate::controller::names::{ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_POD_DEFAULTS};
+use crate::controller::names::{
+    ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_POD_DEFAULTS, ANNOTATION_READY_IMAGE,
+};
 use crate::controller::streams::take_up;
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
 
 macro_rules! released {
-    ($name:literal) => {{
-        let text = include_str!(concat!("../../../../tests/released/d4fde9e/", $name, ".yaml"));
+    ($commit:literal, $name:literal) => {{
+        let text = include_str!(concat!("../../../../tests/released/", $commit, "/", $name, ".yaml"));
         serde_saphyr::from_str::<StatefulSet>(text).unwrap()
     }};
 }
@@ -38,11 +40,11 @@ fn has_defaults(set: &StatefulSet) -> bool {
 #[test]
 fn upgrading_the_operator_changes_no_pod_template_of_d4fde9e() {
     for (before, resource) in [
-        (released!("kafka"), kafka_cluster()),
-        (released!("embedded"), embedded_cluster()),
-        (released!("access"), chosen_access_cluster()),
-        (released!("kafka-secured"), chosen_kafka_cluster()),
-        (released!("kafka-tokens"), chosen_token_cluster()),
+        (released!("d4fde9e", "kafka"), kafka_cluster()),
+        (released!("d4fde9e", "embedded"), embedded_cluster()),
+        (released!("d4fde9e", "access"), chosen_access_cluster()),
+        (released!("d4fde9e", "kafka-secured"), chosen_kafka_cluster()),
+        (released!("d4fde9e", "kafka-tokens"), chosen_token_cluster()),
     ] {
         let first = pass(&resource, Some(&before));
         let second = pass(&resource, Some(&first));
@@ -54,8 +56,25 @@ fn upgrading_the_operator_changes_no_pod_template_of_d4fde9e() {
 }
 
 #[test]
+fn upgrading_the_operator_changes_no_pod_template_of_77a21fb() {
+    for (mut before, resource) in [
+        (released!("77a21fb", "kafka"), kafka_cluster()),
+        (released!("77a21fb", "embedded"), embedded_cluster()),
+        (released!("77a21fb", "access"), chosen_access_cluster()),
+        (released!("77a21fb", "kafka-secured"), chosen_kafka_cluster()),
+        (released!("77a21fb", "kafka-tokens"), chosen_token_cluster()),
+    ] {
+        // The released operator records the image when the brokers are ready.
+        let annotations = before.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_READY_IMAGE.to_owned(), "tidemill/broker:0.2.0".to_owned());
+
+        assert_eq!(pass(&resource, Some(&before)).spec, before.spec);
+    }
+}
+
+#[test]
 fn the_stored_hash_of_a_template_never_changes() {
-    let set = pass(&kafka_cluster(), Some(&released!("kafka")));
+    let set = pass(&kafka_cluster(), Some(&released!("d4fde9e", "kafka")));
 
     assert_eq!(
         set.metadata.annotations.unwrap()[ANNOTATION_EARLIER_TEMPLATE],
@@ -65,7 +84,7 @@ fn the_stored_hash_of_a_template_never_changes() {
 
 #[test]
 fn an_existing_cluster_gets_the_defaults_exactly_when_it_restarts_anyway() {
-    let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
+    let upgraded = pass(&kafka_cluster(), Some(&released!("d4fde9e", "kafka")));
     for (change, restarts) in [
         (json!({"replicas": 5}), false),
         (json!({"image": "tidemill/broker:0.1.0"}), false),
@@ -84,7 +103,7 @@ fn an_existing_cluster_gets_the_defaults_exactly_when_it_restarts_anyway() {
 
 #[test]
 fn the_grace_period_covers_the_drain_unless_that_alone_would_restart_the_brokers() {
-    let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
+    let upgraded = pass(&kafka_cluster(), Some(&released!("d4fde9e", "kafka")));
     for (change, before, secs) in [
         (json!({}), None, 95),
         (json!({}), Some(&upgraded), 60),
@@ -101,7 +120,7 @@ fn the_grace_period_covers_the_drain_unless_that_alone_would_restart_the_brokers
 
 #[test]
 fn the_defaults_stay_once_they_are_rolled_out() {
-    let upgraded = pass(&kafka_cluster(), Some(&released!("kafka")));
+    let upgraded = pass(&kafka_cluster(), Some(&released!("d4fde9e", "kafka")));
     let mut changed = pass(&with(kafka_cluster(), json!({"threads": 2})), Some(&upgraded));
     let pods = vec![serde_json::from_value(json!(template(&upgraded))).unwrap()];
     let halfway = Observed { stateful_set: Some(changed.clone()), pods, ..Observed::default() };
