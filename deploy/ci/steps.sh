@@ -20,8 +20,8 @@ cd "$repo"
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
 TOOLS=$TIDEMILL_CACHE/tools
 cluster=deploy/local/cluster.sh
-# The commit from which the step `released` upgrades.
-LAST_RELEASE=d4fde9e
+# The releases from which the steps `released` and `upgrades` test a rolling upgrade.
+ROLLING_RELEASES=(d4fde9e 77a21fb)
 # shellcheck source=e2e.sh
 . deploy/ci/e2e.sh
 
@@ -168,7 +168,7 @@ step_store_clusters() {
   done
   return $status
 }
-# Upgrades from the last release, and rollbacks to it. Only `make soak` runs this step, because it compiles that release.
+# Upgrades from earlier releases, and rollbacks to them. Only `make soak` runs this step, because it compiles those releases.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
 step_chains() { needs_chains; e2e chains; }
@@ -228,7 +228,7 @@ step_store_pods() {
   needs_store_pods
   e2e store_pods || { deploy/local/explain.sh; return 1; }
 }
-# Upgrades from both releases on pods. Only in `make soak`, because it compiles them.
+# Upgrades from all releases on pods. Only in `make soak`, because it compiles them.
 step_upgrades() {
   needs_upgrades
   e2e upgrades || { deploy/local/explain.sh; return 1; }
@@ -276,12 +276,12 @@ needs_databases() {
 needs_stores() {
   deploy/local/packages.sh mosquitto
   needs_databases
+  needs_kafka
   deploy/local/tools.sh etcd kubernetes
   $cluster api
 }
 needs_store_faults() {
   needs_stores
-  deploy/local/tools.sh kafka
   export RUST_TEST_THREADS=1
 }
 needs_store_pods() {
@@ -297,8 +297,8 @@ needs_store_pods() {
 needs_bridges() { needs_processes; }
 needs_chains() { needs_processes; }
 needs_released() {
-  TIDEMILL_E2E_RELEASED=$(deploy/local/released.sh "$LAST_RELEASE")
-  export TIDEMILL_E2E_RELEASED
+  local commit
+  for commit in $(selected_releases "${ROLLING_RELEASES[@]}"); do deploy/local/released.sh "$commit"; done
   needs_processes
 }
 needs_kubernetes() {
@@ -309,7 +309,7 @@ needs_kubernetes() {
 needs_upgrades() {
   local commit
   deploy/local/demo.sh cluster
-  for commit in 7b06457 "$LAST_RELEASE"; do
+  for commit in $(selected_releases 7b06457 "${ROLLING_RELEASES[@]}"); do
     deploy/images/build.sh released "$commit"
     $cluster load "$TIDEMILL_CACHE/images/tidemill-broker-$commit.tar"
   done
@@ -324,12 +324,21 @@ needs_kafka_image() {
   $cluster load "$TIDEMILL_CACHE/images/tidemill-kafka.tar"
 }
 
+# selected_releases COMMIT...: the commits that occur in the names of the selected tests. Each one takes minutes to compile.
+selected_releases() {
+  local commit
+  for commit in "$@"; do
+    [[ ${selected_names-$commit} != *"$commit"* ]] || echo "$commit"
+  done
+}
+
 # run_file NAME [TEST...]: one test file, for whoever works on it.
 run_file() {
-  local name=${1:-} step
+  local name=${1:-} step selected_names
   step=$(step_of "$name")
   [ -n "$step" ] || { echo "steps.sh: there is no test file '$name'; there are: $(test_paths | sed 's|.*/||' | xargs)" >&2; return 2; }
   step_binaries
+  selected_names=$(e2e_binary --list "${@:2}" | sed -n "/^$(module_of "$name")::/p")
   "needs_$step"
   find_e2e_binary
   run_tests "$name" "${@:2}"

@@ -64,6 +64,18 @@ pub fn binary(name: &str) -> Result<PathBuf> {
     path.with_context(|| format!("{name} is not built; run `cargo build --workspace` first"))
 }
 
+/// The directory with the broker and the operator of the release `commit`. The first call on a machine compiles them.
+///
+/// # Errors
+///
+/// When the release cannot be built.
+pub fn released_binaries(commit: &str) -> Result<PathBuf> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/local/released.sh");
+    let output = std::process::Command::new(script).arg(commit).output().context(script)?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim().into())
+}
+
 /// Whether the long versions of the tests are wanted (`make soak`).
 #[must_use]
 pub fn is_soak() -> bool {

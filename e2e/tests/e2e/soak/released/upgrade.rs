@@ -1,7 +1,9 @@
-//! Upgrades from the last release and rollbacks to it, with a real build of that release. Only `make soak` runs this file.
+//! Upgrades from earlier releases and rollbacks to them, with real builds of those releases. Only `make soak` runs this
+//! file. Each test has the commit of its release in its name.
 
 mod bridges;
 
+use crate::processes::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,7 +12,7 @@ use tidemill_contract::names::ENV_ALLOW_ROLLBACK;
 use tidemill_contract::streams::{Catalog, Stream};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get, request};
-use tidemill_e2e::environment::{binary, kafka};
+use tidemill_e2e::environment::{binary, kafka, released_binaries};
 use tidemill_e2e::outage::{self, Cluster, Fault, Setup};
 use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
@@ -19,10 +21,8 @@ use tidemill_e2e::wait::until;
 
 const ROOMS: usize = 48;
 
-fn released() -> PathBuf {
-    let directory =
-        std::env::var_os("TIDEMILL_E2E_RELEASED").expect("run the test with `make e2e T=upgrade`");
-    Path::new(&directory).join("tidemill-broker")
+fn released(commit: &str) -> PathBuf {
+    released_binaries(commit).unwrap().join("tidemill-broker")
 }
 
 fn current() -> PathBuf {
@@ -48,10 +48,10 @@ async fn expect_format(broker: &Broker, format: u16, waiting_for: &[&str]) {
     until("the storage format", READY_LIMIT, matches).await.unwrap();
 }
 
-/// Starts the released broker on a store that has switched, and checks that it exits with the documented message.
+/// Starts the broker of `d4fde9e` on a store that has switched, and checks that it exits with the documented message.
 async fn expect_rejection(broker: &mut Broker, message: &str) {
     let logged = broker.log().unwrap().len();
-    broker.set_program(&released());
+    broker.set_program(&released("d4fde9e"));
     broker.relaunch().unwrap();
     assert!(!broker.wait_for_end(READY_LIMIT).await.unwrap().success());
     let log = broker.log().unwrap().split_off(logged);
@@ -76,15 +76,16 @@ async fn expect_message(broker: &Broker, payload: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_broker_can_be_rolled_back_until_it_has_started_without_allow_rollback() {
+async fn one_broker_can_be_rolled_back_to_d4fde9e_until_it_has_started_without_allow_rollback() {
     let folder = tempfile::tempdir().unwrap();
-    let mut broker = Broker::spawn_program(&released(), folder.path(), Config::default(), &[]).unwrap();
+    let mut broker =
+        Broker::spawn_program(&released("d4fde9e"), folder.path(), Config::default(), &[]).unwrap();
     broker.wait_until_ready().await.unwrap();
 
     replace(&mut broker, &current(), true).await;
     expect_format(&broker, 1, &["allowRollback"]).await;
     queue_message(&broker, b"before the rollback").await;
-    replace(&mut broker, &released(), true).await;
+    replace(&mut broker, &released("d4fde9e"), true).await;
     expect_message(&broker, b"before the rollback").await;
 
     replace(&mut broker, &current(), false).await;
@@ -100,14 +101,16 @@ async fn one_broker_can_be_rolled_back_until_it_has_started_without_allow_rollba
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_rolls_forward_and_back_under_load_and_then_keeps_older_brokers_out() {
+async fn a_cluster_of_d4fde9e_rolls_forward_and_back_under_load_and_then_keeps_older_brokers_out() {
     let surroundings = Surroundings::on(vec![kafka().unwrap(); 3]).unwrap();
     let mut cluster =
-        Processes::start_program(&released(), &unique("upgrade"), surroundings, |_, _| {}).await.unwrap();
+        Processes::start_program(&released("d4fde9e"), &unique("upgrade"), surroundings, |_, _| {})
+            .await
+            .unwrap();
     let load = Load { name: "upgrade".into(), publishers: 4, pause: Duration::from_millis(20) };
     let audit = Audit::start(cluster.endpoints(), load).await.unwrap();
 
-    for (program, allow_rollback) in [(current(), true), (released(), true), (current(), false)] {
+    for (program, allow_rollback) in [(current(), true), (released("d4fde9e"), true), (current(), false)] {
         for number in 0..3 {
             replace(&mut cluster.brokers[number], &program, allow_rollback).await;
             audit.wait_for_progress(50, READY_LIMIT).await.unwrap();
@@ -140,12 +143,63 @@ async fn a_cluster_rolls_forward_and_back_under_load_and_then_keeps_older_broker
     expect_message(&cluster.brokers[0], b"after the switch").await;
 }
 
-/// In each direction, the first replaced broker is frozen while the two others still run the other release.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_freezes_during_an_upgrade_or_a_rollback_is_replaced() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(Setup { program: Some(released()), ..Setup::default() }).await?;
+async fn one_broker_of_77a21fb_is_upgraded_and_rolled_back() {
+    let (directory, released) = (tempfile::tempdir().unwrap(), released("77a21fb"));
+    let mut broker = Broker::spawn_program(&released, directory.path(), Config::default(), &[]).unwrap();
+    broker.wait_until_ready().await.unwrap();
 
-    for (direction, program) in [("an upgrade", current()), ("a rollback", released())] {
+    for (step, (program, allow_rollback)) in
+        (0..).zip([(current(), true), (released, true), (current(), false)])
+    {
+        queue_message(&broker, &[step]).await;
+        replace(&mut broker, &program, allow_rollback).await;
+        expect_format(&broker, 2, &[]).await;
+        expect_message(&broker, &[step]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_77a21fb_rolls_forward_and_back_under_load() {
+    let (surroundings, released) =
+        (Surroundings::on(vec![kafka().unwrap(); 3]).unwrap(), released("77a21fb"));
+    let mut cluster =
+        Processes::start_program(&released, &unique("upgrade"), surroundings, |_, _| {}).await.unwrap();
+    expect_format(&cluster.brokers[0], 2, &[]).await;
+    ban(cluster.brokers[0].admin(), "banned").await;
+    let load = Load { name: "upgrade".into(), publishers: 4, pause: Duration::from_millis(20) };
+    let audit = Audit::start(cluster.endpoints(), load).await.unwrap();
+
+    for (program, allow_rollback) in [(current(), true), (released, true), (current(), false)] {
+        for broker in &mut cluster.brokers {
+            replace(broker, &program, allow_rollback).await;
+            audit.wait_for_progress(50, READY_LIMIT).await.unwrap();
+            expect_format(broker, 2, &[]).await;
+            expect_banned(broker.mqtt(), "banned").await;
+        }
+    }
+
+    let verdict = audit.finish(Duration::from_secs(40)).await.unwrap();
+    assert_eq!((verdict.lost, verdict.reordered), (vec![], vec![]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_freezes_during_an_upgrade_from_d4fde9e_or_a_rollback_is_replaced() -> anyhow::Result<()>
+{
+    freeze_during_rollouts("d4fde9e").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_freezes_during_an_upgrade_from_77a21fb_or_a_rollback_is_replaced() -> anyhow::Result<()>
+{
+    freeze_during_rollouts("77a21fb").await
+}
+
+/// In each direction, the first replaced broker is frozen while the two others still run the other release.
+async fn freeze_during_rollouts(commit: &str) -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Setup { program: Some(released(commit)), ..Setup::default() }).await?;
+
+    for (direction, program) in [("an upgrade", current()), ("a rollback", released(commit))] {
         cluster.recover().await?;
         let load = outage::Load::start(cluster.processes.endpoints()).await?;
         roll(&mut cluster, 2, &program).await?;
@@ -153,7 +207,7 @@ async fn a_broker_that_freezes_during_an_upgrade_or_a_rollback_is_replaced() -> 
 
         let frozen = Instant::now();
         cluster.inject(Fault::Frozen(2)).await?;
-        // The deadline is shorter than the hold limit, which must not apply in a mixed cluster.
+        // The deadline is shorter than the hold limit, which must not delay the failover.
         cluster.processes.wait_until_replaced(2).await?;
         let reaction =
             format!("Its partition groups have new owners after {:.1} s", frozen.elapsed().as_secs_f64());
@@ -181,10 +235,32 @@ async fn roll(cluster: &mut Cluster, number: usize, program: &Path) -> anyhow::R
     cluster.processes.wait_until_ready().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_of_d4fde9e_share_sessions_admin_requests_and_streams_with_a_current_broker() {
+    run_mixed_cluster("d4fde9e", async |client| {
+        for (method, path, body) in
+            [("POST", "/history", "{}"), ("GET", "/consumers", ""), ("POST", "/purge", "")]
+        {
+            let refused: Refused = client.call(method, path, body).await.unwrap_err().downcast().unwrap();
+            assert!(refused.status == 503 && refused.problem.contains("release"), "{refused}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_of_77a21fb_share_sessions_admin_requests_and_streams_with_a_current_broker() {
+    run_mixed_cluster("77a21fb", async |client| {
+        expect_history(client).await;
+        let consumers = client.call("GET", "/consumers", "").await.unwrap();
+        assert!(String::from_utf8_lossy(&consumers).contains("consumer-0"));
+    })
+    .await;
+}
+
 /// The member with the lower name dials. The current broker is in the middle, so it dials one released broker and
 /// accepts the other.
-#[tokio::test(flavor = "multi_thread")]
-async fn released_and_current_brokers_share_sessions_admin_requests_and_streams() {
+async fn run_mixed_cluster(commit: &str, check_stream: impl AsyncFnOnce(&StreamClient)) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("streams.yaml");
     let stream = json!({ "name": "mixed", "filters": ["mixed/#"], "partitions": 8 });
@@ -194,7 +270,7 @@ async fn released_and_current_brokers_share_sessions_admin_requests_and_streams(
     let surroundings = Surroundings::on(vec![kafka().unwrap(); 3]).unwrap();
     let with_file = |_: usize, config: &mut Config| config.streams_file = Some(file.clone());
     let mut cluster =
-        Processes::start_program(&released(), &unique("mixed"), surroundings, with_file).await.unwrap();
+        Processes::start_program(&released(commit), &unique("mixed"), surroundings, with_file).await.unwrap();
 
     replace(&mut cluster.brokers[1], &current(), true).await;
     cluster.wait_for_balance().await.unwrap();
@@ -206,12 +282,7 @@ async fn released_and_current_brokers_share_sessions_admin_requests_and_streams(
     expect_stream_requests(&cluster.brokers).await;
     expect_waiting_readers(&cluster.brokers).await;
     let client = StreamClient::new(cluster.brokers[1].admin(), "mixed");
-    for (method, path, body) in
-        [("POST", "/history", "{}"), ("GET", "/consumers", ""), ("POST", "/purge", "")]
-    {
-        let refused: Refused = client.call(method, path, body).await.unwrap_err().downcast().unwrap();
-        assert!(refused.status == 503 && refused.problem.contains("release"), "{refused}");
-    }
+    check_stream(&client).await;
     for broker in &cluster.brokers {
         let log = broker.log().unwrap();
         for message in ["another release", "incompatible release", "protocol error"] {
@@ -223,6 +294,10 @@ async fn released_and_current_brokers_share_sessions_admin_requests_and_streams(
         replace(&mut cluster.brokers[number], &current(), false).await;
     }
     client.wait_until_served().await.unwrap();
+    expect_history(&client).await;
+}
+
+async fn expect_history(client: &StreamClient) {
     let history = client.call("POST", "/history", r#"{"filter": "mixed/rooms/+"}"#).await.unwrap();
     let history: Value = serde_json::from_slice(&history).unwrap();
     assert_eq!(history["messages"].as_array().unwrap().len(), ROOMS);

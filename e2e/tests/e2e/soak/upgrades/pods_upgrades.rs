@@ -8,20 +8,30 @@ use serde_json::json;
 use std::time::Instant;
 use tidemill_e2e::audit::Audit;
 use tidemill_e2e::broker::free_port;
-use tidemill_e2e::environment::kubeconfig;
+use tidemill_e2e::environment::{kubeconfig, released_binaries};
 use tidemill_e2e::kubernetes::kubectl;
 use tidemill_e2e::wait::until;
 use tokio::process::Command;
 
-const RELEASED_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/local/released.sh");
+/// These operators have no option `--class`, and use another update strategy.
+const RELEASES_0_1: [&str; 2] = ["7b06457", "d4fde9e"];
 const CURRENT: &str = env!("CARGO_PKG_VERSION");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_d4fde9e_rolls_forward_and_back() -> Result<()> {
-    let (mut cluster, audit) = start_released("rolling", "d4fde9e").await?;
+    roll_forward_and_back("rolling", "d4fde9e").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_77a21fb_rolls_forward_and_back() -> Result<()> {
+    roll_forward_and_back("rolling-77a21fb", "77a21fb").await
+}
+
+async fn roll_forward_and_back(name: &'static str, commit: &str) -> Result<()> {
+    let (mut cluster, audit) = start_released(name, commit).await?;
 
     cluster.spec["allowRollback"] = json!(true);
-    for tag in [CURRENT, "d4fde9e"] {
+    for tag in [CURRENT, commit] {
         change_image(&mut cluster, tag).await?;
         audit.wait_for_progress(20, PATIENCE).await?;
     }
@@ -49,15 +59,16 @@ fn image(tag: &str) -> String {
 async fn start_released(name: &'static str, commit: &str) -> Result<(Cluster, Audit)> {
     kubectl(&format!("delete namespace {name} --ignore-not-found"), "").await?;
     kubectl(&format!("create namespace {name}"), "").await?;
-    let directory = String::from_utf8(Command::new(RELEASED_SCRIPT).arg(commit).output().await?.stdout)?;
-    let mut operator = Command::new(format!("{}/tidemill-operator", directory.trim()))
+    let is_0_1 = RELEASES_0_1.contains(&commit);
+    let mut operator = Command::new(released_binaries(commit)?.join("tidemill-operator"))
         .args(["run", "--watch-namespace", name, "--broker-image", &image(commit)])
         .args(["--admin", &format!("127.0.0.1:{}", free_port()?)])
+        .args((!is_0_1).then_some("--class=released"))
         .env("KUBECONFIG", kubeconfig()?)
         .kill_on_drop(true)
         .spawn()?;
     let mut cluster = Cluster::new(name, name).await?;
-    // Only the installed operator ignores clusters of another class.
+    // The installed operator ignores clusters of another class.
     cluster.labels = json!({"tidemill.dev/operator-class": "released"});
     cluster.set("replicas", json!(3)).await?;
     cluster.ready().await?;
@@ -67,12 +78,20 @@ async fn start_released(name: &'static str, commit: &str) -> Result<(Cluster, Au
     operator.kill().await?;
     cluster.labels = json!({});
     cluster.set("replicas", json!(3)).await?;
-    let is_applied =
-        async || Ok(sets.get(name).await?.spec.filter(|spec| spec.update_strategy != before.update_strategy));
-    let after = until("a reconcile of the installed operator", PATIENCE, is_applied).await?;
+    if is_0_1 {
+        let is_applied = async || {
+            Ok(sets.get(name).await?.spec.filter(|spec| spec.update_strategy != before.update_strategy))
+        };
+        until("a reconcile of the installed operator", PATIENCE, is_applied).await?;
+    } else {
+        // This change restarts no pod. Only the installed operator can report the new generation as ready.
+        cluster.set("pod", json!({"serviceAccountAnnotations": {"operator": "installed"}})).await?;
+        cluster.ready().await?;
+    }
     audit.wait_for_progress(100, PATIENCE).await?;
     cluster.ready().await?;
 
+    let after = sets.get(name).await?.spec.context("a spec")?;
     assert_eq!((after.template, cluster.brokers(3).await?), (before.template, pods));
     Ok((cluster, audit))
 }

@@ -1,6 +1,6 @@
-//! Two brokers have bridges while the third runs the last release, which does not support them.
+//! Bridges during a rolling upgrade.
 
-use super::{current, expect_format, expect_message, queue_message, released};
+use super::{current, expect_format, expect_message, queue_message, released, replace};
 use crate::kafka::kafka_bridges::fixture::{
     LIMIT, bridge, bridge_metric, buffered, has_error, is_idle, set_bridges, wait_for_bridge,
 };
@@ -25,23 +25,59 @@ const PARTITIONS: i32 = 8;
 const PUBLISHERS: usize = 48;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_acknowledged_message_is_lost_if_the_released_broker_has_the_buffer_in_its_streams_file() {
+async fn no_acknowledged_message_is_lost_if_d4fde9e_has_the_buffer_in_its_streams_file() {
     let directory = tempfile::tempdir().unwrap();
     Box::pin(upgrade_with_bridges(Some(&directory.path().join("streams.yaml")))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_acknowledged_message_is_lost_without_a_streams_file() {
+async fn no_acknowledged_message_is_lost_if_d4fde9e_has_no_streams_file() {
     Box::pin(upgrade_with_bridges(None)).await;
 }
 
-async fn upgrade_with_bridges(streams_file: Option<&Path>) {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bridges_of_77a21fb_keep_running_during_an_upgrade_and_a_rollback() {
+    let (target, source, bridges) = create_bridges().await;
+    let (surroundings, released) =
+        (Surroundings::on(vec![kafka().unwrap(); 3]).unwrap(), released("77a21fb"));
+    let with_bridges =
+        |_, config: &mut Config| config.bridges = serde_json::from_value(json!(bridges)).unwrap();
+    let mut cluster =
+        Processes::start_program(&released, &unique("bridges"), surroundings, with_bridges).await.unwrap();
+    cluster.wait_for_owners().await.unwrap();
+    expect_format(&cluster.brokers[0], 2, &[]).await;
+    drop(subscriber(&cluster.brokers[0]).await);
+
+    let steps = [["upgrade-0", "upgrade-1", "upgrade-2"], ["rollback-0", "rollback-1", "rollback-2"]];
+    for (program, steps) in [current(), released].iter().zip(steps) {
+        for (number, step) in steps.into_iter().enumerate() {
+            source.write(0..PARTITIONS, &[step]).await;
+            replace(&mut cluster.brokers[number], program, true).await;
+            cluster.wait_for_balance().await.unwrap();
+            for name in ["direct", "buffered"] {
+                let acknowledged = publish(&cluster.brokers, &format!("{name}/{step}"), LIMIT).await;
+                assert_eq!(acknowledged.len(), PUBLISHERS);
+                target.values_including(&acknowledged).await;
+            }
+        }
+    }
+    expect_inbound(&cluster.brokers[0], steps.as_flattened()).await;
+}
+
+/// Returns the target topic, the source topic and the bridges of [`NAMES`].
+async fn create_bridges() -> (Topic, Source, [Value; 3]) {
     let [target, inbound] = [(); 2].map(|()| Topic::missing(kafka().unwrap()));
     tokio::join!(target.create(1), inbound.create(PARTITIONS));
-    let (name, mut source) = (unique("mixed-bridges"), Source::of(inbound));
+    let mut source = Source::of(inbound);
     source.set("start", "earliest");
     let mut bridges = [bridge("direct", &target), buffered("buffered", &target), source.bridge.clone()];
     bridges[1]["buffer"] = json!({"partitions": PARTITIONS});
+    (target, source, bridges)
+}
+
+/// Two brokers have bridges while the third runs `d4fde9e`, which does not support them.
+async fn upgrade_with_bridges(streams_file: Option<&Path>) {
+    let (name, (target, source, bridges)) = (unique("mixed-bridges"), create_bridges().await);
     let mut cluster = start_released(&name, &bridges, streams_file).await;
     drop(subscriber(&cluster.brokers[2]).await);
     for broker in &mut cluster.brokers[..2] {
@@ -96,7 +132,8 @@ async fn start_released(name: &str, bridges: &[Value], streams_file: Option<&Pat
     }
     let surroundings = Surroundings::on(vec![kafka().unwrap(); 3]).unwrap();
     let with_file = |_, config: &mut Config| config.streams_file = streams_file.map(Path::to_owned);
-    let cluster = Processes::start_program(&released(), name, surroundings, with_file).await.unwrap();
+    let cluster =
+        Processes::start_program(&released("d4fde9e"), name, surroundings, with_file).await.unwrap();
     cluster.wait_for_owners().await.unwrap();
     cluster
 }
