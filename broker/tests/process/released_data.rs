@@ -17,7 +17,7 @@ use write::Released;
 
 #[tokio::test]
 async fn all_that_a_released_broker_left_in_its_data_directory_is_found() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("") {
         let data = tempfile::tempdir().unwrap();
         write::write(Released::start(Command::new(binary), data.path()).await, Store::DataDirectory).await;
         fixtures::pack(data.path(), "", &commit);
@@ -33,19 +33,19 @@ async fn all_that_a_released_broker_left_in_its_data_directory_is_found() {
         assert!(broker.end(Signal::TERM).await.success());
         check_log(data.path()).await;
     };
-    futures::future::join_all(fixtures::unpack_all("").into_iter().map(open)).await;
+    futures::future::join_all(fixtures::unpack_since("", "7b06457").into_iter().map(open)).await;
 }
 
 #[tokio::test]
 async fn released_streams_keep_their_messages_timestamps_tokens_and_consumers() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("streams") {
         let fixture = tempfile::tempdir().unwrap();
         let broker = Released::start(Command::new(binary), &fixture.path().join("data")).await;
         streams::write(broker, fixture.path()).await;
         fixtures::pack(fixture.path(), "streams", &commit);
     }
 
-    for fixture in fixtures::unpack_all("streams") {
+    for fixture in fixtures::unpack_since("streams", "d4fde9e") {
         streams::prepare(fixture.path());
         let (broker, mqtt, admin) = start(fixture.path()).await;
         streams::find_everything(mqtt, admin, fixture.path()).await;
@@ -59,7 +59,7 @@ async fn released_streams_keep_their_messages_timestamps_tokens_and_consumers() 
 
 #[tokio::test]
 async fn an_idempotency_key_that_a_released_broker_stored_is_recognised() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("idempotency") {
         let fixture = tempfile::tempdir().unwrap();
         let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
         assert!(Path::new(&library).exists(), "{library} is missing: run `deploy/local/packages.sh clocks`");
@@ -74,7 +74,7 @@ async fn an_idempotency_key_that_a_released_broker_stored_is_recognised() {
         fixtures::pack(fixture.path(), "idempotency", &commit);
     }
 
-    for fixture in fixtures::unpack_all("idempotency") {
+    for fixture in fixtures::unpack_since("idempotency", "d4fde9e") {
         let (broker, _, admin) = start(fixture.path()).await;
         streams::find_key(admin, fixture.path()).await;
         assert!(broker.end(Signal::TERM).await.success());

@@ -76,11 +76,12 @@ mod processes {
     mod processes_routes;
     mod processes_streams;
     mod processes_tracing;
-    mod released_kafka;
+    pub(crate) mod released_kafka;
     mod three_processes;
 }
 
 mod stores {
+    mod released_stores;
     pub(crate) mod store_brokers;
     pub(crate) mod store_hbase;
     pub(crate) mod store_postgres;

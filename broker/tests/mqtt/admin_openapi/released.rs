@@ -1,4 +1,4 @@
-//! Compares the generated document with the released one. Additions and changed descriptions are allowed.
+//! Compares the generated document with the released ones. Additions and changed descriptions are allowed.
 
 use super::{alternatives, elements, members, operations, parameters, resolve};
 use crate::broker::Broker;
@@ -6,7 +6,10 @@ use crate::http::request;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-const RELEASED: &str = include_str!("../../data/released/d4fde9e.openapi.json");
+const RELEASED: [(&str, &str); 2] = [
+    ("d4fde9e", include_str!("../../data/released/d4fde9e.openapi.json")),
+    ("77a21fb", include_str!("../../data/released/77a21fb.openapi.json")),
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Direction {
@@ -22,19 +25,21 @@ struct Comparison<'a> {
 }
 
 #[tokio::test]
-async fn the_generated_document_keeps_everything_that_the_released_one_declared() {
+async fn the_generated_document_keeps_everything_that_the_released_ones_declared() {
     let broker = Broker::start().await;
     let generated = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
 
-    let differences = list_differences(&generated);
+    for (commit, released) in RELEASED {
+        let differences = list_differences(&serde_json::from_str(released).unwrap(), &generated);
 
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+        assert!(differences.is_empty(), "{commit}:\n{}", differences.join("\n"));
+    }
 }
 
 #[test]
 fn the_comparison_reports_each_incompatible_change() {
-    let released: Value = serde_json::from_str(RELEASED).unwrap();
-    assert_eq!(list_differences(&released), Vec::<String>::new());
+    let released: Value = serde_json::from_str(RELEASED[0].1).unwrap();
+    assert_eq!(list_differences(&released, &released), Vec::<String>::new());
 
     for (pointer, value) in [
         ("/paths/~1v1~1status", Value::Null),
@@ -50,13 +55,12 @@ fn the_comparison_reports_each_incompatible_change() {
     ] {
         let mut changed = released.clone();
         *changed.pointer_mut(pointer).unwrap() = value;
-        assert!(!list_differences(&changed).is_empty(), "{pointer}");
+        assert!(!list_differences(&released, &changed).is_empty(), "{pointer}");
     }
 }
 
-fn list_differences(generated: &Value) -> Vec<String> {
-    let released: Value = serde_json::from_str(RELEASED).unwrap();
-    let mut comparison = Comparison { released: &released, generated, differences: BTreeSet::new() };
+fn list_differences(released: &Value, generated: &Value) -> Vec<String> {
+    let mut comparison = Comparison { released, generated, differences: BTreeSet::new() };
     for pointer in [
         "/openapi",
         "/info/title",

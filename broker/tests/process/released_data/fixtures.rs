@@ -4,6 +4,22 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
+/// The commits of all releases, oldest first.
+const RELEASES: [&str; 3] = ["7b06457", "d4fde9e", "77a21fb"];
+
+/// The release `first` and all later releases.
+pub(crate) fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
+    RELEASES.into_iter().skip(RELEASES.iter().position(|commit| *commit == first).unwrap())
+}
+
+/// The commit and the broker that the environment selects, if that commit has no fixture of `scenario`.
+pub(crate) fn wanted(scenario: &str) -> Option<(String, PathBuf)> {
+    let commit = std::env::var("TIDEMILL_FIXTURE").ok()?;
+    assert!(RELEASES.contains(&&*commit), "add {commit} to RELEASES in {}", file!());
+    let binary = std::env::var_os("TIDEMILL_FIXTURE_BROKER").expect("TIDEMILL_FIXTURE_BROKER must be set");
+    (!archive(scenario, &commit).exists()).then(|| (commit, binary.into()))
+}
+
 /// The directory with the fixtures of one scenario.
 pub(crate) fn directory(scenario: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/tests/data/released").join(scenario)
@@ -12,24 +28,26 @@ pub(crate) fn directory(scenario: &str) -> PathBuf {
 /// Stores the content of `content` as the fixture of `commit`.
 pub(crate) fn pack(content: &Path, scenario: &str, commit: &str) {
     std::fs::create_dir_all(directory(scenario)).unwrap();
-    let archive = directory(scenario).join(commit).with_extension("tar.gz");
+    let archive = archive(scenario, commit);
     let (archive, compress) = (archive.to_str().unwrap(), "gzip -9n");
     tar(content, &["--sort=name", "--owner=0", "--group=0", "-S", "-I", compress, "-cf", archive, "."]);
 }
 
-/// Unpacks every fixture of `scenario` into a temporary directory. There must be at least one.
-pub(crate) fn unpack_all(scenario: &str) -> Vec<TempDir> {
-    let files = std::fs::read_dir(directory(scenario)).unwrap().map(|entry| entry.unwrap().path());
-    let unpack = |archive: PathBuf| {
-        let commit = archive.file_name().unwrap();
-        let content = tempfile::Builder::new().prefix(commit).tempdir().unwrap();
-        tar(content.path(), &["-xzf", archive.to_str().unwrap()]);
-        content
-    };
-    let all: Vec<_> =
-        files.filter(|path| path.extension().is_some_and(|end| end == "gz")).map(unpack).collect();
-    assert!(!all.is_empty(), "the scenario {scenario:?} has no fixture");
-    all
+/// Unpacks the fixtures of the release `first` and of all later releases.
+pub(crate) fn unpack_since(scenario: &str, first: &str) -> Vec<TempDir> {
+    releases_since(first).map(|commit| unpack(scenario, commit)).collect()
+}
+
+pub(crate) fn unpack(scenario: &str, commit: &str) -> TempDir {
+    let archive = archive(scenario, commit);
+    assert!(archive.exists(), "the fixture {} is missing", archive.display());
+    let content = tempfile::Builder::new().prefix(&format!("{commit}-{scenario}-")).tempdir().unwrap();
+    tar(content.path(), &["-xzf", archive.to_str().unwrap()]);
+    content
+}
+
+fn archive(scenario: &str, commit: &str) -> PathBuf {
+    directory(scenario).join(commit).with_extension("tar.gz")
 }
 
 /// Calls the program instead of a crate, because it preserves holes in files.

@@ -17,8 +17,8 @@ const NEVER: u32 = u32::MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Store {
     DataDirectory,
-    /// One broker with its records, sessions, index and retained messages in Kafka.
-    Kafka,
+    /// One broker with its records, sessions, index and retained messages in Kafka or a database.
+    Remote,
     /// Kafka as `7b06457` used it: without an index and without retained messages.
     KafkaLogAndState,
 }
@@ -28,7 +28,7 @@ impl Store {
     pub(crate) fn backlog(self) -> std::ops::Range<usize> {
         match self {
             Self::DataDirectory => 0..LARGE + SMALL,
-            Self::Kafka => LARGE..LARGE + SMALL,
+            Self::Remote => LARGE..LARGE + SMALL,
             Self::KafkaLogAndState => 0..0,
         }
     }

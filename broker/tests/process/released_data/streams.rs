@@ -103,10 +103,19 @@ async fn fill_chat(mqtt: SocketAddr, admin: SocketAddr, fixture: &Path) {
     }
     define(admin, "chat", definition(FOR_EVER)).await;
     sleep(STORED).await;
+    // A waiting reader adds its filter to the filter index.
+    post(admin, "chat", "receive", json!({"filter": "chat/room-1", "last": "latest", "wait": "1s"})).await;
     for number in ARCHIVED + 1..CHAT_MESSAGES {
         send(number).await;
     }
+    // After the key has expired, readers must still skip the retry and receive the message with another payload.
+    for payload in ["retried", "retried", "same key"] {
+        let body = json!({"topic": "chat/room-2", "payload": payload, "idempotencyKey": "reused"});
+        post(admin, "chat", "messages", body).await;
+    }
     sender.publish_whole(over_mqtt, 1).await;
+    // A backward read completes the topic index.
+    post(admin, "chat", "history", json!({})).await;
 }
 
 /// `jobs` has no archive. It is deleted and recreated, so it has a generation.
@@ -145,6 +154,7 @@ pub(crate) fn prepare(fixture: &Path) {
 /// Checks the reads and the consumers, and appends one message to each stream.
 pub(crate) async fn find_everything(mqtt: SocketAddr, admin: SocketAddr, fixture: &Path) {
     find_messages(admin, fixture, 0).await;
+    find_by_topic(admin).await;
     assert_eq!(count(admin, "chat", "archivedMessages").await, ARCHIVED);
     for consumer in read_issued(fixture)["consumers"].as_array().unwrap() {
         find_consumer(admin, consumer).await;
@@ -172,6 +182,23 @@ pub(crate) async fn find_messages(admin: SocketAddr, fixture: &Path, appended: u
 
         assert_eq!(found.len(), expected.len() + appended, "{stream} from {last}: {found:#?}");
         assert_eq!(&found[..expected.len()], expected, "{stream} from {last}");
+    }
+}
+
+/// Forward reads use the stored filter index, and backward reads use the stored topic index.
+async fn find_by_topic(admin: SocketAddr) {
+    let (all, _) = read_from(admin, "chat", &json!("earliest")).await;
+    for topic in (0..5).map(|room| format!("chat/room-{room}")) {
+        let expected: Vec<_> = all.iter().filter(|one| one["topic"] == topic).cloned().collect();
+        for (call, position, start) in [("receive", "last", "earliest"), ("history", "before", "latest")] {
+            let (mut found, mut page) = (Vec::new(), json!({position: start, "more": true}));
+            while page["more"] == true {
+                page = post(admin, "chat", call, json!({"filter": topic, position: page[position]})).await;
+                found.extend(page["messages"].as_array().unwrap().iter().map(stable_fields));
+            }
+            found.sort_by_key(|one| one["timestamp"].to_string());
+            assert_eq!(found, expected, "{call} of {topic}");
+        }
     }
 }
 

@@ -9,9 +9,9 @@ use crate::http::request;
 use crate::message::publish_of;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_core::packet::{
     AckKind, Connect, PublishPacket, QoS, RetainHandling, SubscribeEntry, SubscriptionOptions, Version,
 };
@@ -22,14 +22,6 @@ use tokio::time::sleep;
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// After this time the broker has stored even what no client waits for.
 pub(crate) const STORED: Duration = Duration::from_secs(3);
-
-/// The name of the fixture to write, and the broker to write it with, if the environment sets them.
-pub(crate) fn wanted() -> Option<(String, PathBuf)> {
-    let name = std::env::var("TIDEMILL_FIXTURE").ok()?;
-    let binary =
-        std::env::var_os("TIDEMILL_FIXTURE_BROKER").expect("TIDEMILL_FIXTURE_BROKER names the broker");
-    Some((name, binary.into()))
-}
 
 /// A process of a released broker.
 pub(crate) struct Released {
@@ -48,10 +40,12 @@ impl Released {
         command.args(["--set", "member=broker-0", "--set", "sessions.maxExpirySecs=4294967295"]);
         command.args(["--set", "sessions.parkAfterSecs=1"]);
         let mut child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        let deadline = Instant::now() + Duration::from_secs(120);
         while tokio::net::TcpStream::connect(admin).await.is_err()
             || request(admin, "GET", "/readyz").await.status != 200
         {
             assert_eq!(child.try_wait().unwrap(), None, "the broker has ended");
+            assert!(Instant::now() < deadline, "the broker is not ready");
             sleep(PAUSE).await;
         }
         Self { child, mqtt, admin }

@@ -1,18 +1,18 @@
 //! Data that released brokers stored in Kafka, opened by this one. Needs Kafka and the Kubernetes API server.
 //! `broker/tests/data/released/README.md` says how the fixtures are made.
 
-mod fences;
+pub(crate) mod fences;
 #[path = "../../../../broker/tests/process/released_data/find.rs"]
-mod find;
+pub(crate) mod find;
 #[path = "../../../../broker/tests/process/released_data/fixtures.rs"]
-mod fixtures;
+pub(crate) mod fixtures;
 #[path = "../../../../broker/tests/process/released_data/scenario.rs"]
-mod scenario;
+pub(crate) mod scenario;
 #[path = "../../../../broker/tests/process/released_data/streams.rs"]
-mod streams;
-mod topics;
+pub(crate) mod streams;
+pub(crate) mod topics;
 #[path = "../../../../broker/tests/process/released_data/write.rs"]
-mod write;
+pub(crate) mod write;
 
 use scenario::Store;
 use std::net::SocketAddr;
@@ -25,8 +25,8 @@ use tidemill_e2e::processes::{Processes, unique};
 use tokio::process::Command;
 use write::Released;
 
-/// The file of a fixture that has the records of all topics.
-const RECORDS: &str = "records";
+/// The file of a fixture that has the records of all topics, or the dump of a database.
+pub(crate) const RECORDS: &str = "records";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_that_the_first_release_kept_in_kafka_is_found() {
@@ -41,33 +41,35 @@ async fn all_that_the_first_release_kept_in_kafka_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_that_a_released_broker_kept_in_kafka_is_found() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("kafka") {
         let (prefix, data) = (topic_prefix(), tempfile::tempdir().unwrap());
-        write::write(Released::start(command(&binary, &prefix), data.path()).await, Store::Kafka).await;
+        write::write(Released::start(command(&binary, &prefix), data.path()).await, Store::Remote).await;
         let records = topics::read(&prefix).await;
         assert!(records.contains("\nindex ") && records.contains("\nretained "));
         pack(tempfile::tempdir().unwrap().path(), &records, "kafka", &commit);
     }
 
-    for fixture in fixtures::unpack_all("kafka") {
+    // Concurrently, because each fixture waits 30 s for a will.
+    let open = async |fixture: tempfile::TempDir| {
         let mut broker = restore(fixture.path()).await;
 
-        find::find_everything(address(broker.mqtt()), Store::Kafka).await;
+        find::find_everything(address(broker.mqtt()), Store::Remote).await;
 
         broker.terminate().await.unwrap();
-    }
+    };
+    futures::future::join_all(fixtures::unpack_since("kafka", "d4fde9e").into_iter().map(open)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn released_streams_in_kafka_keep_their_messages_timestamps_tokens_and_consumers() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("kafka-streams") {
         let (prefix, fixture) = (topic_prefix(), tempfile::tempdir().unwrap());
         let broker = Released::start(command(&binary, &prefix), &fixture.path().join("data")).await;
         streams::write(broker, fixture.path()).await;
         pack(fixture.path(), &topics::read(&prefix).await, "kafka-streams", &commit);
     }
 
-    for fixture in fixtures::unpack_all("kafka-streams") {
+    for fixture in fixtures::unpack_since("kafka-streams", "d4fde9e") {
         streams::prepare(fixture.path());
         let mut broker = restore(fixture.path()).await;
         let admin = address(broker.admin());
@@ -82,11 +84,11 @@ async fn released_streams_in_kafka_keep_their_messages_timestamps_tokens_and_con
 
 #[tokio::test(flavor = "multi_thread")]
 async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once() {
-    if let Some((commit, binary)) = write::wanted() {
+    if let Some((commit, binary)) = fixtures::wanted("kafka-fences") {
         pack(tempfile::tempdir().unwrap().path(), &fences::write(&binary).await, "kafka-fences", &commit);
     }
 
-    for fixture in fixtures::unpack_all("kafka-fences") {
+    for fixture in fixtures::unpack_since("kafka-fences", "d4fde9e") {
         let name = unique("released-fences");
         let records = std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap();
         topics::restore(&format!("e2e.{name}"), &records).await;
@@ -99,7 +101,7 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_without_peers() {
-    for fixture in fixtures::unpack_all("kafka-fences") {
+    for fixture in fixtures::unpack_since("kafka-fences", "d4fde9e") {
         let prefix = topic_prefix();
         topics::restore(&prefix, &std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap()).await;
         let kafka = Some(serde_json::from_value(fences::kafka_section(&prefix)).unwrap());
@@ -111,12 +113,12 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_
 }
 
 /// A topic prefix that no other run uses.
-fn topic_prefix() -> String {
+pub(crate) fn topic_prefix() -> String {
     format!("e2e.{}.{}", unique("released"), std::time::UNIX_EPOCH.elapsed().unwrap().as_secs())
 }
 
 /// The `kafka` section of the config. It is JSON, because the released broker rejects keys that were added later.
-fn kafka_section(prefix: &str) -> serde_json::Value {
+pub(crate) fn kafka_section(prefix: &str) -> serde_json::Value {
     serde_json::json!({
         "bootstrapServers": kafka().unwrap(),
         "topicPrefix": prefix,
@@ -145,6 +147,6 @@ async fn restore(fixture: &Path) -> Broker {
     Broker::start(fixture, Config { kafka, ..Config::default() }, &[]).await.unwrap()
 }
 
-fn address(endpoint: &Endpoint) -> SocketAddr {
+pub(crate) fn address(endpoint: &Endpoint) -> SocketAddr {
     format!("{}:{}", endpoint.host, endpoint.port).parse().unwrap()
 }

@@ -42,7 +42,7 @@ fn client() -> ClientConfig {
     config
 }
 
-fn admin() -> Admin {
+pub(crate) fn admin() -> Admin {
     Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", PATIENCE).unwrap()
 }
 
@@ -218,11 +218,11 @@ fn records(text: &str, topic: &str) -> Vec<Record> {
     lines(text, topic).map(record).collect()
 }
 
-fn to_hex(bytes: Option<Vec<u8>>) -> String {
+pub(crate) fn to_hex(bytes: Option<Vec<u8>>) -> String {
     bytes.map_or("-".into(), |bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn from_hex(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
     (text != "-").then(|| (0..text.len()).step_by(2).map(byte).collect())
 }
