@@ -1,17 +1,12 @@
 //! Data directories that released brokers wrote, opened by this one. `data/released/README.md` describes how to create
 //! them.
 
-mod find;
-mod fixtures;
-mod scenario;
-mod streams;
-mod write;
-
 use crate::process::{Process, command};
 use rustix::process::Signal;
 use scenario::Store;
 use std::net::SocketAddr;
 use std::path::Path;
+use tidemill_testkit::released::{find, fixtures, scenario, streams, write};
 use tokio::process::Command;
 use write::Released;
 

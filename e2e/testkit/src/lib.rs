@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the calling test")]
 
 pub mod client;
+mod exchanges;
 pub mod http;
 pub mod message;
 pub mod network;
 pub mod qos2;
+pub mod released;
 pub mod wait;

@@ -2,15 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(clippy::module_inception, reason = "a test file can have the name of its step")]
 
-use tidemill_testkit::http;
-
-// `released_data` adds methods to `Client`, so the type must belong to this crate.
-#[allow(dead_code, unreachable_pub, reason = "a module of the test kit")]
-#[path = "../../testkit/src/client.rs"]
-mod client;
-#[allow(dead_code, unreachable_pub, reason = "a module of the test kit")]
-#[path = "../../testkit/src/message.rs"]
-mod message;
+use tidemill_testkit::{client, http, message};
 
 mod standalone {
     mod standalone_bench;

@@ -1,14 +1,13 @@
 //! A broker process in a folder of its own, and clients that log in.
 
-use crate::client::{self, Client, connect};
+use crate::client::{Client, connect};
 use crate::http::request;
-use crate::message::Seen;
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
-use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{Connect, Version};
 use tidemill_testkit::wait;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
@@ -183,38 +182,4 @@ pub(crate) fn user(name: &str) -> Connect {
 
 pub(crate) fn lasting(connect: Connect) -> Connect {
     Connect { clean_start: false, session_expiry_secs: Some(600), ..connect }
-}
-
-impl Client {
-    /// Publishes at QoS 1, and returns the code of PUBACK if it is a failure, else 0.
-    pub(crate) async fn put(&mut self, topic: &str) -> u8 {
-        self.put_with(topic, false).await
-    }
-
-    pub(crate) async fn put_with(&mut self, topic: &str, retain: bool) -> u8 {
-        self.send(Packet::Publish(PublishPacket { retain, ..client::publish(topic, b"x", Some(1)) })).await;
-        let puback = self.receive().await;
-        assert_eq!(puback.first_byte, 0x40, "{puback:?}");
-        puback.body.get(2).copied().filter(|code| *code >= 0x80).unwrap_or(0)
-    }
-
-    /// Subscribes at QoS 1, and returns the code of SUBACK.
-    pub(crate) async fn ask_for(&mut self, filter: &str) -> u8 {
-        *self.subscribe(&[(filter, QoS::AtLeastOnce)]).await.body.last().unwrap()
-    }
-
-    /// The topic of the next message, which is acknowledged.
-    pub(crate) async fn next_topic(&mut self) -> String {
-        let received = self.receive().await;
-        if let (_, Some(id), _) = received.message() {
-            self.puback(id).await;
-        }
-        Seen::of(&received, self.version).short().0.to_owned()
-    }
-
-    /// Leaves without DISCONNECT, and waits until the broker has noticed.
-    pub(crate) async fn vanish(mut self) {
-        self.finish().await;
-        while self.receive_or_end().await.is_some() {}
-    }
 }

@@ -7,9 +7,7 @@ use crate::http::{request, request_with};
 use crate::message::publish_of;
 use serde_json::{Value, json};
 use std::num::{NonZeroU16, NonZeroU32};
-use tidemill_core::packet::{
-    Connect, Packet, PacketId, QoS, Subscribe, SubscribeEntry, SubscriptionOptions, Version,
-};
+use tidemill_core::packet::{Connect, QoS, SubscribeEntry, SubscriptionOptions, Version};
 use tidemill_core::stream::timestamp::Timestamp;
 
 const STREAM: &str = "$stream/chat";
@@ -33,37 +31,6 @@ impl Site {
         let mut client = self.enter(connect).await;
         assert_eq!(client.ask_for(filter).await, 1);
         client
-    }
-}
-
-impl Client {
-    /// Subscribes at QoS 2, and returns SUBACK.
-    async fn read_from(&mut self, filter: &str, offset: &str) -> Received {
-        let entries = vec![SubscribeEntry { filter: filter.into(), options: options(QoS::ExactlyOnce) }];
-        let user_properties = vec![("stream-offset".into(), offset.into())];
-        self.send(Packet::Subscribe(Subscribe {
-            packet_id: PacketId::MIN,
-            identifier: Some(7),
-            entries,
-            user_properties,
-        }))
-        .await;
-        self.receive().await
-    }
-
-    /// The next message must be this one. Returns its packet id.
-    async fn hold(&mut self, word: &str) -> Option<u16> {
-        let publish = publish_of(&self.receive().await, self.version);
-        assert_eq!(publish.payload, word);
-        publish.packet_id.map(PacketId::get)
-    }
-
-    pub(crate) async fn hear(&mut self, words: &str) {
-        for word in words.split(' ') {
-            if let Some(id) = self.hold(word).await {
-                self.puback(id).await;
-            }
-        }
     }
 }
 

@@ -2,17 +2,7 @@
 //! `broker/tests/data/released/README.md` says how the fixtures are made.
 
 pub(crate) mod fences;
-#[path = "../../../../broker/tests/process/released_data/find.rs"]
-pub(crate) mod find;
-#[path = "../../../../broker/tests/process/released_data/fixtures.rs"]
-pub(crate) mod fixtures;
-#[path = "../../../../broker/tests/process/released_data/scenario.rs"]
-pub(crate) mod scenario;
-#[path = "../../../../broker/tests/process/released_data/streams.rs"]
-pub(crate) mod streams;
 pub(crate) mod topics;
-#[path = "../../../../broker/tests/process/released_data/write.rs"]
-pub(crate) mod write;
 
 use scenario::Store;
 use std::net::SocketAddr;
@@ -22,6 +12,7 @@ use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, unique};
+use tidemill_testkit::released::{find, fixtures, scenario, streams, write};
 use tokio::process::Command;
 use write::Released;
 

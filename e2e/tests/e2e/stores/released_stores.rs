@@ -8,11 +8,12 @@ mod fixture;
 mod kafka_proxy;
 mod remote_broker;
 
-use crate::processes::released_kafka::{address, fences, find, fixtures, scenario, streams, write};
+use crate::processes::released_kafka::{address, fences};
 use fixture::{Fixture, Store};
 use serde_json::json;
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::stores::Kind;
+use tidemill_testkit::released::{find, fixtures, scenario, streams, write};
 
 const DATABASES: [Store; 3] =
     [Store::Database(Kind::Postgres), Store::Database(Kind::Valkey), Store::Database(Kind::Hbase)];

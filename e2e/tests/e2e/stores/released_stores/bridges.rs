@@ -13,8 +13,6 @@ use crate::http::request;
 use crate::kafka::kafka_bridges::fixture::{LIMIT, is_idle};
 use crate::kafka::kafka_bridges::inbound::source::{Source, next};
 use crate::kafka::kafka_bridges::topic::Topic;
-use crate::processes::released_kafka::scenario::{every_property, message, session};
-use crate::processes::released_kafka::write::{Released, STORED};
 use crate::processes::released_kafka::{address, topics};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
@@ -26,6 +24,8 @@ use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Vers
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::wait::until;
+use tidemill_testkit::released::scenario::{every_property, message, session};
+use tidemill_testkit::released::write::{Released, STORED};
 
 /// The environment that adds the user of the publisher.
 pub(super) const USER: [(&str, &str); 2] = [("TIDEMILL_USER", "alice"), ("TIDEMILL_PASSWORD", "secret")];

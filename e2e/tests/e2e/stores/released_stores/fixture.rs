@@ -1,13 +1,14 @@
 //! Writes and restores the fixture of one store, scenario and release.
 
 use super::dump;
-use crate::processes::released_kafka::write::Released;
-use crate::processes::released_kafka::{RECORDS, fixtures, kafka_section, topic_prefix, topics};
+use crate::processes::released_kafka::{RECORDS, kafka_section, topic_prefix, topics};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tempfile::{NamedTempFile, TempDir};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::stores::Kind;
+use tidemill_testkit::released::fixtures;
+use tidemill_testkit::released::write::Released;
 use tokio::process::Command;
 
 #[derive(Clone, Copy)]

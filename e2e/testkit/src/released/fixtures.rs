@@ -8,12 +8,12 @@ use tempfile::TempDir;
 const RELEASES: [&str; 3] = ["7b06457", "d4fde9e", "77a21fb"];
 
 /// The release `first` and all later releases.
-pub(crate) fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
+pub fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
     RELEASES.into_iter().skip(RELEASES.iter().position(|commit| *commit == first).unwrap())
 }
 
 /// The commit and the broker that the environment selects, if that commit has no fixture of `scenario`.
-pub(crate) fn wanted(scenario: &str) -> Option<(String, PathBuf)> {
+pub fn wanted(scenario: &str) -> Option<(String, PathBuf)> {
     let commit = std::env::var("TIDEMILL_FIXTURE").ok()?;
     assert!(RELEASES.contains(&&*commit), "add {commit} to RELEASES in {}", file!());
     let binary = std::env::var_os("TIDEMILL_FIXTURE_BROKER").expect("TIDEMILL_FIXTURE_BROKER must be set");
@@ -21,12 +21,12 @@ pub(crate) fn wanted(scenario: &str) -> Option<(String, PathBuf)> {
 }
 
 /// The directory with the fixtures of one scenario.
-pub(crate) fn directory(scenario: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/tests/data/released").join(scenario)
+pub fn directory(scenario: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../broker/tests/data/released").join(scenario)
 }
 
 /// Stores the content of `content` as the fixture of `commit`.
-pub(crate) fn pack(content: &Path, scenario: &str, commit: &str) {
+pub fn pack(content: &Path, scenario: &str, commit: &str) {
     std::fs::create_dir_all(directory(scenario)).unwrap();
     let archive = archive(scenario, commit);
     let (archive, compress) = (archive.to_str().unwrap(), "gzip -9n");
@@ -34,11 +34,11 @@ pub(crate) fn pack(content: &Path, scenario: &str, commit: &str) {
 }
 
 /// Unpacks the fixtures of the release `first` and of all later releases.
-pub(crate) fn unpack_since(scenario: &str, first: &str) -> Vec<TempDir> {
+pub fn unpack_since(scenario: &str, first: &str) -> Vec<TempDir> {
     releases_since(first).map(|commit| unpack(scenario, commit)).collect()
 }
 
-pub(crate) fn unpack(scenario: &str, commit: &str) -> TempDir {
+pub fn unpack(scenario: &str, commit: &str) -> TempDir {
     let archive = archive(scenario, commit);
     assert!(archive.exists(), "the fixture {} is missing", archive.display());
     let content = tempfile::Builder::new().prefix(&format!("{commit}-{scenario}-")).tempdir().unwrap();

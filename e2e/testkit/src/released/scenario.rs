@@ -1,21 +1,17 @@
 //! What the clients of a released broker published and subscribed to. `write` does it, and `find` checks what that
 //! broker stored. The fixtures contain exactly this, so a change here needs new fixtures.
-#![allow(dead_code, reason = "each test file uses its part")]
 
-use crate::client::{Client, connect, publish};
+use crate::client::{connect, publish};
 use bytes::Bytes;
-use tidemill_core::packet::{
-    AckKind, Connect, Disconnect, Packet, PacketId, PublishPacket, PublishProperties, QoS, ReasonCode,
-    Version,
-};
+use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Version};
 
-pub(crate) const BOTH: [Version; 2] = [Version::V3_1_1, Version::V5];
+pub const BOTH: [Version; 2] = [Version::V3_1_1, Version::V5];
 /// Sessions and messages never expire, because the fixtures are opened at any later date.
 const NEVER: u32 = u32::MAX;
 
 /// Where the broker keeps what it stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Store {
+pub enum Store {
     DataDirectory,
     /// One broker with its records, sessions, index and retained messages in Kafka or a database.
     Remote,
@@ -25,7 +21,7 @@ pub(crate) enum Store {
 
 impl Store {
     /// The numbers of the messages for the session `archive`.
-    pub(crate) fn backlog(self) -> std::ops::Range<usize> {
+    pub fn backlog(self) -> std::ops::Range<usize> {
         match self {
             Self::DataDirectory => 0..LARGE + SMALL,
             Self::Remote => LARGE..LARGE + SMALL,
@@ -36,14 +32,14 @@ impl Store {
 
 /// A message for the sessions `reader-3` and `reader-5`, which subscribe to `plant/+/temperature` at QoS 2 (identifier 7)
 /// and to `plant/#` at QoS 1 with retain as published (identifier 268,435,455).
-pub(crate) struct Reading {
-    pub(crate) topic: &'static str,
-    pub(crate) payload: &'static str,
-    pub(crate) qos: QoS,
-    pub(crate) delivered_qos: QoS,
-    pub(crate) identifiers: &'static [u32],
-    pub(crate) retain: bool,
-    pub(crate) has_properties: bool,
+pub struct Reading {
+    pub topic: &'static str,
+    pub payload: &'static str,
+    pub qos: QoS,
+    pub delivered_qos: QoS,
+    pub identifiers: &'static [u32],
+    pub retain: bool,
+    pub has_properties: bool,
 }
 
 const PLAIN: Reading = Reading {
@@ -57,7 +53,7 @@ const PLAIN: Reading = Reading {
 };
 
 /// In the order of publishing.
-pub(crate) const READINGS: [Reading; 8] = [
+pub const READINGS: [Reading; 8] = [
     Reading { payload: "1: acknowledged", ..PLAIN },
     Reading {
         payload: "2: received, without PUBREC",
@@ -85,19 +81,19 @@ pub(crate) const READINGS: [Reading; 8] = [
     },
 ];
 /// The number of [`READINGS`] that were published while the readers were connected.
-pub(crate) const READINGS_SENT: usize = 4;
+pub const READINGS_SENT: usize = 4;
 /// Indices of those that the readers acknowledged.
-pub(crate) const READINGS_ACKNOWLEDGED: [usize; 2] = [0, 2];
+pub const READINGS_ACKNOWLEDGED: [usize; 2] = [0, 2];
 
 impl Reading {
-    pub(crate) fn published(&self) -> PublishPacket {
+    pub fn published(&self) -> PublishPacket {
         let properties = self.has_properties.then(|| Box::new(every_property()));
         PublishPacket { retain: self.retain, properties, ..message(self.topic, self.payload, self.qos) }
     }
 }
 
 /// Every property that a publisher can set.
-pub(crate) fn every_property() -> PublishProperties {
+pub fn every_property() -> PublishProperties {
     PublishProperties {
         payload_is_utf8: Some(true),
         message_expiry_secs: Some(NEVER),
@@ -114,7 +110,7 @@ pub(crate) fn every_property() -> PublishProperties {
 }
 
 /// The retained messages, sorted by topic.
-pub(crate) fn retained() -> Vec<PublishPacket> {
+pub fn retained() -> Vec<PublishPacket> {
     let retained = |topic, payload, qos| PublishPacket { retain: true, ..message(topic, payload, qos) };
     let properties = Some(Box::new(every_property()));
     vec![
@@ -125,12 +121,12 @@ pub(crate) fn retained() -> Vec<PublishPacket> {
 }
 
 /// Large messages for the session `archive`, more than a segment of the log holds.
-pub(crate) const LARGE: usize = 17;
+pub const LARGE: usize = 17;
 /// Small messages after them, more than a block of the queue's index covers.
-pub(crate) const SMALL: usize = 4_200;
+pub const SMALL: usize = 4_200;
 
 /// The payload of message `number` for the session `archive`.
-pub(crate) fn archived(number: usize) -> Vec<u8> {
+pub fn archived(number: usize) -> Vec<u8> {
     let mut payload = number.to_string().into_bytes();
     if number < LARGE {
         payload.resize(1_000_000, b'.');
@@ -138,56 +134,22 @@ pub(crate) fn archived(number: usize) -> Vec<u8> {
     payload
 }
 
-pub(crate) fn message(topic: &str, payload: &str, qos: QoS) -> PublishPacket {
+pub fn message(topic: &str, payload: &str, qos: QoS) -> PublishPacket {
     PublishPacket { qos, ..publish(topic, payload.as_bytes(), None) }
 }
 
 /// The name of a session that exists once per protocol version.
-pub(crate) fn name(role: &str, version: Version) -> String {
+pub fn name(role: &str, version: Version) -> String {
     format!("{role}-{}", if version.is_v5() { 5 } else { 3 })
 }
 
 /// A persistent session that never expires. For 3.1.1 clients that is the setting `sessions.maxExpirySecs`.
-pub(crate) fn session(version: Version, client_id: &str) -> Connect {
+pub fn session(version: Version, client_id: &str) -> Connect {
     let session_expiry_secs = version.is_v5().then_some(NEVER);
     Connect { clean_start: false, session_expiry_secs, ..connect(version, client_id) }
 }
 
-pub(crate) const PUBACK: u8 = 0x40;
-pub(crate) const PUBREC: u8 = 0x50;
-pub(crate) const PUBREL: u8 = 0x62;
-pub(crate) const PUBCOMP: u8 = 0x70;
-
-impl Client {
-    pub(crate) async fn publish_packet(&mut self, packet: PublishPacket, id: u16) {
-        let packet_id = PacketId::new(id).filter(|_| packet.qos != QoS::AtMostOnce);
-        self.send(Packet::Publish(PublishPacket { packet_id, ..packet })).await;
-    }
-
-    /// Reads the next packet, which must be this acknowledgement with this packet id.
-    pub(crate) async fn expect_ack(&mut self, first_byte: u8, id: u16) {
-        let packet = self.receive().await;
-        assert_eq!((packet.first_byte, &packet.body[..2]), (first_byte, &id.to_be_bytes()[..]), "{packet:?}");
-    }
-
-    /// Publishes and waits until the exchange is complete.
-    pub(crate) async fn publish_whole(&mut self, packet: PublishPacket, id: u16) {
-        let qos = packet.qos;
-        self.publish_packet(packet, id).await;
-        match qos {
-            QoS::AtMostOnce => assert_eq!(self.ping().await, []),
-            QoS::AtLeastOnce => self.expect_ack(PUBACK, id).await,
-            QoS::ExactlyOnce => {
-                self.expect_ack(PUBREC, id).await;
-                self.ack(AckKind::PubRel, id).await;
-                self.expect_ack(PUBCOMP, id).await;
-            }
-        }
-    }
-
-    /// Sends DISCONNECT and waits until the broker closes the connection.
-    pub(crate) async fn leave(mut self) {
-        self.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-        while self.receive_or_end().await.is_some() {}
-    }
-}
+pub const PUBACK: u8 = 0x40;
+pub const PUBREC: u8 = 0x50;
+pub const PUBREL: u8 = 0x62;
+pub const PUBCOMP: u8 = 0x70;

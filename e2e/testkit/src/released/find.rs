@@ -9,7 +9,7 @@ use crate::message::publish_of;
 use std::net::SocketAddr;
 use tidemill_core::packet::{AckKind, PublishPacket, QoS, Version};
 
-pub(crate) async fn find_everything(mqtt: SocketAddr, store: Store) {
+pub async fn find_everything(mqtt: SocketAddr, store: Store) {
     let mut sender = Client::connect(mqtt, Version::V5, "another-sender").await;
     complete_publishes(mqtt).await;
     complete_deliveries(mqtt, &mut sender).await;

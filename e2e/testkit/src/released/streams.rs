@@ -1,6 +1,5 @@
 //! Streams that a released broker stored: an archive, consumers, idempotency keys, and the timestamps and tokens that it
 //! issued. A fixture has the data directory in `data/`, the archive in `archive/`, and the broker's answers in `issued.json`.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use super::scenario::{every_property, message, session};
 use super::write::{PAUSE, Released, STORED};
@@ -36,7 +35,7 @@ const STABLE_FIELDS: [&str; 8] = [
 ];
 
 /// Runs `broker`, which has its data in `fixture/data`, through the scenario and kills it.
-pub(crate) async fn write(broker: Released, fixture: &Path) {
+pub async fn write(broker: Released, fixture: &Path) {
     let (mqtt, admin) = (broker.mqtt, broker.admin);
     fill_chat(mqtt, admin, fixture).await;
     fill_jobs(admin).await;
@@ -147,12 +146,12 @@ async fn acknowledge_two_jobs_over_mqtt(mqtt: SocketAddr) {
 }
 
 /// Points the definitions of an unpacked fixture to its archive.
-pub(crate) fn prepare(fixture: &Path) {
+pub fn prepare(fixture: &Path) {
     replace_in_definitions(fixture, ARCHIVE_PLACEHOLDER, &archive_url(fixture));
 }
 
 /// Checks the reads and the consumers, and appends one message to each stream.
-pub(crate) async fn find_everything(mqtt: SocketAddr, admin: SocketAddr, fixture: &Path) {
+pub async fn find_everything(mqtt: SocketAddr, admin: SocketAddr, fixture: &Path) {
     find_messages(admin, fixture, 0).await;
     find_by_topic(admin).await;
     assert_eq!(count(admin, "chat", "archivedMessages").await, ARCHIVED);
@@ -173,7 +172,7 @@ pub(crate) async fn find_everything(mqtt: SocketAddr, admin: SocketAddr, fixture
 }
 
 /// Every issued token and timestamp returns the same messages as before, followed by `appended` newer ones.
-pub(crate) async fn find_messages(admin: SocketAddr, fixture: &Path, appended: usize) {
+pub async fn find_messages(admin: SocketAddr, fixture: &Path, appended: usize) {
     for read in read_issued(fixture)["reads"].as_array().unwrap() {
         let (stream, last) = (read["stream"].as_str().unwrap(), &read["last"]);
         let expected = read["messages"].as_array().unwrap();
@@ -229,7 +228,7 @@ fn keyed_message() -> Value {
 
 /// Sends a message with an idempotency key and kills the broker. A key is valid for ten minutes, so the clock of `broker`
 /// must be ahead of every date at which the fixture is opened.
-pub(crate) async fn write_key(broker: Released, fixture: &Path) {
+pub async fn write_key(broker: Released, fixture: &Path) {
     define(broker.admin, "orders", json!({"filters": ["orders/#"], "retention": {"time": FOR_EVER}})).await;
     let issued = post(broker.admin, "orders", "messages", keyed_message()).await;
     sleep(STORED).await;
@@ -238,7 +237,7 @@ pub(crate) async fn write_key(broker: Released, fixture: &Path) {
 }
 
 /// A retry with the stored idempotency key returns the first timestamp and stores nothing.
-pub(crate) async fn find_key(admin: SocketAddr, fixture: &Path) {
+pub async fn find_key(admin: SocketAddr, fixture: &Path) {
     let answer = post(admin, "orders", "messages", keyed_message()).await;
 
     assert_eq!(answer["timestamp"], read_issued(fixture)["timestamp"]);

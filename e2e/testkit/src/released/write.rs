@@ -19,20 +19,20 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 /// Between two checks of what the broker has done.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub const PAUSE: Duration = Duration::from_millis(100);
 /// After this time the broker has stored even what no client waits for.
-pub(crate) const STORED: Duration = Duration::from_secs(3);
+pub const STORED: Duration = Duration::from_secs(3);
 
 /// A process of a released broker.
-pub(crate) struct Released {
+pub struct Released {
     child: Child,
-    pub(crate) mqtt: SocketAddr,
-    pub(crate) admin: SocketAddr,
+    pub mqtt: SocketAddr,
+    pub admin: SocketAddr,
 }
 
 impl Released {
     /// Runs `command`, which is the broker with further flags, on `data`. Waits until the broker is ready.
-    pub(crate) async fn start(mut command: Command, data: &Path) -> Self {
+    pub async fn start(mut command: Command, data: &Path) -> Self {
         let (mqtt, admin) = (free_address(), free_address());
         command
             .args(["--listen", &format!("mqtt://{mqtt}"), "--admin", &admin.to_string(), "--data"])
@@ -51,13 +51,13 @@ impl Released {
         Self { child, mqtt, admin }
     }
 
-    pub(crate) async fn kill(mut self) {
+    pub async fn kill(mut self) {
         self.child.kill().await.unwrap();
     }
 }
 
 /// Lets the clients do their work, and kills the broker.
-pub(crate) async fn write(broker: Released, store: Store) {
+pub async fn write(broker: Released, store: Store) {
     let (mqtt, admin) = (broker.mqtt, broker.admin);
     let mut sender = Client::connect(mqtt, Version::V5, "sender").await;
 
