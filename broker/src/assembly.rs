@@ -55,7 +55,7 @@ use tidemill_store_remote::adapter::CallError;
 use tidemill_streams::http::StreamApi;
 use tidemill_streams::service::Streams;
 
-use adapters::{BrokerContext, ClusterBridge};
+use adapters::{BrokerContext, LocalDelivery};
 use database::Database;
 use futures::future::BoxFuture;
 use gap_closer::GapCloser;
@@ -65,7 +65,7 @@ use queues::RouterDeadLetters;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Storage, StorageError};
-use tidemill_contract::admin::trouble::Trouble;
+use tidemill_contract::admin::trouble::HealthIssue;
 use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
@@ -318,7 +318,7 @@ fn wire(
     };
     tasks.spawn(homes::serve(data_path, topic_prefix, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
-    let broker = Arc::new(ClusterBridge::new(data_path, GapCloser::start(&mut tasks)));
+    let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(&mut tasks)));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
     counts::register(registry, &node)?;
 
@@ -354,7 +354,7 @@ fn cluster_sources(
     node: &ClusterNode,
     owner: Arc<OwnerService>,
     survey: &Arc<Survey>,
-    troubles: watch::Receiver<Vec<Trouble>>,
+    troubles: watch::Receiver<Vec<HealthIssue>>,
     database: Option<Database>,
 ) -> ClusterSources {
     let links = Arc::clone(node.links());

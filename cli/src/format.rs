@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 use std::time::Duration;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 
 pub(crate) fn bytes(count: u64) -> String {
     let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
@@ -45,7 +45,7 @@ pub(crate) fn name(value: &impl Serialize) -> String {
 }
 
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = text.parse::<Span>().map_err(|error| error.to_string())?.duration();
+    let duration = text.parse::<ConfigDuration>().map_err(|error| error.to_string())?.duration();
     if duration.is_zero() { Err("the duration must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 use tidemill_cluster_api::ClusterView;
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 
 /// Remembers since when.
 #[derive(Default)]
@@ -17,7 +17,7 @@ impl AbsentOwners {
         view: &ClusterView,
         is_linked: impl Fn(&Member) -> bool,
         now: Instant,
-    ) -> Vec<Trouble> {
+    ) -> Vec<HealthIssue> {
         let is_member = view.own_epoch.0 > 0;
         let groups = (0..).map(PartitionGroup).zip(&view.owners).filter(|_| is_member);
         let absent: BTreeMap<_, _> = groups
@@ -32,7 +32,7 @@ impl AbsentOwners {
         self.0.retain(|group, _| absent.contains_key(group));
         let troubles = absent.into_iter().map(|(group, reason)| {
             let since = *self.0.entry(group).or_insert(now);
-            Trouble { affected: Affected::Group(group), since, reason }
+            HealthIssue { affected: Affected::Group(group), since, reason }
         });
         troubles.collect()
     }

@@ -40,7 +40,7 @@ use tidemill_store::AppendError;
 const PREPARE_RETRY: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Router and registry, as the cluster uses them.
-pub(super) struct ClusterBridge {
+pub(super) struct LocalDelivery {
     router: Arc<Router>,
     registry: Arc<Registry>,
     metrics: Metrics,
@@ -50,7 +50,7 @@ pub(super) struct ClusterBridge {
     caches: Mutex<BTreeMap<MemberId, Arc<Mutex<RouteCache>>>>,
 }
 
-impl ClusterBridge {
+impl LocalDelivery {
     pub(super) fn new(data_path: &DataPath, gaps: Arc<GapCloser>) -> Self {
         Self {
             router: Arc::clone(&data_path.router),
@@ -70,7 +70,7 @@ impl ClusterBridge {
     }
 }
 
-impl LocalBroker for ClusterBridge {
+impl LocalBroker for LocalDelivery {
     fn change_live_routes(&self, peer: &MemberId, added: &[LiveRoute], removed: &[LiveRoute]) {
         self.router.change_live_routes(peer, added, removed);
     }

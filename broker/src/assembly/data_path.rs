@@ -13,7 +13,7 @@ use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
 use tidemill_diagnostics::Diagnostics;
 use tidemill_runtime::format::FormatGate;
-use tidemill_runtime::health::Troubles;
+use tidemill_runtime::health::HealthIssues;
 use tidemill_runtime::lifecycle::Lifecycle;
 use tidemill_server::access::AccessControl;
 use tidemill_server::connection::{ServiceParts, Services};
@@ -64,7 +64,7 @@ pub struct DataPath {
     pub streams: Arc<Streams>,
     pub bridges: Arc<Bridges>,
     /// What the status tells, beside the troubles of the log.
-    pub troubles: Arc<Troubles>,
+    pub troubles: Arc<HealthIssues>,
 }
 
 /// What is built around the data path.

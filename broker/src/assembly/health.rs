@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use tidemill_admin::moment::rfc_3339;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster_api::Coordination;
-use tidemill_contract::admin::trouble::{Affected as Named, Trouble as Told};
+use tidemill_contract::admin::trouble::{Affected as Named, HealthIssue as Told};
 use tidemill_core::membership::log_reach::LogReach;
 use tidemill_core::time::BootTime;
 use tidemill_runtime::clock::boot_time_nanos;
 use tidemill_runtime::clock::calendar_ms;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_store::logs::Logs;
 use tokio::sync::watch;
 
@@ -40,7 +40,7 @@ const LEASE_REASON_MAX: usize = 240;
 pub(super) struct Observed {
     logs: Arc<dyn Logs>,
     /// What the owner and the data path report.
-    reported: Arc<Troubles>,
+    reported: Arc<HealthIssues>,
     fencings: Arc<Fencings>,
     coordination: Arc<dyn Coordination>,
     node: Arc<ClusterNode>,
@@ -67,7 +67,7 @@ impl HealthWatch {
         let mut memory = Memory::default();
         let mut reach = LogReach::default();
         let mut absent_owners = AbsentOwners::default();
-        let found = Troubles::default();
+        let found = HealthIssues::default();
         while stop.run_until_cancelled(every.tick()).await.is_some() {
             let now = Instant::now();
             let absent = absent_owners.look(
@@ -113,14 +113,14 @@ impl Observed {
         }
     }
 
-    fn check_membership(&self, troubles: &Troubles, now: Instant) {
+    fn check_membership(&self, troubles: &HealthIssues, now: Instant) {
         match membership_issue(&self.coordination.hold_status(), &self.fencings, now) {
-            Some(reason) => troubles.report(Trouble::new(Affected::Membership, reason)),
+            Some(reason) => troubles.report(HealthIssue::new(Affected::Membership, reason)),
             None => troubles.end(Affected::Membership),
         }
     }
 
-    fn check_clock(&self, troubles: &Troubles) {
+    fn check_clock(&self, troubles: &HealthIssues) {
         let view = self.coordination.view().borrow().clone();
         let ahead_ms = self.node.clocks().compare(&view);
         if ahead_ms.unsigned_abs() <= CLOCK_OFF_MS_MAX {
@@ -129,12 +129,12 @@ impl Observed {
         let secs = (ahead_ms.unsigned_abs() + 500) / 1_000;
         let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
         let reason = format!("the system clock is {secs} s {side} the cluster time");
-        troubles.report(Trouble::new(Affected::Clock, reason));
+        troubles.report(HealthIssue::new(Affected::Clock, reason));
     }
 
     /// Closes publishers whose messages this broker alone cannot store. They come back, at another broker sooner or later,
     /// and publish again what was not acknowledged.
-    fn send_publishers_away(&self, troubles: &[Trouble], now: Instant) {
+    fn send_publishers_away(&self, troubles: &[HealthIssue], now: Instant) {
         let view = self.coordination.view();
         let view = view.borrow();
         let is_cut_off = view.members.get(&view.own.id).is_some_and(|own| own.is_cut_off);
@@ -148,7 +148,7 @@ impl Observed {
     }
 
     /// Tells the cluster whether the storage answers here and at the peers.
-    fn report_reach(&self, troubles: &[Trouble], reach: &mut LogReach, now: Instant) {
+    fn report_reach(&self, troubles: &[HealthIssue], reach: &mut LogReach, now: Instant) {
         let silence = troubles.iter().find(|trouble| trouble.affected == Affected::Storage);
         let silent_since = silence.map(|silence| {
             reach.silent_since.unwrap_or_else(|| {
@@ -211,9 +211,9 @@ struct Telling {
 
 impl Memory {
     /// What to tell of `troubles`: those with the same reason together, the most important first.
-    fn tell(&mut self, troubles: &[Trouble], now: Instant, now_ms: u64) -> Vec<Told> {
-        let lasting = |trouble: &&Trouble| now.saturating_duration_since(trouble.since) >= TOLD_AFTER;
-        let lasting: BTreeMap<Affected, &Trouble> =
+    fn tell(&mut self, troubles: &[HealthIssue], now: Instant, now_ms: u64) -> Vec<Told> {
+        let lasting = |trouble: &&HealthIssue| now.saturating_duration_since(trouble.since) >= TOLD_AFTER;
+        let lasting: BTreeMap<Affected, &HealthIssue> =
             troubles.iter().filter(lasting).map(|trouble| (trouble.affected, trouble)).collect();
         self.0.retain(|affected, _| lasting.contains_key(affected));
         let mut told: Vec<Told> = Vec::new();
@@ -298,8 +298,8 @@ mod tests {
 
     const NOON_MS: u64 = 1_700_000_000_000;
 
-    fn trouble(affected: Affected, since: Instant, reason: &str) -> Trouble {
-        Trouble { affected, since, reason: reason.to_owned() }
+    fn trouble(affected: Affected, since: Instant, reason: &str) -> HealthIssue {
+        HealthIssue { affected, since, reason: reason.to_owned() }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use tidemill_cluster_api::Coordination;
 use tidemill_contract::config::Config;
 use tidemill_contract::error_chain::with_causes;
 use tidemill_owner::parts::QueueRules;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_server::connection::{ConnectionLimiter, Services};
 use tidemill_server::reload::{self, FileError};
 use tidemill_streams::service::Streams;
@@ -89,7 +89,7 @@ struct Reloader {
     bridges: Arc<Bridges>,
     streams: Arc<Streams>,
     connections: Arc<ConnectionLimiter>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
 }
 
 impl Reloader {
@@ -142,7 +142,7 @@ impl Reloader {
     }
 
     fn report(&self, reason: String) {
-        self.troubles.report(Trouble::new(Affected::Config, reason));
+        self.troubles.report(HealthIssue::new(Affected::Config, reason));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_contract::config::Config;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_runtime::platform::{memory_limit_bytes, resident_bytes};
 use tidemill_server::connection::Services;
 use tokio::sync::watch;
@@ -14,7 +14,7 @@ const EVERY: Duration = Duration::from_millis(500);
 /// Tells connections and status whether the process is above its watermark, until it is dropped.
 pub(super) async fn watch(
     services: Arc<Services>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     mut config: watch::Receiver<Arc<Config>>,
 ) {
     loop {
@@ -30,7 +30,7 @@ pub(super) async fn watch(
     }
 }
 
-async fn compare(services: &Services, troubles: &Troubles, mark: Option<u64>) {
+async fn compare(services: &Services, troubles: &HealthIssues, mark: Option<u64>) {
     let Some(mark) = mark else {
         services.short_of_memory.store(false, Ordering::Relaxed);
         troubles.end(Affected::Memory);
@@ -47,7 +47,7 @@ async fn compare(services: &Services, troubles: &Troubles, mark: Option<u64>) {
                  publishers are throttled",
                 mark >> 20
             );
-            troubles.report(Trouble::new(Affected::Memory, reason));
+            troubles.report(HealthIssue::new(Affected::Memory, reason));
         } else {
             troubles.end(Affected::Memory);
         }

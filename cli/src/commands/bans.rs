@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::output::{Output, row};
 use crate::{Context, format};
 use serde_json::Value;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_diagnostics::documents::bans::{Ban, BanChange, BanKind, BanRequest};
 
 #[derive(Debug, clap::Args)]
@@ -38,7 +38,7 @@ pub(super) struct NewBan {
     subject: Subject,
     /// Time until the ban expires
     #[arg(long = "for", default_value = "1h")]
-    duration: Span,
+    duration: ConfigDuration,
     /// Note for other administrators
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,

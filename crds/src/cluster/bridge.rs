@@ -9,7 +9,7 @@ use tidemill_contract::bridges::{
     SPAN_PATTERN,
 };
 use tidemill_contract::config::Compression;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 
 /// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -108,7 +108,7 @@ pub struct BridgeMqtt {
     /// Keep-alive interval, from `1s` to `65535s`. Default: `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN_PATTERN))]
-    pub keep_alive: Option<Span>,
+    pub keep_alive: Option<ConfigDuration>,
     /// Maximum number of unacknowledged outbound messages. Default: 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tidemill_contract::admin::store::StoreStatus;
-use tidemill_contract::admin::trouble::Trouble;
+use tidemill_contract::admin::trouble::HealthIssue;
 use tidemill_contract::names;
 
 /// What the lease of one member says.
@@ -34,7 +34,7 @@ pub struct MemberObservation {
     /// The last period in which a holder missed its renewals.
     pub renewal_gap: Option<(Timestamp, Timestamp)>,
     /// What keeps users of the holder from being served.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<HealthIssue>,
     /// Of the streams that the holder captures; 0 if it does not say.
     pub streams_revision: u64,
     /// Of the live settings that the holder applies; `None` if it reads its config file only at startup.

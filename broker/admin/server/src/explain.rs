@@ -27,7 +27,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_core::topic::TopicName;
 use tidemill_diagnostics::documents::explain::{Explanation, Outcome, Verdict};
 use tidemill_diagnostics::documents::time;
@@ -98,7 +98,7 @@ fn parse(query: ExplainQuery, now_ms: u64) -> Result<Evidence, String> {
 }
 
 fn parse_since(text: &str, now_ms: u64) -> Result<u64, String> {
-    if let Ok(span) = text.parse::<Span>() {
+    if let Ok(span) = text.parse::<ConfigDuration>() {
         return Ok(now_ms.saturating_sub(span.ms()));
     }
     let since: jiff::Timestamp = text.parse().map_err(|_| {

@@ -70,7 +70,7 @@ use std::time::Instant;
 use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, OwnerSide, Validity};
 use tidemill_contract::admin::store::StoreStatus;
-use tidemill_contract::admin::trouble::Trouble;
+use tidemill_contract::admin::trouble::HealthIssue;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
@@ -116,7 +116,7 @@ pub struct Admin {
 pub type WaitingFor = dyn Fn() -> Vec<String> + Send + Sync;
 
 /// What keeps users from being served now; empty if nothing.
-pub type ListTroubles = dyn Fn() -> Vec<Trouble> + Send + Sync;
+pub type ListTroubles = dyn Fn() -> Vec<HealthIssue> + Send + Sync;
 
 /// Whether a link to a member is up.
 pub type IsReachable = dyn Fn(&Member) -> bool + Send + Sync;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tidemill_contract::admin::trouble::{Affected, Trouble};
+use tidemill_contract::admin::trouble::{Affected, HealthIssue};
 
 /// A group that takes longer to open does not hold up a broker, nor the rolling restart that waits for it.
 const ROUTES_WAIT: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ impl RoutesWait {
     }
 
     /// Whether readiness still waits for partitions of which `unknown` have unknown routes.
-    pub(super) fn lasts(&self, unknown: usize, troubles: &[Trouble], now: Instant) -> bool {
+    pub(super) fn lasts(&self, unknown: usize, troubles: &[HealthIssue], now: Instant) -> bool {
         if unknown == 0 || is_storage_silent(troubles) || now >= self.since + ROUTES_WAIT {
             self.is_over.store(true, Ordering::Relaxed);
         }
@@ -35,13 +35,13 @@ pub(super) struct RetainedWait {
 }
 
 impl RetainedWait {
-    pub(super) fn lasts(&self, is_loaded: bool, troubles: &[Trouble]) -> bool {
+    pub(super) fn lasts(&self, is_loaded: bool, troubles: &[HealthIssue]) -> bool {
         self.is_over.fetch_or(is_loaded || is_storage_silent(troubles), Ordering::Relaxed);
         !self.is_over.load(Ordering::Relaxed)
     }
 }
 
-pub(super) fn is_storage_silent(troubles: &[Trouble]) -> bool {
+pub(super) fn is_storage_silent(troubles: &[HealthIssue]) -> bool {
     troubles.iter().any(|trouble| trouble.affected == Affected::Storage)
 }
 
@@ -53,7 +53,7 @@ mod tests {
     fn readiness_waits_for_routes_once_and_neither_long_nor_for_a_storage_that_is_away() {
         let start = Instant::now();
         let after = |secs| start + Duration::from_secs(secs);
-        let silent = Trouble {
+        let silent = HealthIssue {
             affected: Affected::Storage,
             numbers: Vec::new(),
             since: String::new(),

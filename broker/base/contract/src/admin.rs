@@ -9,7 +9,7 @@ pub mod trouble;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trouble::Trouble;
+use trouble::HealthIssue;
 
 /// An error response with the content type `application/problem+json` (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -46,7 +46,7 @@ pub struct BrokerStatus {
     pub connections: u64,
     /// The current health issues. Empty if the broker is healthy.
     #[serde(default)]
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<HealthIssue>,
     /// The storage format of this broker. Absent if the broker supports only format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,

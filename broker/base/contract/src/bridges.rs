@@ -11,7 +11,7 @@ pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
 pub use mqtt::{BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 
 use crate::config::{Compression, Kafka, KafkaSasl, KafkaTls};
-use crate::span::Span;
+use crate::span::ConfigDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use std::collections::BTreeMap;
@@ -164,7 +164,7 @@ pub struct InRoute {
     /// The message expiry interval, counted from the timestamp of the Kafka record. The default is no expiry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN_PATTERN))]
-    pub expiry: Option<Span>,
+    pub expiry: Option<ConfigDuration>,
     /// The Kafka consumer group that shows the lag. The default is `<prefix>.bridge.<name>`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]

@@ -33,7 +33,7 @@ pub const ANNOTATION_ACCEPT_LOSS_UNTIL: &str = "tidemill.dev/accept-loss-until";
 /// Annotation of the view lease: the verdict on a network split, as `view=author=member:incarnation,...`.
 pub const ANNOTATION_VERDICT: &str = "tidemill.dev/verdict";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and what keeps its users from being served, as JSON
-/// (a list of [`Trouble`](crate::admin::trouble::Trouble)). Empty when all is well.
+/// (a list of [`HealthIssue`](crate::admin::trouble::HealthIssue)). Empty when all is well.
 pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the revision of the streams that it captures.
 pub const ANNOTATION_STREAMS_REVISION: &str = "tidemill.dev/streams-revision";

@@ -12,16 +12,16 @@ const MS_MAX: u64 = 36_500 * 86_400_000;
 
 /// A duration of whole numbers with the units `ms`, `s`, `m`, `h` and `d`, such as `30s` or `1h30m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, JsonSchema)]
-#[serde(into = "String")]
+#[serde(rename = "Span", into = "String")]
 #[schemars(try_from = "String", extend("pattern" = "^([0-9]+(ms|s|m|h|d))+$"))]
-pub struct Span(u64);
+pub struct ConfigDuration(u64);
 
-/// The text is no [`Span`].
+/// The text is not a valid [`ConfigDuration`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected a duration such as 500ms, 30s, 5m, 6h or 7d, up to 36500d")]
-pub struct SpanError;
+pub struct ConfigDurationError;
 
-impl Span {
+impl ConfigDuration {
     /// So many seconds.
     #[must_use]
     pub const fn from_secs(secs: u32) -> Self {
@@ -41,27 +41,27 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
-    type Err = SpanError;
+impl FromStr for ConfigDuration {
+    type Err = ConfigDurationError;
 
-    fn from_str(mut text: &str) -> Result<Self, SpanError> {
+    fn from_str(mut text: &str) -> Result<Self, ConfigDurationError> {
         let mut total = 0_u64;
         loop {
             let (number, rest) =
-                text.split_at(text.find(|one: char| !one.is_ascii_digit()).ok_or(SpanError)?);
+                text.split_at(text.find(|one: char| !one.is_ascii_digit()).ok_or(ConfigDurationError)?);
             let (unit, rest) =
                 rest.split_at(rest.find(|one: char| one.is_ascii_digit()).unwrap_or(rest.len()));
-            let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or(SpanError)?;
-            total = total.saturating_add(ms.saturating_mul(number.parse().map_err(|_| SpanError)?));
+            let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or(ConfigDurationError)?;
+            total = total.saturating_add(ms.saturating_mul(number.parse().map_err(|_| ConfigDurationError)?));
             if rest.is_empty() {
-                return (total <= MS_MAX).then_some(Self(total)).ok_or(SpanError);
+                return (total <= MS_MAX).then_some(Self(total)).ok_or(ConfigDurationError);
             }
             text = rest;
         }
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for ConfigDuration {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (unit, ms) =
             UNITS.into_iter().find(|(_, ms)| self.0 > 0 && self.0.is_multiple_of(*ms)).unwrap_or(("s", 1));
@@ -69,29 +69,29 @@ impl fmt::Display for Span {
     }
 }
 
-impl<'de> Deserialize<'de> for Span {
+impl<'de> Deserialize<'de> for ConfigDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_string(SpanVisitor)
+        deserializer.deserialize_string(ConfigDurationVisitor)
     }
 }
 
-struct SpanVisitor;
+struct ConfigDurationVisitor;
 
-impl de::Visitor<'_> for SpanVisitor {
-    type Value = Span;
+impl de::Visitor<'_> for ConfigDurationVisitor {
+    type Value = ConfigDuration;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a duration with a unit, such as \"20s\"")
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Span, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<ConfigDuration, E> {
         text.parse().map_err(E::custom)
     }
 }
 
-impl From<Span> for String {
-    fn from(span: Span) -> Self {
-        span.to_string()
+impl From<ConfigDuration> for String {
+    fn from(duration: ConfigDuration) -> Self {
+        duration.to_string()
     }
 }
 
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn a_span_has_units_and_is_written_with_the_largest_that_fits() {
         for (text, written) in [("0ms", "0s"), ("1500ms", "1500ms"), ("1h30m", "90m"), ("48h", "2d")] {
-            assert_eq!(text.parse::<Span>().unwrap().to_string(), written);
+            assert_eq!(text.parse::<ConfigDuration>().unwrap().to_string(), written);
         }
         for text in ["", "30", "s", "-1s", "1.5s", "1 s", "1h30", "36501d", "99999999999999999999s"] {
-            assert_eq!(text.parse::<Span>(), Err(SpanError), "{text}");
+            assert_eq!(text.parse::<ConfigDuration>(), Err(ConfigDurationError), "{text}");
         }
     }
 }

@@ -9,14 +9,14 @@ pub use catalog::{Catalog, MadeStream};
 pub use words::{Deliveries, StreamKey};
 
 use crate::config::{ConfigError, conflict};
-use crate::span::Span;
+use crate::span::ConfigDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Each has a topic in Kafka, or a thread and open files.
 pub const STREAMS_MAX: usize = 256;
 /// The longest time that a consumer may have a message, or put it off.
-pub const VISIBILITY_MAX: Span = Span::from_secs(12 * 3_600);
+pub const VISIBILITY_MAX: ConfigDuration = ConfigDuration::from_secs(12 * 3_600);
 const FILTERS_MAX: usize = 64;
 const FILTER_BYTES_MAX: usize = 256;
 const DAY_SECS: u32 = 86_400;
@@ -44,16 +44,16 @@ pub struct Stream {
     /// The number of deliveries after which an unacknowledged `untilAcked` message becomes a dead letter.
     pub max_attempts: u16,
     /// The time that a consumer has to acknowledge a message. A receive request can override it.
-    pub visibility_timeout: Span,
+    pub visibility_timeout: ConfigDuration,
     /// A consumer is deleted this long after its last request.
-    pub consumer_expiry: Span,
+    pub consumer_expiry: ConfigDuration,
     /// The age at which messages move to the archive.
-    pub hot_for: Span,
+    pub hot_for: ConfigDuration,
     /// The size of the message log in bytes above which the oldest messages move to the archive, regardless
     /// of their age.
     pub hot_bytes: u64,
     /// The interval at which the broker archives old messages that do not fill an archive segment.
-    pub purge_every: Span,
+    pub purge_every: ConfigDuration,
     /// The retention limits for the message log and the archive together.
     pub retention: Retention,
     /// The location of the archive. Without an archive, messages stay in the message log.
@@ -68,7 +68,7 @@ pub struct Stream {
 pub struct Retention {
     /// The maximum age of messages. The default is `7d`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub time: Option<Span>,
+    pub time: Option<ConfigDuration>,
     /// The maximum size of the stream in bytes. The default is `hotBytes`, or no limit with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
@@ -83,11 +83,11 @@ impl Default for Stream {
             partitions: 1,
             deliveries: Deliveries::UntilAcked,
             max_attempts: 20,
-            visibility_timeout: Span::from_secs(30),
-            consumer_expiry: Span::from_secs(7 * DAY_SECS),
-            hot_for: Span::from_secs(DAY_SECS),
+            visibility_timeout: ConfigDuration::from_secs(30),
+            consumer_expiry: ConfigDuration::from_secs(7 * DAY_SECS),
+            hot_for: ConfigDuration::from_secs(DAY_SECS),
             hot_bytes: 10 << 30,
-            purge_every: Span::from_secs(6 * 3_600),
+            purge_every: ConfigDuration::from_secs(6 * 3_600),
             retention: Retention::default(),
             archive: None,
         }
@@ -103,7 +103,7 @@ impl Stream {
             return self.retention;
         }
         Retention {
-            time: time.or(Some(Span::from_secs(7 * DAY_SECS))),
+            time: time.or(Some(ConfigDuration::from_secs(7 * DAY_SECS))),
             bytes: bytes.or(Some(self.hot_bytes)),
         }
     }
@@ -126,7 +126,7 @@ impl Stream {
                 allowed,
             });
         }
-        let second = Span::from_secs(1);
+        let second = ConfigDuration::from_secs(1);
         let rules = [
             ("filters", (1..=FILTERS_MAX).contains(&self.filters.len()), "must have 1 to 64 topic filters"),
             (

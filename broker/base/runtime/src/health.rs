@@ -36,9 +36,9 @@ pub enum Affected {
     Bridges,
 }
 
-/// Something that does not work now.
+/// A current problem of the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct HealthIssue {
     pub affected: Affected,
     /// When it began.
     pub since: Instant,
@@ -46,24 +46,24 @@ pub struct Trouble {
     pub reason: String,
 }
 
-impl Trouble {
-    /// A trouble that begins at this moment.
+impl HealthIssue {
+    /// A health issue that starts at the current time.
     #[must_use]
     pub fn new(affected: Affected, reason: impl Into<String>) -> Self {
         Self { affected, since: Instant::now(), reason: reason.into() }
     }
 }
 
-/// The troubles that one part of the broker knows of. There is at most one for each [`Affected`].
+/// The health issues of one component. There is at most one for each [`Affected`].
 #[derive(Debug, Default)]
-pub struct Troubles(Mutex<BTreeMap<Affected, Trouble>>);
+pub struct HealthIssues(Mutex<BTreeMap<Affected, HealthIssue>>);
 
-impl Troubles {
-    /// Remembers a trouble until [`Self::end`]. If it was reported before, it keeps its beginning and gets the new reason.
-    pub fn report(&self, trouble: Trouble) {
-        let mut troubles = self.0.lock();
-        let since = troubles.get(&trouble.affected).map_or(trouble.since, |known| known.since);
-        troubles.insert(trouble.affected, Trouble { since, ..trouble });
+impl HealthIssues {
+    /// Stores an issue until [`Self::end`]. A repeated report updates the reason and keeps the start time.
+    pub fn report(&self, issue: HealthIssue) {
+        let mut issues = self.0.lock();
+        let since = issues.get(&issue.affected).map_or(issue.since, |known| known.since);
+        issues.insert(issue.affected, HealthIssue { since, ..issue });
     }
 
     /// `affected` works again.
@@ -71,12 +71,17 @@ impl Troubles {
         self.0.lock().remove(&affected);
     }
 
-    /// All that last.
+    /// All current issues.
     #[must_use]
-    pub fn all(&self) -> Vec<Trouble> {
+    pub fn all(&self) -> Vec<HealthIssue> {
         self.0.lock().values().cloned().collect()
     }
 }
+
+/// The name under which `tidemill_broker::log::health` exports [`HealthIssue`].
+pub type Trouble = HealthIssue;
+/// The name under which `tidemill_broker::log::health` exports [`HealthIssues`].
+pub type Troubles = HealthIssues;
 
 #[cfg(test)]
 mod tests {
@@ -85,18 +90,18 @@ mod tests {
 
     #[test]
     fn a_trouble_that_is_reported_again_keeps_its_beginning_and_tells_the_newest_reason() {
-        let troubles = Troubles::default();
-        let first = Trouble::new(Affected::Storage, "no answer");
-        let later = Trouble {
+        let issues = HealthIssues::default();
+        let first = HealthIssue::new(Affected::Storage, "no answer");
+        let later = HealthIssue {
             since: first.since + Duration::from_secs(5),
-            ..Trouble::new(Affected::Storage, "refused")
+            ..HealthIssue::new(Affected::Storage, "refused")
         };
 
-        troubles.report(first.clone());
-        troubles.report(later);
-        troubles.report(Trouble::new(Affected::Partition(Partition(3)), "damaged"));
-        troubles.end(Affected::Partition(Partition(3)));
+        issues.report(first.clone());
+        issues.report(later);
+        issues.report(HealthIssue::new(Affected::Partition(Partition(3)), "damaged"));
+        issues.end(Affected::Partition(Partition(3)));
 
-        assert_eq!(troubles.all(), [Trouble { reason: "refused".to_owned(), ..first }]);
+        assert_eq!(issues.all(), [HealthIssue { reason: "refused".to_owned(), ..first }]);
     }
 }

@@ -18,7 +18,7 @@ use tidemill_contract::bridges as contract;
 use tidemill_contract::config::Config;
 use tidemill_mapping::Mapping;
 use tidemill_owner::stream_state::Home;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_server::router::{Router, Sink};
 use tidemill_streams::buffer_sink::BufferSink;
 use tidemill_streams::owner::buffer::BufferSender;
@@ -30,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The bridges of one broker.
 pub struct Bridges {
     router: Arc<Router>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     metrics: BridgeMetrics,
     streams: Arc<Streams>,
     host: OnceLock<Arc<Host>>,
@@ -46,7 +46,7 @@ impl Bridges {
     pub fn new(
         router: Arc<Router>,
         streams: Arc<Streams>,
-        troubles: Arc<Troubles>,
+        troubles: Arc<HealthIssues>,
     ) -> prometheus::Result<Arc<Self>> {
         let metrics = BridgeMetrics::register(router.metrics().registry())?;
         let (dead_letters, queue) = mpsc::channel(dead_letter::QUEUE_MAX);
@@ -205,7 +205,7 @@ impl Bridges {
         if issues.is_empty() {
             self.troubles.end(Affected::Bridges);
         } else {
-            self.troubles.report(Trouble::new(Affected::Bridges, issues.join("; ")));
+            self.troubles.report(HealthIssue::new(Affected::Bridges, issues.join("; ")));
         }
         bridges.len()
     }

@@ -22,7 +22,7 @@ use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_runtime::format::FormatGate;
-use tidemill_runtime::health::Troubles;
+use tidemill_runtime::health::HealthIssues;
 use tidemill_store::Log;
 use tidemill_store::retained::CompactedLog;
 use tidemill_store::state::State;
@@ -139,5 +139,5 @@ pub struct OwnerParts {
     pub format: FormatGate,
     pub metrics: OwnerMetrics,
     /// Groups that are not served and partitions that are refused, with the reasons.
-    pub troubles: Arc<Troubles>,
+    pub troubles: Arc<HealthIssues>,
 }

@@ -16,9 +16,9 @@ use tidemill_cluster_api::GroupCommand;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::member::{MemberId, OwnerEpoch};
-use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
+use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
-use tidemill_core::queue::partition::waiting::QueueStanding;
+use tidemill_core::queue::partition::waiting::QueueStatus;
 use tidemill_core::topic::TopicName;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -213,7 +213,7 @@ impl OwnerService {
     /// # Errors
     ///
     /// [`OwnerError::Unavailable`] when a group does not serve its queues now, or not within 10 s.
-    pub async fn list_sessions(&self, query: SessionQuery) -> Result<Vec<SessionStanding>, OwnerError> {
+    pub async fn list_sessions(&self, query: SessionQuery) -> Result<Vec<SessionStatus>, OwnerError> {
         self.list(query, Request::ListSessions, |session| &session.client_id).await
     }
 
@@ -222,7 +222,7 @@ impl OwnerService {
     /// # Errors
     ///
     /// As [`Self::list_sessions`].
-    pub async fn list_groups(&self, query: SessionQuery) -> Result<Vec<GroupStanding>, OwnerError> {
+    pub async fn list_groups(&self, query: SessionQuery) -> Result<Vec<GroupStatus>, OwnerError> {
         self.list(query, Request::ListGroups, |group| &group.name).await
     }
 
@@ -277,7 +277,7 @@ impl OwnerService {
     }
 
     /// The `count` queues of each kind with the most waiting messages, largest first. Omits unavailable groups.
-    pub async fn largest_backlogs(&self, count: usize) -> Vec<(QueueId, QueueStanding)> {
+    pub async fn largest_backlogs(&self, count: usize) -> Vec<(QueueId, QueueStatus)> {
         let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
         let ask = |handle| {
             Self::ask_group(Some(handle), BACKLOGS_WAIT, |answer| Request::LargestBacklogs(count, answer))

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_contract::input_file;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -101,7 +101,7 @@ pub struct Reloads {
     added: Notify,
     /// By config key.
     complaints: Mutex<BTreeMap<String, String>>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     metrics: Metrics,
 }
 
@@ -121,7 +121,7 @@ struct Watched {
 
 impl Reloads {
     #[must_use]
-    pub fn new(metrics: Metrics, troubles: Arc<Troubles>) -> Arc<Self> {
+    pub fn new(metrics: Metrics, troubles: Arc<HealthIssues>) -> Arc<Self> {
         let (watched, generation, asked, refetch, added, complaints) = Default::default();
         Arc::new(Self { watched, generation, asked, refetch, added, complaints, troubles, metrics })
     }
@@ -192,7 +192,7 @@ impl Reloads {
             return self.troubles.end(Affected::Access);
         }
         let all: Vec<_> = complaints.values().map(String::as_str).collect();
-        self.troubles.report(Trouble::new(Affected::Access, all.join("; ")));
+        self.troubles.report(HealthIssue::new(Affected::Access, all.join("; ")));
     }
 
     /// Watches until it is dropped.

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tokio::sync::watch;
 
 /// The reason of the health issue while writes wait for disk space.
@@ -114,11 +114,11 @@ impl Congestion {
     }
 
     /// What to report while appends wait. Under load some always do; it is a trouble if `since` is long ago.
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn trouble(&self) -> Option<HealthIssue> {
         let load = self.load.lock();
         let reason = if load.stalled { DISK_FULL } else { "pending appends are not being committed" };
         let since = load.waits_since?;
-        Some(Trouble { affected: Affected::Appends, since, reason: reason.to_owned() })
+        Some(HealthIssue { affected: Affected::Appends, since, reason: reason.to_owned() })
     }
 
     /// Completes when nothing is congested, also when the log has ended.

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::streams::is_stream_name;
 use tidemill_core::partition::Partitioning;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 
 /// Names one log of a storage.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,7 +23,7 @@ pub enum LogId {
 
 impl LogId {
     /// A trouble of this log, as the storage tells it.
-    pub fn trouble(&self, trouble: Trouble) -> Trouble {
+    pub fn trouble(&self, trouble: HealthIssue) -> HealthIssue {
         match self {
             Self::Cluster => trouble,
             Self::Stream(name) => name.trouble(trouble),
@@ -88,13 +88,13 @@ impl StreamName {
     }
 
     /// A trouble of this stream's log, told so that nobody takes it for one of the sessions.
-    pub fn trouble(&self, Trouble { affected, since, reason }: Trouble) -> Trouble {
+    pub fn trouble(&self, HealthIssue { affected, since, reason }: HealthIssue) -> HealthIssue {
         let reason = if let Affected::Partition(partition) = affected {
             format!("stream {}, partition {}: {reason}", self.0, partition.0)
         } else {
             format!("stream {}: {reason}", self.0)
         };
-        Trouble { affected: Affected::Streams, since, reason }
+        HealthIssue { affected: Affected::Streams, since, reason }
     }
 }
 
@@ -146,7 +146,7 @@ pub trait Logs: Send + Sync + 'static {
     fn delete_stream(self: Arc<Self>, name: StreamName) -> BoxFuture<'static, Result<(), OpenLogError>>;
 
     /// What does not work now, of all logs and the state; empty when all is well. Waits for nothing: it is asked every second.
-    fn troubles(&self) -> Vec<Trouble>;
+    fn troubles(&self) -> Vec<HealthIssue>;
 
     /// Answers all appends that wait with [`AppendError::ProducerFailed`](super::AppendError::ProducerFailed): the storage
     /// answers other brokers, where their publishers are better off. A storage of one broker has no reason for it.

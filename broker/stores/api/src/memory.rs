@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use store::Store;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tokio::sync::watch;
 
 const RECORD_BYTES_MAX: usize = 1 << 28;
@@ -283,10 +283,10 @@ impl Logs for MemoryLog {
         })
     }
 
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<HealthIssue> {
         let unreadable = self.inner.faults.unreadable_since();
         let reason = "it was made unreadable".to_owned();
-        let storage = unreadable.map(|since| Trouble { affected: Affected::Storage, since, reason });
+        let storage = unreadable.map(|since| HealthIssue { affected: Affected::Storage, since, reason });
         let streams = self.streams.lock();
         let streams = streams
             .iter()

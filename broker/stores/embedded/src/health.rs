@@ -1,14 +1,14 @@
 //! The status of the store: open, closed or failed. The logs, the readers and the state store share it.
 
 use futures::future::BoxFuture;
-use tidemill_runtime::health::Troubles;
+use tidemill_runtime::health::HealthIssues;
 use tokio::sync::watch;
 
 pub(super) struct Health {
     closed: watch::Sender<bool>,
     failed: watch::Sender<Option<String>>,
     /// The health issues of the state store.
-    pub(super) troubles: Troubles,
+    pub(super) troubles: HealthIssues,
 }
 
 impl Health {
@@ -16,7 +16,7 @@ impl Health {
         Self {
             closed: watch::Sender::new(false),
             failed: watch::Sender::new(None),
-            troubles: Troubles::default(),
+            troubles: HealthIssues::default(),
         }
     }
 

@@ -49,7 +49,7 @@ use tail::Tail;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_runtime::data_directory::DataDirectory;
-use tidemill_runtime::health::Trouble;
+use tidemill_runtime::health::HealthIssue;
 use tidemill_store::intake::Intake;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use tidemill_store::queue_index::Index;
@@ -266,7 +266,7 @@ impl Logs for EmbeddedStorage {
         })
     }
 
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<HealthIssue> {
         let logs = self.logs.present();
         let of_logs =
             logs.iter().filter_map(|(id, log)| Some(id.trouble(log.inner.intake.congestion.trouble()?)));

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::AppendError;
 use tidemill_store::congestion::DISK_FULL;
 use tidemill_store::queue_index::{Index, IndexWrite};
@@ -361,7 +361,7 @@ impl Committer {
             if !full {
                 tracing::error!(directory = %self.directory.display(), "disk is full; state store writes are blocked");
                 self.parts.waits_for_space.set(1);
-                self.parts.health.troubles.report(Trouble::new(Affected::Appends, DISK_FULL));
+                self.parts.health.troubles.report(HealthIssue::new(Affected::Appends, DISK_FULL));
             }
             full = true;
             if self.queue.pause(FULL_PAUSE) {

@@ -42,7 +42,7 @@ use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_top
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
 use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::format::FormatGate;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use tidemill_store::queue_index::Index;
@@ -294,7 +294,7 @@ impl Logs for KafkaStorage {
         })
     }
 
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<HealthIssue> {
         let mut troubles = self.reach.troubles();
         let is_away = !troubles.is_empty();
         troubles.extend(self.check.troubles());

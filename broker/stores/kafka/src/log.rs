@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::Isolation;
-use tidemill_runtime::health::Trouble;
+use tidemill_runtime::health::HealthIssue;
 use tidemill_store::Capabilities;
 use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::{AppendDone, Bounds, BuildRecord, Log, LogReader, ReadError};
@@ -99,7 +99,7 @@ impl KafkaLog {
         self.source.renew();
     }
 
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         self.appender.troubles().into_iter().chain(self.source.troubles.all()).collect()
     }
 

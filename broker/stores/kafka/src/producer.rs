@@ -39,7 +39,7 @@ use tidemill_kafka::{
     GaplessProducer, INVALID_BATCH, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics,
     Timestamps, missing_right,
 };
-use tidemill_runtime::health::Trouble;
+use tidemill_runtime::health::HealthIssue;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence, StoredRecord};
@@ -217,7 +217,7 @@ impl Appender {
     }
 
     /// What to report while appends wait; see [`Congestion::trouble`].
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         let waiting = self.shared.congestion.trouble();
         waiting.map_or_else(Vec::new, |waiting| self.shared.findings.lock().complete(waiting))
     }

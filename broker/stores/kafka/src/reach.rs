@@ -5,7 +5,7 @@ use super::clients::SharedClients;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_kafka::ask_leaders;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -19,28 +19,28 @@ const CLIENT_MAX: Duration = Duration::from_secs(10);
 
 /// Probes Kafka until it is dropped, and keeps the last result.
 pub(super) struct AvailabilityMonitor {
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     _asking: JoinSet<()>,
 }
 
 impl AvailabilityMonitor {
     /// Starts to ask.
     pub(super) fn start(settings: &Arc<KafkaSettings>, clients: &Arc<SharedClients>) -> Self {
-        let troubles = Arc::<Troubles>::default();
+        let troubles = Arc::<HealthIssues>::default();
         let reason = format!("Kafka at {} has not responded yet", settings.client.bootstrap_servers);
-        troubles.report(Trouble::new(Affected::Storage, reason));
+        troubles.report(HealthIssue::new(Affected::Storage, reason));
         let mut asking = JoinSet::new();
         asking.spawn(ask(Arc::clone(settings), Arc::clone(clients), Arc::clone(&troubles)));
         Self { troubles, _asking: asking }
     }
 
     /// The trouble with [`Affected::Storage`] while Kafka does not answer, from the first question without an answer on.
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         self.troubles.all()
     }
 }
 
-async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles: Arc<Troubles>) {
+async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles: Arc<HealthIssues>) {
     let mut client_from = Instant::now();
     loop {
         let since = Instant::now();
@@ -54,7 +54,7 @@ async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles
             Ok(Err(error)) => {
                 let reason =
                     format!("Kafka at {} is not responding: {error}", settings.client.bootstrap_servers);
-                troubles.report(Trouble { affected: Affected::Storage, since, reason });
+                troubles.report(HealthIssue { affected: Affected::Storage, since, reason });
                 if client_from.elapsed() >= CLIENT_MAX {
                     let clients = Arc::clone(&clients);
                     let renewed = tokio::task::spawn_blocking(move || clients.renew()).await;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::missing_right;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::{
     Bounds, LogReader, READ_BYTES_MAX, READ_RECORDS_MAX, ReadError, ReadEvent, StoredRecord,
 };
@@ -119,7 +119,7 @@ impl KafkaReader {
     fn report_trouble(&mut self, since: Instant, reason: String) {
         self.is_troubled = true;
         let affected = Affected::Partition(self.partition);
-        self.source.troubles.report(Trouble { affected, since, reason });
+        self.source.troubles.report(HealthIssue { affected, since, reason });
     }
 
     fn end_trouble(&mut self) {

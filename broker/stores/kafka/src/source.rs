@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::{end_offsets, missing_right, watermarks};
-use tidemill_runtime::health::Troubles;
+use tidemill_runtime::health::HealthIssues;
 use tidemill_store::{Bounds, ReadError};
 use tokio::sync::{Semaphore, watch};
 
@@ -35,7 +35,7 @@ pub(super) struct Source {
     pub(super) end_queries: Semaphore,
     end_query_interval: Duration,
     /// Partitions that cannot be read now.
-    pub(super) troubles: Troubles,
+    pub(super) troubles: HealthIssues,
     /// True when the log is closed for good.
     closed: watch::Receiver<bool>,
 }
@@ -79,7 +79,7 @@ impl Source {
             end_queries: Semaphore::new(END_QUERIES_MAX),
             end_query_interval: END_QUERY_INTERVAL
                 .max(END_QUERY_INTERVAL_PER_PARTITION * u32::from(settings.partitioning.partition_count())),
-            troubles: Troubles::default(),
+            troubles: HealthIssues::default(),
             closed,
         }
     }

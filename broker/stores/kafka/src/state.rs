@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_runtime::health::{Trouble, Troubles};
+use tidemill_runtime::health::{HealthIssue, HealthIssues};
 use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,7 +51,7 @@ pub(super) struct StateTopic {
     index: Arc<KafkaIndex>,
     check: Arc<TopicCheck>,
     renewals: AtomicU64,
-    troubles: Troubles,
+    troubles: HealthIssues,
 }
 
 impl StateTopic {
@@ -68,7 +68,7 @@ impl StateTopic {
             index,
             check,
             renewals: AtomicU64::new(0),
-            troubles: Troubles::default(),
+            troubles: HealthIssues::default(),
         }
     }
 
@@ -82,7 +82,7 @@ impl StateTopic {
     }
 
     /// The groups whose state cannot be stored at present.
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         self.troubles.all()
     }
 

@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tidemill_contract::topics::{Topic, TopicId, compare_topics, stream_topic};
 use tidemill_kafka::{Isolation, TopicCreation, TopicsError, ensure_topics};
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_store::logs::{LogId, OpenLogError, StreamName};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -49,7 +49,7 @@ struct Access {
 }
 
 struct Watch {
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     /// Ends when the log is closed.
     task: JoinSet<()>,
 }
@@ -110,7 +110,7 @@ impl StreamTopics {
         self.kafka.clients.admin().delete(&topic).await.map_err(|error| unavailable(name, error))
     }
 
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         let watches = self.watches.lock();
         watches
             .iter()
@@ -125,7 +125,7 @@ fn unavailable(name: &StreamName, error: impl std::error::Error + Send + Sync + 
 
 impl Access {
     /// Releases `log` when `topic` is right, then reports what somebody does to the topic.
-    async fn watch(self: Arc<Self>, topic: Topic, log: Arc<KafkaLog>, troubles: Arc<Troubles>) {
+    async fn watch(self: Arc<Self>, topic: Topic, log: Arc<KafkaLog>, troubles: Arc<HealthIssues>) {
         let mut closings = log.closings();
         let (mut creation, mut pause, mut served_id) = (self.creation, CHECK_PAUSE, None);
         loop {
@@ -136,11 +136,11 @@ impl Access {
                     "{} was deleted and recreated; restart the brokers, then accept the data loss of the stream",
                     topic.name
                 );
-                troubles.report(Trouble::new(Affected::Topics, reason));
+                troubles.report(HealthIssue::new(Affected::Topics, reason));
                 return log.abandon().await;
             }
             if let Some(problem) = problem {
-                troubles.report(Trouble::new(Affected::Topics, problem));
+                troubles.report(HealthIssue::new(Affected::Topics, problem));
             } else {
                 troubles.end(Affected::Topics);
                 log.release();

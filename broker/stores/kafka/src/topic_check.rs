@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::topics::desired_topics;
 use tidemill_kafka::{TopicCreation, TopicsError, ensure_topics};
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_store::AppendDone;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -28,7 +28,7 @@ pub(super) struct TopicCheck {
     has_passed: AtomicBool,
     /// Answers of appends that wait for the check; `None` once it has passed. Bounded by the callers' windows.
     held: Mutex<Option<Vec<Answer>>>,
-    troubles: Troubles,
+    troubles: HealthIssues,
     refusal: watch::Sender<Option<String>>,
 }
 
@@ -44,7 +44,7 @@ impl TopicCheck {
         Self {
             has_passed: AtomicBool::new(false),
             held: Mutex::new(Some(Vec::new())),
-            troubles: Troubles::default(),
+            troubles: HealthIssues::default(),
             refusal: watch::Sender::new(None),
         }
     }
@@ -77,7 +77,7 @@ impl TopicCheck {
         held.into_iter().flatten().for_each(|answer| answer());
     }
 
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
+    pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         self.troubles.all()
     }
 
@@ -135,7 +135,7 @@ impl TopicCheck {
                     }
                 }
             }
-            self.troubles.report(Trouble::new(Affected::Storage, reason));
+            self.troubles.report(HealthIssue::new(Affected::Storage, reason));
             sleep(PAUSE).await;
         }
         Ok(())

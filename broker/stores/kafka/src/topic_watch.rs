@@ -6,7 +6,7 @@ use super::topic_ids::IdError;
 use std::time::{Duration, Instant};
 use tidemill_contract::topics::{compare_topics, desired_topics};
 use tidemill_kafka::{TopicsError, TrimError};
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::time::{MissedTickBehavior, interval};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -17,7 +17,11 @@ const TRIM_FAILURE_MAX: Duration = Duration::from_secs(300);
 
 /// Reports topics that are missing, too weak, or cannot be trimmed, for as long as they are. Ends with the reason when the
 /// log, the state or the retained messages have another topic.
-pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, troubles: &Troubles) -> String {
+pub(super) async fn watch(
+    settings: &KafkaSettings,
+    clients: &SharedClients,
+    troubles: &HealthIssues,
+) -> String {
     let wanted = desired_topics(&settings.topics, settings.topic_numbers());
     let names: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
     let mut polls = interval(POLL_INTERVAL);
@@ -43,7 +47,7 @@ pub(super) async fn watch(settings: &KafkaSettings, clients: &SharedClients, tro
         if faults.is_empty() {
             troubles.end(Affected::Topics);
         } else {
-            troubles.report(Trouble::new(Affected::Topics, faults.join("; ")));
+            troubles.report(HealthIssue::new(Affected::Topics, faults.join("; ")));
         }
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_runtime::clock::{calendar_ms, storage_ms};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tokio::sync::watch;
 
 /// A probe that has had no response for this long is a health issue before it times out.
@@ -103,12 +103,12 @@ impl Health {
         });
     }
 
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub(crate) fn trouble(&self) -> Option<HealthIssue> {
         let (since, error) = self.probing.lock().clone()?;
         let status = self.status.borrow();
         let slow = (since.elapsed() >= SLOW_PROBE).then_some("the database does not confirm writes");
         let reason = format!("{}: {}", status.kind, error.as_deref().or(slow)?);
-        Some(Trouble { affected: Affected::Storage, since, reason })
+        Some(HealthIssue { affected: Affected::Storage, since, reason })
     }
 
     fn update(&self, change: impl FnOnce(&mut StoreStatus)) {

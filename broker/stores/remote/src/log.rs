@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition, Partitioning};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::logs::StreamName;
 use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::{AppendDone, Bounds, BuildRecord, Capabilities, Log, LogReader, ReadError};
@@ -55,7 +55,7 @@ impl RemoteLog {
                 Err(error) => error,
             };
             drop(lane);
-            self.state.troubles.report(Trouble::new(Affected::Streams, error.to_string()));
+            self.state.troubles.report(HealthIssue::new(Affected::Streams, error.to_string()));
             delays.wait().await;
         };
         self.state.troubles.end(Affected::Streams);
@@ -63,7 +63,7 @@ impl RemoteLog {
         self.services.appender.schedule(&self.state);
     }
 
-    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+    pub(crate) fn troubles(&self) -> Vec<HealthIssue> {
         let waiting = self.state.intake.congestion.trouble().map(|mut trouble| {
             if let Some(error) = &*self.services.appender.error.lock() {
                 trouble.reason.clone_from(error);

@@ -6,7 +6,7 @@ use crate::session::CALL_TIMEOUT;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use tidemill_core::partition::{Offset, Partition, Partitioning};
-use tidemill_runtime::health::Troubles;
+use tidemill_runtime::health::HealthIssues;
 use tidemill_store::intake::{BatchLimit, Intake, PendingAppend};
 use tidemill_store::{AppendError, ReadError};
 use tokio::sync::SetOnce;
@@ -21,7 +21,7 @@ pub(crate) struct LogState {
     /// Whether the log is in the queue of the appender.
     pub(crate) is_scheduled: AtomicBool,
     pub(crate) closed: CancellationToken,
-    pub(crate) troubles: Troubles,
+    pub(crate) troubles: HealthIssues,
     partitions: Vec<Tail>,
 }
 
@@ -38,7 +38,7 @@ impl LogState {
             intake: Intake::new(partitioning, VALUE_BYTES_MAX),
             is_scheduled: AtomicBool::new(false),
             closed,
-            troubles: Troubles::default(),
+            troubles: HealthIssues::default(),
             partitions: partitioning.partitions().map(|_| Tail::default()).collect(),
         }
     }

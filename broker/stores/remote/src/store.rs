@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::admin::store::StoreStatus;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
-use tidemill_runtime::health::Trouble;
+use tidemill_runtime::health::HealthIssue;
 use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
 use tidemill_store::queue_index::Index;
@@ -144,7 +144,7 @@ impl Logs for RemoteStore {
         })
     }
 
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<HealthIssue> {
         let mut troubles = self.retained.troubles();
         for (id, log) in self.logs.present() {
             troubles.extend(log.troubles().into_iter().map(|trouble| id.trouble(trouble)));

@@ -28,7 +28,7 @@ use axum::response::Response;
 use bodies::Bodies;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_contract::streams::{VISIBILITY_MAX, is_stream_name};
 use tidemill_core::session::streams::SESSION_CONSUMER;
 use tidemill_server::connection::Services;
@@ -165,7 +165,7 @@ fn check_consumer(name: &str) -> Result<(), Failure> {
 }
 
 /// A time for which a consumer has a message.
-fn check_lease(field: &str, span: Span) -> Result<Span, Failure> {
+fn check_lease(field: &str, span: ConfigDuration) -> Result<ConfigDuration, Failure> {
     let fits = span.ms() > 0 && span <= VISIBILITY_MAX;
     fits.then_some(span).ok_or_else(|| Failure::invalid(format!("{field}: expected 1ms to {VISIBILITY_MAX}")))
 }

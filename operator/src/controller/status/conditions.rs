@@ -11,7 +11,7 @@ use crate::controller::topics::{self, KafkaObservation};
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use tidemill_contract::admin::trouble::{Affected, Trouble};
+use tidemill_contract::admin::trouble::{Affected, HealthIssue};
 use tidemill_crds::{Kafka, MqttClusterStatus, TopicManagement, condition};
 
 /// Kafka keeps a single copy and does not flush each record to the disk.
@@ -98,7 +98,7 @@ impl Facts<'_> {
     }
 
     /// The health issues that brokers report, each with the broker's name.
-    pub(super) fn reported(&self, is_meant: impl Fn(&Trouble) -> bool) -> Vec<String> {
+    pub(super) fn reported(&self, is_meant: impl Fn(&HealthIssue) -> bool) -> Vec<String> {
         let of_all = self.membership.members.iter().flat_map(|(name, member)| {
             // A broker that joins has no sessions yet, and one that drains hands its partition groups over.
             let serves = self.membership.is_serving(name);
@@ -186,7 +186,7 @@ fn problem(reason: &'static str, reports: &[String]) -> Option<(&'static str, St
 }
 
 /// Whether sessions or publishes wait.
-fn blocks_users(trouble: &Trouble) -> bool {
+fn blocks_users(trouble: &HealthIssue) -> bool {
     match trouble.affected {
         Affected::Topics
         | Affected::Membership

@@ -4,7 +4,7 @@
 use super::conditions::{ConditionStatus, Facts, Finding};
 use crate::controller::topics::KafkaObservation;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use tidemill_contract::admin::trouble::{Affected, Trouble};
+use tidemill_contract::admin::trouble::{Affected, HealthIssue};
 use tidemill_crds::condition;
 
 pub(super) const SLOW: &str = "Slow";
@@ -22,7 +22,7 @@ pub(super) fn is_outage(reason: &str) -> bool {
 }
 
 /// Whether a broker waits for Kafka to acknowledge writes.
-pub(super) fn is_stalled_write(trouble: &Trouble) -> bool {
+pub(super) fn is_stalled_write(trouble: &HealthIssue) -> bool {
     // The producer reports single partitions in the same category as the owners do.
     trouble.affected == Affected::Appends
         || (trouble.affected == Affected::Partitions && trouble.reason.starts_with("appends are "))
@@ -42,8 +42,8 @@ pub(super) fn kafka_ready(facts: &Facts<'_>, seen: &KafkaObservation) -> (Findin
         before.filter(|before| before.reason == SLOW).map(|before| failing(SLOW, &before.message));
     let quiet_since = facts.old.and_then(|old| old.kafka_recovered_at.as_ref()).map(|since| since.0);
     let is_intermittent = still_slow.is_some() || (before.is_some() && quiet_since.is_some());
-    let is_silent = |trouble: &Trouble| trouble.affected == Affected::Storage;
-    let is_down = |trouble: &Trouble| {
+    let is_silent = |trouble: &HealthIssue| trouble.affected == Affected::Storage;
+    let is_down = |trouble: &HealthIssue| {
         let is_brief = trouble.since.parse().is_ok_and(|since| facts.now.duration_since(since) < SLOW_MAX);
         is_silent(trouble) && !(is_intermittent && is_brief)
     };

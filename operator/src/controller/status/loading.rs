@@ -5,13 +5,13 @@ use crate::controller::membership::Membership;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::time::Duration;
-use tidemill_contract::admin::trouble::{Affected, Trouble};
+use tidemill_contract::admin::trouble::{Affected, HealthIssue};
 
 const LOADING: &str = "the state is loading";
 const LOAD_TIME: SignedDuration = SignedDuration::from_secs(15);
 
 /// The time until `trouble` is reported. `None` if it is reported now.
-pub(super) fn remaining_load_time(trouble: &Trouble, now: Timestamp) -> Option<Duration> {
+pub(super) fn remaining_load_time(trouble: &HealthIssue, now: Timestamp) -> Option<Duration> {
     let age = now.duration_since(trouble.since.parse::<Timestamp>().ok()?);
     // A broker clock that is far ahead must not hide a load that is stuck.
     let is_recent = age.abs() < LOAD_TIME;

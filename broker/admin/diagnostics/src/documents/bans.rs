@@ -3,7 +3,7 @@
 use super::MissingBroker;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 
 /// The property of a client that a ban matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -33,7 +33,7 @@ pub struct BanRequest {
     /// The exact client ID, the exact username, or an IP address or CIDR range.
     pub value: String,
     /// The time until the ban expires, at least `1s`.
-    pub duration: Span,
+    pub duration: ConfigDuration,
     /// A note for administrators, at most 256 bytes. The client does not receive it.
     #[serde(default)]
     pub reason: String,

@@ -4,7 +4,7 @@ use super::bridge::Block;
 use super::conf::words;
 use crate::ImportError;
 use tidemill_contract::bridges::{BridgeMqtt, MqttTls, MqttVersion};
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 
 /// Returns all settings except the password.
 pub(super) fn convert(block: &mut Block, hostname: Option<&str>) -> Result<BridgeMqtt, ImportError> {
@@ -14,7 +14,7 @@ pub(super) fn convert(block: &mut Block, hostname: Option<&str>) -> Result<Bridg
         version: Some(version(block)?),
         username: block.take_text("remote_username"),
         tls: tls.filter(|tls| *tls != MqttTls::default()),
-        keep_alive: Some(Span::from_secs(keep_alive_secs(block)?)),
+        keep_alive: Some(ConfigDuration::from_secs(keep_alive_secs(block)?)),
         state_topic: state_topic(block, &client_id)?,
         client_id,
         ..BridgeMqtt::default()

@@ -6,9 +6,9 @@ use tidemill_contract::admin::groups::{Group, GroupMember, GroupQueue};
 use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSubscription, SessionSummary};
 use tidemill_contract::config::SharedStrategy;
 use tidemill_core::attach::StoredSubscription;
-use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionStanding};
+use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionStatus};
 use tidemill_core::packet::Version;
-use tidemill_core::queue::partition::waiting::QueueStanding;
+use tidemill_core::queue::partition::waiting::QueueStatus;
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::topic::SubscriptionTarget;
 
@@ -17,7 +17,7 @@ pub(super) fn build_session((session, subscriptions): &SessionDetail) -> Session
     Session { summary: build_summary(session), subscriptions }
 }
 
-pub(super) fn build_summary(session: &SessionStanding) -> SessionSummary {
+pub(super) fn build_summary(session: &SessionStatus) -> SessionSummary {
     let queue = &session.queue;
     SessionSummary {
         client_id: session.client_id.to_string(),
@@ -51,7 +51,7 @@ fn build_subscription(subscription: &StoredSubscription) -> SessionSubscription 
     }
 }
 
-pub(super) fn build_group(group: &GroupStanding) -> Group {
+pub(super) fn build_group(group: &GroupStatus) -> Group {
     let members = group.members.iter();
     let mut members: Vec<_> = members
         .map(|(client_id, host)| GroupMember { client_id: client_id.to_string(), host: host.id.to_string() })
@@ -89,7 +89,7 @@ pub(crate) fn version_name(version: Version) -> &'static str {
     }
 }
 
-pub(crate) fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
+pub(crate) fn build_lag(queue: &QueueStatus, now_ms: u64) -> SessionLag {
     SessionLag {
         messages: queue.waiting.messages,
         bytes: queue.waiting.bytes,
@@ -97,6 +97,6 @@ pub(crate) fn build_lag(queue: &QueueStanding, now_ms: u64) -> SessionLag {
     }
 }
 
-fn build_dropped(queue: &QueueStanding) -> BTreeMap<String, u64> {
+fn build_dropped(queue: &QueueStatus) -> BTreeMap<String, u64> {
     queue.drops.iter().map(|(reason, count)| (reason.name().to_owned(), count)).collect()
 }

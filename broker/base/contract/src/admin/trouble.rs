@@ -7,8 +7,8 @@ use std::fmt;
 
 /// A current health issue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Trouble {
+#[serde(rename = "Trouble", rename_all = "camelCase")]
+pub struct HealthIssue {
     /// The affected component.
     pub affected: Affected,
     /// The numbers of the affected partition groups or partitions. Absent for other components.
@@ -72,7 +72,7 @@ impl Affected {
     ];
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for HealthIssue {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let numbers: Vec<_> = self.numbers.iter().map(u16::to_string).collect();
         let numbers = numbers.join(", ");
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_trouble_is_told_in_one_line() {
-        let trouble = |affected, numbers: &[u16], reason: &str| Trouble {
+        let trouble = |affected, numbers: &[u16], reason: &str| HealthIssue {
             affected,
             numbers: numbers.to_vec(),
             since: "2026-11-30T18:02:11Z".to_owned(),
@@ -124,7 +124,7 @@ mod tests {
         let text =
             r#"{"affected":"partitions","numbers":[7],"since":"2026-11-30T18:02:11Z","reason":"refused"}"#;
 
-        let trouble: Trouble = serde_json::from_str(text).unwrap();
+        let trouble: HealthIssue = serde_json::from_str(text).unwrap();
 
         assert_eq!((trouble.affected, trouble.numbers.as_slice()), (Affected::Partitions, &[7][..]));
         assert_eq!(serde_json::to_string(&trouble).unwrap(), text);

@@ -2,7 +2,7 @@
 
 use super::Bridge;
 use crate::config::{Config, ConfigError, conflict};
-use crate::span::Span;
+use crate::span::ConfigDuration;
 use crate::streams::{Catalog, Retention, Stream, StreamKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 const NAME_PREFIX: &str = "bridge-";
 /// Released brokers reject a catalog with a new field, so a filter marks the stream.
 const MARKER_FILTER: &str = "$tidemill/buffer";
-const NO_EXPIRY: Span = Span::from_secs(36_500 * 86_400);
+const NO_EXPIRY: ConfigDuration = ConfigDuration::from_secs(36_500 * 86_400);
 
 /// Stores outbound messages until the target has acknowledged them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -3,7 +3,7 @@
 use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, TOPICS_MAX, buffer_name};
 use crate::config::{Config, ConfigError, Kafka, conflict};
 use crate::names::Topics;
-use crate::span::Span;
+use crate::span::ConfigDuration;
 use crate::streams::{is_capturable, is_stream_name};
 use std::collections::BTreeSet;
 
@@ -100,7 +100,7 @@ impl Config {
             )?;
             require(
                 "expiry",
-                route.expiry.is_none_or(|expiry| expiry >= Span::from_secs(1)),
+                route.expiry.is_none_or(|expiry| expiry >= ConfigDuration::from_secs(1)),
                 "must be at least 1s",
             )
         })

@@ -2,7 +2,7 @@
 
 use super::check::{invalid, require};
 use crate::config::ConfigError;
-use crate::span::Span;
+use crate::span::ConfigDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
@@ -31,7 +31,7 @@ pub struct BridgeMqtt {
     pub tls: Option<MqttTls>,
     /// The keep-alive interval. The default is `30s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep_alive: Option<Span>,
+    pub keep_alive: Option<ConfigDuration>,
     /// The maximum number of unacknowledged outbound messages. The default is 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_flight: Option<u16>,
@@ -105,7 +105,7 @@ impl<'de> Deserialize<'de> for MqttVersion {
 
 impl BridgeMqtt {
     /// The default of `keepAlive`.
-    pub const KEEP_ALIVE: Span = Span::from_secs(30);
+    pub const KEEP_ALIVE: ConfigDuration = ConfigDuration::from_secs(30);
     /// The default of `inFlight`.
     pub const IN_FLIGHT: u16 = 100;
 
@@ -153,7 +153,7 @@ impl BridgeMqtt {
             let is_complete = tls.certificate_file.is_some() == tls.key_file.is_some();
             require("tls", is_complete, "certificateFile and keyFile must be set together")?;
         }
-        let keep_alive = Span::from_secs(1)..=Span::from_secs(u16::MAX.into());
+        let keep_alive = ConfigDuration::from_secs(1)..=ConfigDuration::from_secs(u16::MAX.into());
         require(
             "keepAlive",
             self.keep_alive.is_none_or(|span| keep_alive.contains(&span)),

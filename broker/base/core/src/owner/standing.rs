@@ -7,7 +7,7 @@ use crate::member::Member;
 use crate::packet::Version;
 use crate::partition::{Partition, QueueKind};
 use crate::queue::partition::inspect::QueueSnapshot;
-use crate::queue::partition::waiting::QueueStanding;
+use crate::queue::partition::waiting::QueueStatus;
 use crate::shared::strategy::Strategy;
 use crate::topic::SharedFilter;
 use bytestring::ByteString;
@@ -26,7 +26,7 @@ pub struct SessionQuery {
 
 /// One persistent session as its owner knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SessionStanding {
+pub struct SessionStatus {
     pub client_id: ByteString,
     /// The broker that the client is connected to.
     pub host: Option<Member>,
@@ -40,14 +40,14 @@ pub struct SessionStanding {
     pub disconnected_at_ms: Option<u64>,
     /// Its subscriptions, including ended ones that still have messages waiting.
     pub subscription_count: usize,
-    pub queue: QueueStanding,
+    pub queue: QueueStatus,
     /// The owner's time, milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
 /// One shared subscription as its owner knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupStanding {
+pub struct GroupStatus {
     /// `$share/<name>/<filter>`.
     pub name: ByteString,
     pub target: SharedFilter,
@@ -56,14 +56,14 @@ pub struct GroupStanding {
     /// Client ids and hosts of the connected members.
     pub members: Vec<(ByteString, Member)>,
     /// `None` for a group that is served from memory.
-    pub queue: Option<QueueStanding>,
+    pub queue: Option<QueueStatus>,
     /// When a queue without members is deleted, milliseconds since the Unix epoch.
     pub ends_at_ms: Option<u64>,
     pub now_ms: u64,
 }
 
 /// One session with its subscriptions in force.
-pub type SessionDetail = (SessionStanding, Vec<StoredSubscription>);
+pub type SessionDetail = (SessionStatus, Vec<StoredSubscription>);
 
 impl<S: BuildHasher + Clone> Owner<S> {
     /// The first sessions that match `query`, in the order of their client ids. Goes through the whole group once.
@@ -71,11 +71,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// # Errors
     ///
     /// [`OwnerError::Unavailable`] while the queues are not served.
-    pub fn list_sessions(
-        &self,
-        query: &SessionQuery,
-        now_ms: u64,
-    ) -> Result<Vec<SessionStanding>, OwnerError> {
+    pub fn list_sessions(&self, query: &SessionQuery, now_ms: u64) -> Result<Vec<SessionStatus>, OwnerError> {
         let Queues::Loaded(partitions) = &self.queues else { return Err(OwnerError::Unavailable) };
         // Holds the lowest client ids so far, at most one more than asked for.
         let mut found: BTreeMap<&ByteString, (Partition, &Session)> = BTreeMap::new();
@@ -91,10 +87,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 }
             }
         }
-        let standing = |(partition, session): (Partition, &Session)| {
-            self.session_standing(partitions.get(&partition)?, session, now_ms)
+        let status = |(partition, session): (Partition, &Session)| {
+            self.session_status(partitions.get(&partition)?, session, now_ms)
         };
-        Ok(found.into_values().filter_map(standing).collect())
+        Ok(found.into_values().filter_map(status).collect())
     }
 
     /// One session; `None` when the client has none.
@@ -107,8 +103,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let queues = partitions.get(&self.partition_of(client_id)).ok_or(OwnerError::Unavailable)?;
         let Some(session) = queues.sessions.get(client_id) else { return Ok(None) };
         let subscriptions = queues.queues.subscriptions(session.slot).map(|all| all.in_force());
-        let standing = self.session_standing(queues, session, now_ms);
-        Ok(standing.map(|standing| (standing, subscriptions.unwrap_or_default())))
+        let status = self.session_status(queues, session, now_ms);
+        Ok(status.map(|status| (status, subscriptions.unwrap_or_default())))
     }
 
     /// The first groups whose names match `query`, in the order of their names.
@@ -116,13 +112,13 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// # Errors
     ///
     /// [`OwnerError::Unavailable`] while the queues are not served.
-    pub fn list_groups(&self, query: &SessionQuery, now_ms: u64) -> Result<Vec<GroupStanding>, OwnerError> {
+    pub fn list_groups(&self, query: &SessionQuery, now_ms: u64) -> Result<Vec<GroupStatus>, OwnerError> {
         let Queues::Loaded(partitions) = &self.queues else { return Err(OwnerError::Unavailable) };
         let is_meant = |name: &str| {
             name.starts_with(&query.prefix) && query.after.as_deref().is_none_or(|after| name > after)
         };
         let meant = self.groups.by_name.iter().filter(|(name, _)| is_meant(name)).take(query.limit);
-        let listed = meant.map(|(name, group)| GroupStanding {
+        let listed = meant.map(|(name, group)| GroupStatus {
             name: name.clone(),
             target: group.target.clone(),
             strategy: group.members.values().next().map(|member| member.strategy),
@@ -163,17 +159,17 @@ impl<S: BuildHasher + Clone> Owner<S> {
         Ok(slot.and_then(|slot| owned.queues.snapshot(slot, now_ms)))
     }
 
-    fn session_standing(
+    fn session_status(
         &self,
         queues: &OwnedPartition<S>,
         session: &Session,
         now_ms: u64,
-    ) -> Option<SessionStanding> {
+    ) -> Option<SessionStatus> {
         let client_id = &session.id.name;
         let attached = self.clients.attached(client_id);
         let attached = attached.filter(|attached| attached.session == session.id.number);
         let meta = session.meta();
-        Some(SessionStanding {
+        Some(SessionStatus {
             client_id: client_id.clone(),
             host: attached.map(|attached| attached.host.clone()),
             version: meta.version,

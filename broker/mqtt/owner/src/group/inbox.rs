@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
-use tidemill_core::owner::standing::{GroupStanding, SessionDetail, SessionQuery, SessionStanding};
+use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_core::queue::partition::inspect::QueueSnapshot;
-use tidemill_core::queue::partition::waiting::QueueStanding;
+use tidemill_core::queue::partition::waiting::QueueStatus;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::error;
 
@@ -24,13 +24,13 @@ pub(crate) type ReplySender<T = OwnerReply> = oneshot::Sender<Result<T, OwnerErr
 
 pub(crate) enum Request {
     OfHost(OwnerRequest, ReplySender),
-    ListSessions(SessionQuery, ReplySender<Vec<SessionStanding>>),
-    ListGroups(SessionQuery, ReplySender<Vec<GroupStanding>>),
+    ListSessions(SessionQuery, ReplySender<Vec<SessionStatus>>),
+    ListGroups(SessionQuery, ReplySender<Vec<GroupStatus>>),
     /// Asks for the session of a client id; `None` when it has none.
     ShowSession(String, ReplySender<Option<SessionDetail>>),
     Snapshot(Partition, QueueKind, String, ReplySender<Option<QueueSnapshot>>),
     /// Asks for this many queues of each kind and partition.
-    LargestBacklogs(usize, ReplySender<Vec<(QueueId, QueueStanding)>>),
+    LargestBacklogs(usize, ReplySender<Vec<(QueueId, QueueStatus)>>),
     Backlog(ReplySender<u64>),
     ListRefused(ReplySender<Vec<RefusedPartition>>),
     /// Serves a refused partition again, without what it lost.

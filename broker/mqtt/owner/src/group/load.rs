@@ -23,7 +23,7 @@ use tidemill_core::owner::stored::{LoadedGroup, StoredGroup};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_runtime::backoff::Backoff;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use tidemill_store::truncation::{LogEnd, reconcile};
 use tidemill_store::{Loss, ReadError};
@@ -80,7 +80,7 @@ impl Group {
 
     /// Tells people why the queues of the group are not served.
     pub(super) fn report(&self, reason: String) {
-        self.parts.troubles.report(Trouble::new(Affected::Group(self.group), reason));
+        self.parts.troubles.report(HealthIssue::new(Affected::Group(self.group), reason));
     }
 
     /// Serves the queues, or tries again.

@@ -13,7 +13,7 @@ use std::hash::RandomState;
 use tidemill_core::owner::Owner;
 use tidemill_core::owner::partition::OwnedPartition;
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tokio::time::Instant;
 use tracing::{error, warn};
 
@@ -97,7 +97,7 @@ impl PartitionRun {
             "the partition is rejected until an administrator accepts the data loss \
              (POST /v1/partitions/accept-loss?cluster=true on any broker): {reason}"
         );
-        parts.troubles.report(Trouble::new(Affected::Partition(self.partition), trouble));
+        parts.troubles.report(HealthIssue::new(Affected::Partition(self.partition), trouble));
         parts.log.reject(self.partition, reason);
         error!(
             partition = self.partition.0,

@@ -2,7 +2,7 @@
 
 use super::watch::Standstill;
 use std::time::Instant;
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 
 /// What is known beside the fact that appends wait.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Findings {
 
     /// Completes `appends`, which began when the last append was committed: that some partition stood still before is a
     /// trouble of its own.
-    pub(super) fn complete(&self, mut appends: Trouble) -> Vec<Trouble> {
+    pub(super) fn complete(&self, mut appends: HealthIssue) -> Vec<HealthIssue> {
         if let Some((failed, reason)) = &self.failure
             && *failed >= appends.since
         {
@@ -40,13 +40,13 @@ impl Findings {
 }
 
 impl Standstill {
-    fn trouble(&self) -> Trouble {
+    fn trouble(&self) -> HealthIssue {
         let reason = if self.is_taking {
             "appends are stalled although Kafka is accepting writes; the producer will be recreated"
         } else {
             "appends are waiting for a reachable Kafka leader with enough in-sync replicas"
         };
-        Trouble {
+        HealthIssue {
             affected: Affected::Partition(self.partition),
             since: self.since,
             reason: reason.to_owned(),
@@ -71,12 +71,12 @@ mod tests {
             standstills: vec![standstill(1, at(1)), standstill(2, at(4))],
             leaderless: Vec::new(),
         };
-        let waiting = |since| Trouble { since, ..Trouble::new(Affected::Appends, "they wait") };
+        let waiting = |since| HealthIssue { since, ..HealthIssue::new(Affected::Appends, "they wait") };
 
         let nothing_since_3 = findings.complete(waiting(at(3)));
         let one_at_6 = findings.complete(waiting(at(6)));
 
-        let affected = |troubles: &[Trouble]| troubles.iter().map(|it| it.affected).collect::<Vec<_>>();
+        let affected = |troubles: &[HealthIssue]| troubles.iter().map(|it| it.affected).collect::<Vec<_>>();
         assert_eq!(affected(&nothing_since_3), [Affected::Partition(Partition(1)), Affected::Appends]);
         assert!(nothing_since_3[1].reason.ends_with("no permission"), "{nothing_since_3:?}");
         let both = [1, 2].map(|partition| Affected::Partition(Partition(partition)));

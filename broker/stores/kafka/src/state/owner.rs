@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Stored, TransactionalProducer};
-use tidemill_runtime::health::{Affected, Trouble};
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::state::{CommitOutcome, StateWrite};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -114,7 +114,7 @@ impl Owner {
     fn note_failure(&mut self, error: &KafkaError) {
         let group = self.topic.group();
         let reason = format!("cannot write the partition group state: {}", self.topic.why_not_written(error));
-        self.topic.state().troubles.report(Trouble::new(Affected::Group(group), reason));
+        self.topic.state().troubles.report(HealthIssue::new(Affected::Group(group), reason));
         if self.failing_since.is_none() {
             self.failing_since = Some(Instant::now());
             warn!(group = group.0, %error, "cannot write the state; retrying with a new producer");

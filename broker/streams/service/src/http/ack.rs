@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_contract::streams::VISIBILITY_MAX;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_server::stream_service::RECEIVE_MAX;
@@ -37,7 +37,7 @@ struct Retry {
     /// The ID of the message.
     id: Id,
     /// The time until the redelivery, up to `12h`. The default is no delay.
-    delay: Option<Span>,
+    delay: Option<ConfigDuration>,
 }
 
 /// A request to extend the visibility timeout of a message.
@@ -48,7 +48,7 @@ struct Extension {
     /// The ID of the message.
     id: Id,
     /// The new visibility timeout, counted from now. It can be up to `12h`.
-    by: Span,
+    by: ConfigDuration,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -88,7 +88,7 @@ pub(super) async fn answer(
         if delay > Some(VISIBILITY_MAX) {
             return Err(Failure::invalid(format!("retries[].delay: expected at most {VISIBILITY_MAX}")));
         }
-        verdicts.push((id.0, Verdict::Retry { delay_ms: delay.map_or(0, Span::ms) }));
+        verdicts.push((id.0, Verdict::Retry { delay_ms: delay.map_or(0, ConfigDuration::ms) }));
     }
     for Extension { id, by } in extend.into_iter().flatten() {
         verdicts.push((id.0, Verdict::Extend { by_ms: check_lease("extend[].by", by)?.ms() }));

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_core::stream::receipt::Receipt;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_runtime::lifecycle::Phase;
@@ -39,10 +39,10 @@ pub struct ReceiveRequest {
     #[schemars(range(max = RECEIVE_MAX), extend("default" = MAX_DEFAULT))]
     max: Option<usize>,
     /// How long to wait for the first message, up to `60s`. The default is `0s`.
-    wait: Option<Span>,
+    wait: Option<ConfigDuration>,
     /// How long the client has to acknowledge these messages, up to `12h`. It requires `consumer`. The
     /// default is the setting of the stream.
-    visibility_timeout: Option<Span>,
+    visibility_timeout: Option<ConfigDuration>,
     /// An MQTT topic filter. A consumer permanently skips messages that do not match.
     filter: Option<String>,
 }
@@ -193,7 +193,7 @@ impl ReceiveRequest {
         let lease = self.visibility_timeout.map(|span| check_lease("visibilityTimeout", span)).transpose()?;
         let consumer = self.consumer.map(|name| Consumer {
             name: name.into(),
-            visibility_timeout: lease.map(Span::duration),
+            visibility_timeout: lease.map(ConfigDuration::duration),
             is_alone: false,
         });
         let filter = fields::filter(self.filter)?;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::admin::UserProperty;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_contract::streams::Deliveries;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PublishProperties, QoS};
@@ -66,7 +66,7 @@ struct Draft {
     /// The delivery guarantee. The default is the setting of the stream.
     deliveries: Option<Deliveries>,
     /// The time to live, in whole seconds, such as `90s` or `1h`. It sets the MQTT Message Expiry Interval.
-    ttl: Option<Span>,
+    ttl: Option<ConfigDuration>,
     /// The MQTT Content Type.
     content_type: Option<String>,
     /// The MQTT user properties.
@@ -253,7 +253,7 @@ impl Draft {
     }
 }
 
-fn expiry_secs(ttl: Span) -> Result<u32, Failure> {
+fn expiry_secs(ttl: ConfigDuration) -> Result<u32, Failure> {
     let secs =
         u32::try_from(ttl.ms() / 1_000).ok().filter(|secs| *secs > 0 && ttl.ms().is_multiple_of(1_000));
     secs.ok_or_else(|| Failure::invalid(format!("ttl: expected whole seconds from 1s to {}s", u32::MAX)))

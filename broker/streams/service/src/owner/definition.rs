@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_archive::Archive;
-use tidemill_contract::span::Span;
+use tidemill_contract::span::ConfigDuration;
 use tidemill_contract::streams::{Deliveries, Retention, Stream, StreamKey};
 use tidemill_core::stream::entry::Guarantee;
 use tidemill_core::stream::rules::{ArchiveRules, KeyRule, Rules};
@@ -60,7 +60,7 @@ pub(super) fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
         entries_max: ENTRIES_MAX.min(entry_bytes_max / ENTRY_BYTES),
         consumers_max: CONSUMERS_MAX,
         consumer_expiry_ms: stream.consumer_expiry.ms(),
-        retention_ms: kept.time.map_or(u64::MAX, Span::ms),
+        retention_ms: kept.time.map_or(u64::MAX, ConfigDuration::ms),
         retention_bytes,
         block_bytes: BLOCK_BYTES.min(hot_bytes.min(retention_bytes) / 8),
         archive: stream.archive.as_ref().map(|_| ArchiveRules {

@@ -5,7 +5,7 @@ use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_core::stream::key::Address;
-use tidemill_runtime::health::{Affected, Trouble, Troubles};
+use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::sync::watch;
 
 /// The status names so many; `GET /v1/streams/NAME` has all.
@@ -64,7 +64,7 @@ const COUNTS: [(Count, &str, &str); 11] = [
 #[derive(Debug)]
 pub struct Monitor {
     reasons: Mutex<BTreeMap<(Address, Work), String>>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<HealthIssues>,
     full: watch::Sender<BTreeSet<Address>>,
     counters: Vec<(Count, IntCounterVec)>,
     pub(super) consumer_gauges: Vec<IntGaugeVec>,
@@ -74,7 +74,7 @@ impl Monitor {
     /// # Errors
     ///
     /// A metric is registered twice.
-    pub fn new(registry: &Registry, troubles: Arc<Troubles>) -> Result<Self, prometheus::Error> {
+    pub fn new(registry: &Registry, troubles: Arc<HealthIssues>) -> Result<Self, prometheus::Error> {
         let mut counters = Vec::new();
         for (count, name, help) in COUNTS {
             let counter = IntCounterVec::new(
@@ -136,7 +136,7 @@ impl Monitor {
         if told.is_empty() {
             return self.troubles.end(Affected::Streams);
         }
-        self.troubles.report(Trouble::new(Affected::Streams, told.join("; ")));
+        self.troubles.report(HealthIssue::new(Affected::Streams, told.join("; ")));
     }
 
     pub(super) fn trouble(&self, address: &Address) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Diagnosis of queues: the state of a message in a queue, recent drops and the largest backlogs.
 
-use super::waiting::QueueStanding;
+use super::waiting::QueueStatus;
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
@@ -74,7 +74,7 @@ pub struct QueueSnapshot {
     /// The limits in force.
     pub limits: QueueLimits,
     /// The counters.
-    pub standing: QueueStanding,
+    pub standing: QueueStatus,
     /// For each reason that occurred, an upper bound of the time of the last drop.
     pub last_drops: Vec<(DropReason, u64)>,
     /// The unacknowledged messages that were copied out of the log, in offset order.
@@ -162,7 +162,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// The `count` queues with the most waiting messages, largest first. Visits the active queues.
     #[must_use]
-    pub fn largest_backlogs(&self, kind: Option<QueueKind>, count: usize) -> Vec<(QueueId, QueueStanding)> {
+    pub fn largest_backlogs(&self, kind: Option<QueueKind>, count: usize) -> Vec<(QueueId, QueueStatus)> {
         let mut largest = BinaryHeap::new();
         for (slot, queue) in
             self.queues.active().filter(|(_, queue)| kind.is_none_or(|kind| queue.id.kind == kind))

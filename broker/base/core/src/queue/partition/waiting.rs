@@ -10,7 +10,7 @@ use std::hash::BuildHasher;
 
 /// The state of one queue, for an administrator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct QueueStanding {
+pub struct QueueStatus {
     /// Messages that were not handed out yet, without dropped ones.
     pub waiting: Tally,
     /// A lower bound of the publish time of the oldest waiting message, milliseconds since the Unix epoch.
@@ -32,10 +32,10 @@ pub struct QueueStanding {
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// The state of a queue.
     #[must_use]
-    pub fn standing(&self, slot: QueueSlot) -> Option<QueueStanding> {
+    pub fn standing(&self, slot: QueueSlot) -> Option<QueueStatus> {
         let queue = self.queue(slot)?;
         let progress = &queue.progress;
-        Some(QueueStanding {
+        Some(QueueStatus {
             waiting: progress.waiting(),
             oldest_ms: progress.oldest_waiting_ms(),
             in_flight: progress.receivers().in_flight_count(),
