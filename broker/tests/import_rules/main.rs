@@ -11,26 +11,75 @@ use sources::{
 };
 use std::collections::BTreeSet;
 
-/// The crates of the broker above the libraries, each with the ones that it may depend on. Cargo rejects any import that a
-/// manifest does not list, and this table limits the manifests.
+/// Every crate except `core` may depend on these.
+const BASE: &[&str] = &["contract", "core"];
+
+/// These crates connect the others, and may depend on any of them.
+const TOP: &[&str] = &["broker", "e2e", "bench"];
+
+/// All other crates, each with those that it may depend on. Cargo rejects any import that a manifest does not list, and
+/// this table limits the manifests.
 const CRATES: &[(&str, &[&str])] = &[
+    ("core", &[]),
+    ("contract", &[]),
     ("runtime", &[]),
+    ("tls", &[]),
+    ("kafka", &["runtime", "tls"]),
+    ("hbase", &[]),
     ("store", &["runtime"]),
     ("store-embedded", &["runtime", "store"]),
-    ("store-kafka", &["runtime", "store"]),
-    ("store-remote", &["runtime", "store"]),
+    ("store-kafka", &["runtime", "store", "kafka"]),
+    ("store-remote", &["runtime", "store", "tls"]),
     ("store-valkey", &["runtime", "store", "store-remote"]),
     ("store-postgres", &["runtime", "store", "store-remote"]),
-    ("hbase", &[]),
     ("store-hbase", &["runtime", "store", "store-remote", "hbase"]),
     ("cluster-api", &["runtime"]),
     ("cluster", &["runtime", "cluster-api"]),
     ("leases", &["runtime", "cluster-api"]),
+    ("codec", &[]),
+    ("access", &[]),
+    ("diagnostics", &[]),
     ("owner", &["runtime", "cluster-api", "store"]),
-    ("server", &["runtime", "cluster-api", "store"]),
-    ("streams", &["runtime", "cluster-api", "store", "owner", "server"]),
+    ("server", &["runtime", "cluster-api", "store", "access", "codec", "diagnostics", "tls"]),
+    ("archive", &[]),
+    ("streams", &["runtime", "cluster-api", "store", "owner", "server", "access", "archive", "diagnostics"]),
     ("mapping", &[]),
-    ("bridges", &["runtime", "cluster-api", "store", "store-kafka", "owner", "server", "streams", "mapping"]),
+    (
+        "bridges",
+        &[
+            "runtime",
+            "cluster-api",
+            "store",
+            "store-kafka",
+            "owner",
+            "server",
+            "streams",
+            "mapping",
+            "codec",
+            "kafka",
+            "tls",
+        ],
+    ),
+    ("import", &["runtime", "access", "mapping"]),
+    (
+        "admin",
+        &[
+            "runtime",
+            "cluster-api",
+            "cluster",
+            "owner",
+            "server",
+            "streams",
+            "bridges",
+            "diagnostics",
+            "import",
+        ],
+    ),
+    ("crds", &[]),
+    ("operator", &["access", "crds", "kafka", "mapping"]),
+    ("load", &[]),
+    ("cli", &["diagnostics", "load", "tls"]),
+    ("testkit", &["codec"]),
 ];
 
 /// The modules of the server, from the top layer down. Each may import only those below it.
@@ -180,13 +229,30 @@ fn dependencies(name: &str) -> BTreeSet<String> {
 #[test]
 fn crates_depend_only_on_their_layers() {
     let mut broken = Vec::new();
-    for (name, allowed) in CRATES {
+    for name in manifests().keys().filter(|name| !TOP.contains(&name.as_str())) {
+        let Some((_, allowed)) = CRATES.iter().find(|(listed, _)| listed == name) else {
+            broken.push(format!("{name} is missing from CRATES"));
+            continue;
+        };
         let dependencies = dependencies(name);
-        let forbidden = CRATES.iter().map(|(other, _)| other).filter(|other| !allowed.contains(other));
-        let used = forbidden.filter(|other| dependencies.contains(&format!("tidemill-{other}")));
-        broken.extend(used.map(|other| format!("{name} must not depend on {other}")));
+        let used = dependencies.iter().filter_map(|other| other.strip_prefix("tidemill-"));
+        let forbidden = used.filter(|other| !BASE.contains(other) && !allowed.contains(other));
+        broken.extend(forbidden.map(|other| format!("{name} must not depend on {other}")));
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn the_admin_api_logs_with_its_released_targets() {
+    for (path, text) in sources("broker/admin/server/src/") {
+        let (code, module) = (code_of(&text), path.trim_start_matches("broker/admin/server/src"));
+        let calls = code.matches("tracing::").count();
+        let module = module.trim_end_matches("/lib.rs").trim_end_matches(".rs").replace('/', "::");
+        let constant = format!("const LOG_TARGET: &str = \"tidemill_broker::admin{module}\";");
+
+        assert_eq!(code.matches("target: LOG_TARGET").count(), calls, "{path}: a log call has no target");
+        assert!(calls == 0 || code.contains(&constant), "{path} needs {constant}");
+    }
 }
 
 #[test]
