@@ -3,27 +3,33 @@
 
 export TIDEMILL_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidemill
 
-# --workspace selects the same dependency features as `make dist`, so both targets share one build.
+# --workspace selects the same dependency features for the broker and the benchmarks, so they share one build.
 RELEASE = cargo build --release --locked --workspace
 BENCH = cargo run --release --locked --bin bench --
 COMPETITORS = rumqttd rmqtt
 TARGET_DIRECTORY = $$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+# The Cargo profile of run.
+PROFILE = light
 # With TIDEMILL_PROGRAMS=DIRECTORY, run and demo take the programs from there and compile nothing.
-PROGRAMS = $(or $(TIDEMILL_PROGRAMS),$(TARGET_DIRECTORY)/quick)
+PROGRAMS = $(or $(TIDEMILL_PROGRAMS),$(TARGET_DIRECTORY)/$(PROFILE:dev=debug))
 
 .DEFAULT_GOAL := help
 .PHONY: help run demo down fmt check unit e2e test test-all bench results soak reliability images dist tools crds clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
-	@printf '\nTargets marked (root) need root privileges.\nrun and demo use the Cargo profile "quick". bench, images and dist use the fully optimized profile "release",\nwhich takes longer to compile.\n'
+	@printf '\nTargets marked (root) need root privileges.\nrun uses the Cargo profile "light", or PROFILE=... demo uses "quick".\nbench, images and dist use the fully optimized profile "release", which takes longer to compile.\n'
 
 ## Run
 
+# Only flags can select Kafka, Kubernetes or a database, so a run without ARGS omits those features.
 run: ## Run a standalone broker with the embedded log on 127.0.0.1; ARGS='...' passes flags
-	@deploy/local/packages.sh build clients
+	@deploy/local/packages.sh $(if $(ARGS),build,small) clients
 ifndef TIDEMILL_PROGRAMS
-	@cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill
+	@cargo build --profile $(PROFILE) --locked -p tidemill-broker -p tidemill-cli $(if $(ARGS),,--no-default-features)
+endif
+ifneq ($(PROFILE),release)
+	@printf '\nThis build is not fully optimized. For benchmarks, use: make run PROFILE=release\n'
 endif
 	@printf '\nInspect the broker from another terminal (docs/tools.md):\n  export PATH="%s:$$PATH"\n  tidemill status\n\n' "$(PROGRAMS)"
 	@exec "$(PROGRAMS)/tidemill-broker" serve $(ARGS)

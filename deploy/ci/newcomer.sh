@@ -6,7 +6,8 @@
 #   newcomer.sh run | demo
 #   newcomer.sh compile    only clones and compiles; the next call uses that clone
 #
-# With TIDEMILL_PROGRAMS=DIRECTORY, both commands use those programs and compile nothing.
+# With TIDEMILL_PROGRAMS=DIRECTORY, both commands use those programs and compile nothing. The programs of `make run` are in
+# DIRECTORY/small.
 set -euo pipefail
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
@@ -66,7 +67,7 @@ broker_pid() {
 
 start_broker() {
   said "make run" >/dev/null
-  as_newcomer make run > "$work/run.log" 2>&1 &
+  TIDEMILL_PROGRAMS=${TIDEMILL_PROGRAMS:+$TIDEMILL_PROGRAMS/small} as_newcomer make run > "$work/run.log" 2>&1 &
   running=$!
   until_ok 1800 accepts 127.0.0.1 1883
 }
@@ -85,6 +86,7 @@ check_run() {
   subscribe=$(said "mosquitto_sub -h 127.0.0.1 -t 'orders/#' -q 1 -i reader -c -v")
   publish=$(said "mosquitto_pub -h 127.0.0.1 -t orders/1 -q 1 -m hello")
   start_broker
+  "$clone/deploy/ci/small-broker.sh" "/proc/$(broker_pid)/exe"
   bash -c "exec stdbuf -oL $subscribe -d" > "$work/first.log" 2>&1 &
   local subscriber=$!
   until_ok 30 grep -qs '^Subscribed' "$work/first.log"
@@ -202,8 +204,8 @@ fi
 rm -f "$work/cloned"
 if [ "${1:-}" = compile ]; then
   echo "$head" > "$work/cloned"
-  # The same build as in `make run` and deploy/images/build.sh.
-  as_newcomer cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
+  # The same build as in deploy/images/build.sh.
+  as_newcomer cargo build --profile quick --locked -p tidemill-broker -p tidemill-operator -p tidemill-cli
   exit
 fi
 trap finish EXIT

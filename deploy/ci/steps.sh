@@ -4,7 +4,7 @@
 #   steps.sh test                  the tests that need only the build prerequisites
 #   steps.sh check                 the lints and the tests of `cargo test`
 #   steps.sh ci                    what CI runs after `test`: the lints, and the tests on real services (root)
-#   steps.sh all                   `test` and `ci`, with the slow tests and the optimized build of `make run` (root)
+#   steps.sh all                   `test` and `ci`, with the slow tests and the builds of `make run` and `make demo` (root)
 #   steps.sh soak                  the long forms (root)
 #   steps.sh file NAME [TEST...]   the tests of e2e/tests/e2e/*/NAME.rs, with the services that they need; those stay for the next time
 #   steps.sh reliability           the long fault schedules; prints the table of docs/performance.md#reliability
@@ -38,7 +38,7 @@ seed=1
 [ "${TIDEMILL_SOAK:-}" != 1 ] || seed=$(date +%s)
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} TIDEMILL_CRASH_SEED=${TIDEMILL_CRASH_SEED:-$seed}
 
-# `make soak` starts the optimised binaries of `make run`. Debug builds are too slow for millions of messages.
+# `make soak` starts the optimised binaries of `make demo`. Debug builds are too slow for millions of messages.
 [ "${TIDEMILL_SOAK:-}" != 1 ] || export TIDEMILL_E2E_BINARIES=$TIDEMILL_CACHE/run/soak
 
 # --- without services ---
@@ -74,8 +74,8 @@ step_charts() {
 }
 step_lints() {
   cargo clippy --workspace --all-targets --locked -- -D warnings
-  # --all-targets omits a target with `test = false`.
-  cargo clippy --workspace --test e2e --locked -- -D warnings
+  # --all-targets omits a target with `test = false`. This run also checks the broker of `make run`.
+  cargo clippy --workspace --bins --test e2e --no-default-features --locked -- -D warnings
 }
 # Many tests wait for a timer or a child process, so a small machine runs more tests than it has cores.
 step_unit() {
@@ -107,7 +107,7 @@ step_binaries() {
   every_test_has_a_step
   every_slow_test_exists
   [ "${TIDEMILL_SOAK:-}" = 1 ] || return 0
-  cargo build --profile quick --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
+  cargo build --profile quick --locked -p tidemill-broker -p tidemill-operator -p tidemill-cli
   # A copy, because the job quick-build replaces these files while tests run.
   install -D --target-directory "$TIDEMILL_E2E_BINARIES" "${CARGO_TARGET_DIR:-target}"/quick/tidemill{,-broker,-operator}
 }
@@ -202,10 +202,14 @@ step_load() {
   rmdir "$logs" 2>/dev/null || { tail --verbose --lines=+1 "$logs"/*; rm -r "$logs"; return 1; }
 }
 # `make run` and `make demo` word for word. Leaves the demo's cluster, with the operator, for the step after it.
-# The short form uses the binaries of the tests, because the optimized build takes longer than any other step.
+# The short form uses debug binaries, because the optimized builds take longer than any other step.
 step_newcomer() {
   if is_short; then
     export TIDEMILL_PROGRAMS=$TIDEMILL_CACHE/run/programs
+    # With the same targets as in `binaries`, only the crates that have these features are compiled again.
+    cargo build --workspace --bins --test e2e --locked --no-default-features
+    install --strip -D --target-directory "$TIDEMILL_PROGRAMS/small" "${CARGO_TARGET_DIR:-target}"/debug/tidemill{,-broker}
+    cargo build --workspace --bins --test e2e --locked
     install --strip -D --target-directory "$TIDEMILL_PROGRAMS" "${CARGO_TARGET_DIR:-target}"/debug/tidemill{,-broker,-operator}
   fi
   deploy/ci/newcomer.sh

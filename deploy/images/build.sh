@@ -28,11 +28,11 @@ PROFILE=${TIDEMILL_PROFILE:-release}
 PREFIX=${TIDEMILL_IMAGE_PREFIX:-localhost/tidemill-}
 TAG=${TIDEMILL_IMAGE_TAG:-$(version)}
 
-# compile NAME...: with the features of the whole workspace, as `make run` does it, so that dependencies are compiled once.
+# compile NAME...: --workspace would add the test features that the end-to-end tests enable.
 compile() {
-  local name programs=(--bin tidemill)
-  for name in "$@"; do programs+=(--bin "tidemill-$name"); done
-  cargo build --profile "$PROFILE" --locked --workspace "${programs[@]}"
+  local name programs=(-p tidemill-cli)
+  for name in "$@"; do programs+=(-p "tidemill-$name"); done
+  cargo build --profile "$PROFILE" --locked "${programs[@]}"
 }
 
 # Where cargo puts binaries.

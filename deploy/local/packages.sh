@@ -4,6 +4,7 @@
 #   packages.sh SET...
 #
 #   build       compiling the workspace
+#   small       compiling the broker without its default Cargo features
 #   clients     mosquitto_sub and mosquitto_pub, to try a broker with; does not fail where they cannot be installed
 #   check       linters of scripts
 #   mosquitto   clients and a broker to test and to compare with
@@ -30,6 +31,7 @@ for set in "$@"; do
   case $set in
     # librdkafka 2.12.1 includes a header of libcurl although nothing of it is linked.
     build) required+=(build-essential cmake pkg-config libssl-dev zlib1g-dev libcurl4-openssl-dev) ;;
+    small) required+=(build-essential pkg-config libssl-dev) ;;
     clients) optional+=(mosquitto-clients) ;;
     check) required+=(git python3 shellcheck) ;;
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
@@ -49,14 +51,15 @@ for set in "$@"; do
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, small, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
   esac
 done
 
 # Says what compiling needs on a system without dpkg, and fails if there is no compiler at all.
 elsewhere() {
-  local command missing=''
-  for command in cc c++ cmake; do command -v "$command" >/dev/null || missing="$missing $command"; done
+  local command missing='' commands='cc pkg-config'
+  case " ${required[*]:-} " in *" cmake "*) commands='cc c++ cmake' ;; esac
+  for command in $commands; do command -v "$command" >/dev/null || missing="$missing $command"; done
   [ -n "$missing" ] || return 0
   say "missing:$missing. The broker is compiled with Rust, a C and C++ compiler, cmake, pkg-config, and the headers of OpenSSL, zlib and libcurl:"
   cat >&2 <<'TEXT'

@@ -37,7 +37,7 @@ platform() {
 
 programs() {
   local name folder=tidemill-$tag-$platform cli=tidemill-cli-$tag-$platform target
-  cargo build --release --locked --workspace --bin tidemill-broker --bin tidemill-operator --bin tidemill
+  cargo build --release --locked -p tidemill-broker -p tidemill-operator -p tidemill-cli
   target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
   mkdir "$work/$cli"
   cp LICENSE "$target/release/tidemill" "$work/$cli/"
