@@ -13,7 +13,7 @@ const COPY: u8 = 3;
 const UNSYNCED: u8 = 0x40;
 const LAST_OF_BATCH: u8 = 0x80;
 /// Kind, partition, batch, offset, one byte each.
-const BODY_MIN: usize = 4;
+pub(super) const BODY_MIN: usize = 4;
 /// The same with the largest numbers, and the append time.
 const FIELDS_MAX: usize = 1 + 3 + 5 + 10 + 10;
 /// Longest body that a broker writes; a longer one is damage.
@@ -117,7 +117,7 @@ fn unzigzag(number: u64) -> u64 {
     (number >> 1) ^ 0_u64.wrapping_sub(number & 1)
 }
 
-fn frame_checksum(salt: u32, length: u32, body: &[u8]) -> u32 {
+pub(super) fn frame_checksum(salt: u32, length: u32, body: &[u8]) -> u32 {
     let prefix = crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), &length.to_le_bytes());
     crc32c::crc32c_append(prefix, body)
 }

@@ -1,6 +1,7 @@
 use super::*;
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::sample::{Index, select};
 use tidemill_core::partition::Partition;
 
 fn hex(bytes: &[u8]) -> String {
@@ -226,6 +227,59 @@ fn a_newer_version_is_refused_by_its_number() {
     bytes[4] = 3;
 
     assert_eq!(SegmentHeader::decode(&bytes), Err(FormatFault::Version { version: 3, newest: 2 }));
+}
+
+/// The body of a valid frame of each kind and layout, with the header of its segment.
+fn valid_bodies() -> Vec<(SegmentHeader, Vec<u8>)> {
+    let fixed =
+        ["01 0100 02000000 2c01000000000000 0068e5cf8b010000 6869", "82 0000 02000000 0400000000000000"];
+    let mut bodies = fixed.map(|body| (header(Layout::Fixed), unhex(body))).to_vec();
+    for (frame, place, before) in frames() {
+        let mut bytes = Vec::new();
+        encode_frame(&mut bytes, &compact(), &frame, place, before);
+        bodies.push((compact(), bytes.split_off(FRAME_PREFIX)));
+    }
+    bodies
+}
+
+/// A frame in which a part of the body is replaced. Its length and checksum are correct, so the body is decoded.
+fn mutated_frame() -> impl Strategy<Value = (SegmentHeader, Vec<u8>)> {
+    // Random bytes rarely form these numbers: 2^16, 2^32, 2^64 - 1 and 2^64.
+    let limits = &["808004", "8080808010", "ffffffffffffffffff01", "80808080808080808002"][..];
+    let large_number = select(limits).prop_map(unhex);
+    let inserted = prop_oneof![proptest::collection::vec(any::<u8>(), 0..3), large_number];
+    let removed = prop_oneof![3 => 0..3_usize, 1 => 0..30_usize];
+    (select(valid_bodies()), any::<Index>(), removed, inserted).prop_map(
+        |((header, mut body), start, removed, inserted)| {
+            let start = start.index(body.len());
+            body.splice(start..body.len().min(start + removed), inserted);
+            body.resize(body.len().max(frame::BODY_MIN), 0);
+            let length = u32::try_from(body.len()).unwrap();
+            let checksum = frame::frame_checksum(header.salt, length, &body);
+            (header, [&length.to_le_bytes()[..], &checksum.to_le_bytes(), &body].concat())
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(10_000))]
+
+    #[test]
+    fn a_mutated_body_is_rejected_or_decodes_to_a_valid_frame((header, bytes) in mutated_frame()) {
+        match decode_frame(&bytes, &header) {
+            Ok(placed) => {
+                prop_assert_eq!(placed.length, bytes.len());
+                prop_assert!(is_plausible(&bytes, &header, 0..u32::MAX) || placed.frame.batch == u32::MAX);
+                let mut encoded = Vec::new();
+                encode_frame(&mut encoded, &compact(), &placed.frame, placed.place, placed.before);
+                prop_assert_eq!(decode_frames(&encoded, &compact()), [(placed.frame, placed.place, placed.before)]);
+            }
+            Err(fault) => {
+                let is_in_prefix = matches!(fault, FormatFault::Checksum | FormatFault::Value { field: "length" });
+                prop_assert!(!is_in_prefix, "the body was not decoded: {}", fault);
+            }
+        }
+    }
 }
 
 proptest! {
