@@ -50,12 +50,12 @@ pub struct Storage {
     pub(super) retained: RetainedStorage,
     /// Locks the data directory, also with Kafka, so that a second broker on this machine does not fence this one by
     /// accident.
-    #[cfg(feature = "kafka")]
     pub(super) directory: DataDirectory,
     pub(super) format: FormatGate,
     /// The prefix of the cluster's names in Kafka: topics, and the consumer groups and transactional IDs of bridges.
     pub(super) topic_prefix: Option<String>,
     pub(super) database: Option<Database>,
+    #[cfg(feature = "kafka")]
     pub(super) direct: Option<Arc<tidemill_store_kafka::DirectPath>>,
 }
 
