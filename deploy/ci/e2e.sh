@@ -13,7 +13,7 @@ ON_EVERY_STORE=(
 BUSY=(
   kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_topics
   processes_crash processes_interop processes_reach processes_routes processes_streams
-  store_brokers store_hbase store_postgres pods_samples pods_secured
+  released_stores store_brokers store_hbase store_postgres pods_samples pods_secured
 )
 # The test files that keep every core busy or depend on short timeouts of the broker. No other file runs beside them.
 # For example, a handover repeats messages if its last commit takes more than 1 or 2 s.
