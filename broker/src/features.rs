@@ -78,7 +78,7 @@ mod tests {
     fn only_shared_stores_leases_and_kafka_bridges_need_a_feature() {
         for (text, expected) in [
             ("{}", None),
-            ("bridges: [{name: b, mqtt: {url: 'mqtt://localhost'}}]", None),
+            ("bridges: [{name: b, mqtt: {url: 'mqtt://localhost', clientId: c}}]", None),
             ("bridges: [{name: b, kafka: {}}]", Some((Feature::Kafka, "bridges[b].kafka"))),
             ("kafka: {bootstrapServers: localhost}", Some((Feature::Kafka, "kafka"))),
             ("valkey: {address: localhost}", Some((Feature::Databases, "valkey"))),
