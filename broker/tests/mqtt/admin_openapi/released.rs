@@ -59,6 +59,18 @@ fn the_comparison_reports_each_incompatible_change() {
     }
 }
 
+#[test]
+fn the_comparison_reports_a_change_of_a_body_without_a_schema() {
+    let released: Value = serde_json::from_str(RELEASED[1].1).unwrap();
+    assert_eq!(list_differences(&released, &released), Vec::<String>::new());
+
+    for content in [json!({}), json!({"application/octet-stream": {"schema": {"maxLength": 1}}})] {
+        let mut changed = released.clone();
+        changed["paths"]["/v1/import/mosquitto"]["post"]["requestBody"]["content"] = content;
+        assert_eq!(list_differences(&released, &changed).len(), 1);
+    }
+}
+
 fn list_differences(released: &Value, generated: &Value) -> Vec<String> {
     let mut comparison = Comparison { released, generated, differences: BTreeSet::new() };
     for pointer in [
@@ -127,8 +139,11 @@ impl Comparison<'_> {
 
     fn compare_content(&mut self, at: &str, old: &Value, new: &Value, direction: Direction) {
         for (media_type, content) in members(&old["content"]) {
-            let schema = &new["content"][media_type]["schema"];
-            self.compare_schemas(&format!("{at} {media_type}"), &content["schema"], schema, direction);
+            let (at, generated) = (format!("{at} {media_type}"), &new["content"][media_type]);
+            match content.get("schema") {
+                Some(schema) => self.compare_schemas(&at, schema, &generated["schema"], direction),
+                None => self.compare_values(&at, content, generated),
+            }
         }
     }
 
