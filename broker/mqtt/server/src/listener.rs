@@ -159,7 +159,8 @@ impl Listener {
         greetings: &mut JoinSet<()>,
     ) -> io::Result<()> {
         let origin = self.acceptor.origin(peer);
-        let Some((place, wait)) = dispatcher.limiter.enter(&origin) else { return Ok(()) };
+        let is_proxied = self.acceptor.is_proxied(origin.address);
+        let Some((place, wait)) = dispatcher.limiter.enter(&origin, is_proxied) else { return Ok(()) };
         // The socket moves to the reactor of the thread that serves it.
         let socket = socket.into_std()?;
         let arrival = Box::new(Arrival { socket, origin, layers: None, certificate: None, place, wait });

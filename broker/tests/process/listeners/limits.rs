@@ -1,8 +1,10 @@
 //! Each limit is counted, and answered with its code.
 
 use super::site::{Folder, Site, user};
+use super::wire::Wire;
 use crate::client::{Client, will};
-use tidemill_core::packet::{Connect, Version};
+use tidemill_core::packet::{Connect, Packet, Version};
+use tokio::net::TcpSocket;
 
 async fn limited(limit: &str) -> Site {
     Folder::with(&[]).serve(&format!("limits: {{{limit}}}")).await
@@ -27,6 +29,41 @@ async fn a_client_beyond_a_limit_on_connections_is_told_which() {
 
         assert_eq!(refusal, code, "{limit}");
         site.until_counted(&format!("refusals_total{{reason=\"{reason}\"}}"), 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_address_that_exceeds_the_connection_rate_does_not_block_another_address() {
+    for listener in ["mqtt", "mqtt, proxyProtocol: true", "ws, trustedProxies: [127.0.0.1]"] {
+        let config = format!(
+            "auth: {{anonymous: true}}\nlimits: {{connectionsPerSecond: 1}}\n\
+             listeners: [{{name: a, address: '127.0.0.1:0', protocol: {listener}}}]"
+        );
+        let site = Folder::with(&[]).serve(&config).await;
+        let connect_from = async |source: &'static str| {
+            let address = site.addresses[0];
+            if listener.contains("proxyProtocol") {
+                let header = format!("PROXY TCP4 {source} 127.0.0.1 1000 1883\r\n");
+                Wire::to(address).after(header.as_bytes()).connect(user(""))
+            } else if listener.contains("trustedProxies") {
+                Wire::to(address).websocket(&[("x-forwarded-for", source)]).connect(user(""))
+            } else {
+                let socket = TcpSocket::new_v4().unwrap();
+                socket.bind(format!("{source}:0").parse().unwrap()).unwrap();
+                let mut client = Client::over(socket.connect(address).await.unwrap(), Version::V5);
+                client.send(Packet::Connect(Box::new(user("")))).await;
+                Some(client.receive().await.body[1])
+            }
+        };
+        let mut codes = Vec::new();
+        while codes.last() != Some(&Some(0x9F)) {
+            codes.push(connect_from("127.0.0.2").await);
+            assert!(codes.len() < 60, "{listener}: {codes:?}");
+        }
+
+        assert_eq!(connect_from("127.0.0.3").await, Some(0), "{listener}");
+        site.until_counted("refusals_total{reason=\"connection_rate_limit\"}", 1).await;
+        site.until_counted("connections_pending", 0).await;
     }
 }
 

@@ -1,14 +1,16 @@
 //! The limits on connections, of all listeners together. A client beyond one is told so in a CONNACK, as long as few are.
 
+mod rate;
+
 use super::{Origin, Services};
 use crate::mailbox::monotonic_us;
 use parking_lot::Mutex;
+use rate::ConnectionRate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tidemill_core::packet::ReasonCode;
-use tidemill_core::session::pace::Pace;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -67,7 +69,7 @@ struct Counts {
     /// Those between CONNECT and CONNACK.
     logging_in: usize,
     last_number: u64,
-    pace: Pace,
+    rate: ConnectionRate,
 }
 
 /// Counts one socket until it is dropped.
@@ -111,7 +113,13 @@ impl ConnectionLimiter {
 
     /// `None`: close the socket. If too many have not logged in, the one that has been silent for longest makes room, so that
     /// half-open connections cannot lock clients out.
-    pub fn enter(self: &Arc<Self>, origin: &Origin) -> Option<(ConnectionPermit, PendingLogin)> {
+    ///
+    /// If the connection `is_proxied`, call [`PendingLogin::check_rate`] when the proxy has reported the client's address.
+    pub fn enter(
+        self: &Arc<Self>,
+        origin: &Origin,
+        is_proxied: bool,
+    ) -> Option<(ConnectionPermit, PendingLogin)> {
         let settings = self.services.settings();
         let (limits, mut counts) = (&settings.limits, self.counts.lock());
         let is_crowded = counts.pending() >= limits.pending_connections as usize;
@@ -121,17 +129,15 @@ impl ConnectionLimiter {
             Some(Limit::Memory)
         } else if is_crowded && counts.silent.is_empty() {
             Some(Limit::Pending)
+        } else if is_proxied
+            || counts.rate.admit(origin.address, limits.connections_per_second, monotonic_us())
+        {
+            None
         } else {
-            counts
-                .pace
-                .pass(Pace::cost_ns(1, limits.connections_per_second), monotonic_us())
-                .map(|_| Limit::Rate)
-        };
-        let count = |origin: &Origin, limit: Limit| {
-            self.services.metrics.access().refused(origin.visitor(), limit.label(), &limit)
+            Some(Limit::Rate)
         };
         let (stage, wait) = if let Some(limit) = limit {
-            count(origin, limit);
+            self.report(origin, limit);
             if counts.refused >= REFUSED_MAX {
                 return None;
             }
@@ -139,13 +145,17 @@ impl ConnectionLimiter {
             (Stage::Refused(limit), REFUSED_WAIT)
         } else {
             if is_crowded && let Some((_, (oldest, _))) = counts.silent.pop_first() {
-                count(&oldest, Limit::Pending);
+                self.report(&oldest, Limit::Pending);
             }
             (counts.add_silent(origin), CONNECT_WAIT)
         };
         self.show(&counts);
         let place = ConnectionPermit { limiter: Arc::clone(self), is_refused: limit.is_some() };
         Some((place, PendingLogin { limiter: Arc::clone(self), deadline: Instant::now() + wait, stage }))
+    }
+
+    fn report(&self, origin: &Origin, limit: Limit) {
+        self.services.metrics.access().refused(origin.visitor(), limit.label(), &limit);
     }
 
     fn show(&self, counts: &Counts) {
@@ -172,6 +182,27 @@ impl PendingLogin {
     #[must_use]
     pub fn refusal(&self) -> Option<Limit> {
         if let Stage::Refused(limit) = self.stage { Some(limit) } else { None }
+    }
+
+    /// Applies the connection rate to a client behind a proxy, which can set [`Self::refusal`]. `None`: close the socket.
+    pub(crate) fn check_rate(&mut self, origin: &Origin, place: &mut ConnectionPermit) -> Option<()> {
+        let Stage::Silent(number, _) = self.stage else { return Some(()) };
+        let per_second = self.limiter.services.settings().limits.connections_per_second;
+        let mut counts = self.limiter.counts.lock();
+        if counts.rate.admit(origin.address, per_second, monotonic_us()) {
+            return Some(());
+        }
+        self.limiter.report(origin, Limit::Rate);
+        if counts.refused >= REFUSED_MAX {
+            return None;
+        }
+        counts.silent.remove(&number);
+        counts.open -= 1;
+        counts.refused += 1;
+        place.is_refused = true;
+        (self.stage, self.deadline) = (Stage::Refused(Limit::Rate), Instant::now() + REFUSED_WAIT);
+        self.limiter.show(&counts);
+        Some(())
     }
 
     /// Runs a step before CONNECT. `None`, and the end of the connection, if its time is up or its place is needed.

@@ -5,7 +5,7 @@ use super::proxy::{self, ProxyError};
 use super::tls::{HANDSHAKE, Tls};
 use super::upgrade::{Pages, Upgrade, UpgradeError};
 use crate::access::Certificate;
-use crate::connection::{Arrival, ListenerInfo, Origin, PendingLogin};
+use crate::connection::{Arrival, ConnectionPermit, ListenerInfo, Origin, PendingLogin};
 use crate::metrics::Metrics;
 use crate::reload::{FileError, Reloads};
 use crate::transport::Layers;
@@ -96,6 +96,16 @@ impl Acceptor {
         self.tls.is_none() && !self.config.protocol.is_websocket() && !self.config.proxy_protocol
     }
 
+    /// Whether `peer` reports the address of the client during the handshakes.
+    pub(super) fn is_proxied(&self, peer: IpAddr) -> bool {
+        self.config.proxy_protocol || self.is_websocket_proxy(peer)
+    }
+
+    fn is_websocket_proxy(&self, peer: IpAddr) -> bool {
+        self.config.protocol.is_websocket()
+            && self.config.trusted_proxies.iter().any(|proxy| proxy.contains(peer))
+    }
+
     pub(super) fn origin(&self, peer: SocketAddr) -> Origin {
         Origin { entrance: Arc::clone(&self.entrance), address: peer.ip().to_canonical(), port: peer.port() }
     }
@@ -108,8 +118,8 @@ impl Acceptor {
 
     /// Brings a client as far as its first byte of MQTT, or refuses it.
     pub(super) async fn greet(&self, arrival: Box<Arrival>) -> Option<Box<Arrival>> {
-        let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
-        let outcome = self.shake_hands(socket, &mut origin.address, &mut wait).await;
+        let Arrival { socket, mut origin, mut place, mut wait, .. } = *arrival;
+        let outcome = self.shake_hands(socket, &mut origin, &mut place, &mut wait).await;
         let Accepted { socket, layers, certificate } =
             outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
         Some(Box::new(Arrival { socket, origin, layers, certificate, place, wait }))
@@ -117,8 +127,8 @@ impl Acceptor {
 
     /// Brings a client as far as its first byte of HTTP, or refuses it.
     pub(super) async fn accept_http(&self, arrival: Box<Arrival>) -> Option<HttpConnection> {
-        let Arrival { socket, mut origin, place, mut wait, .. } = *arrival;
-        let outcome = self.open_channel(socket, &mut origin.address, &mut wait).await;
+        let Arrival { socket, mut origin, mut place, mut wait, .. } = *arrival;
+        let outcome = self.open_channel(socket, &mut origin, &mut place, &mut wait).await;
         let (channel, certificate) = outcome.inspect_err(|error| self.report(error, &origin, &wait)).ok()?;
         Some(HttpConnection { channel, origin, certificate, place, wait })
     }
@@ -140,11 +150,19 @@ impl Acceptor {
     async fn shake_hands(
         &self,
         socket: net::TcpStream,
-        address: &mut IpAddr,
+        origin: &mut Origin,
+        place: &mut ConnectionPermit,
         wait: &mut PendingLogin,
     ) -> Result<Accepted, AcceptError> {
-        let (mut channel, certificate) = self.open_channel(socket, address, wait).await?;
-        let frames = wait.bound(self.upgrade(&mut channel, address)).await.ok_or(AcceptError::Silent)??;
+        let (mut channel, certificate) = self.open_channel(socket, origin, place, wait).await?;
+        let is_forwarded = self.is_websocket_proxy(origin.address);
+        let frames = wait
+            .bound(self.upgrade(&mut channel, &mut origin.address))
+            .await
+            .ok_or(AcceptError::Silent)??;
+        if is_forwarded {
+            wait.check_rate(origin, place).ok_or(AcceptError::Silent)?;
+        }
         let (socket, layers) = match channel {
             Either::Left(socket) => (socket, Layers::default()),
             Either::Right(stream) => stream.into_layers(),
@@ -156,10 +174,15 @@ impl Acceptor {
     async fn open_channel(
         &self,
         socket: net::TcpStream,
-        address: &mut IpAddr,
+        origin: &mut Origin,
+        place: &mut ConnectionPermit,
         wait: &mut PendingLogin,
     ) -> Result<(Channel, Option<Certificate>), AcceptError> {
-        let socket = wait.bound(self.open_socket(socket, address)).await.ok_or(AcceptError::Silent)??;
+        let socket =
+            wait.bound(self.open_socket(socket, &mut origin.address)).await.ok_or(AcceptError::Silent)??;
+        if self.config.proxy_protocol && !self.is_websocket_proxy(origin.address) {
+            wait.check_rate(origin, place).ok_or(AcceptError::Silent)?;
+        }
         let Some(tls) = &self.tls else { return Ok((Either::Left(socket), None)) };
         wait.restart(TLS_HANDSHAKE_WAIT);
         let handshake = timeout(TLS_HANDSHAKE_WAIT, Box::pin(tls.accept(socket)));
