@@ -16,14 +16,17 @@ mod standalone {
 mod interop {
     mod interop;
     mod interop_bridges;
+    pub(crate) mod interop_bursts;
     mod interop_console;
     pub(crate) mod interop_listeners;
     mod interop_terminal;
+    pub(crate) mod mosquitto_differential;
     pub(crate) mod rumqttd_differential;
     mod rumqttd_router;
     mod standalone;
     mod standalone_dead_clients;
     mod standalone_full_disk;
+    mod standalone_memory_limit;
 }
 
 mod archives {
@@ -56,6 +59,7 @@ mod processes {
     mod processes_bridge_inbound;
     mod processes_bridges;
     pub(crate) mod processes_buffers;
+    mod processes_bursts;
     pub(crate) mod processes_clock;
     mod processes_crash;
     mod processes_drain;
