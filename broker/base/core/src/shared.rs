@@ -69,6 +69,11 @@ impl<M> Members<M> {
         Self { strategy, members: Vec::new(), turn: 0 }
     }
 
+    #[must_use]
+    pub fn strategy(&self) -> Strategy {
+        self.strategy
+    }
+
     /// Changes the strategy for the next messages.
     pub fn set_strategy(&mut self, strategy: Strategy) {
         self.strategy = strategy;

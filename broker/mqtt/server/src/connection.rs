@@ -338,7 +338,9 @@ impl Connection {
             self.follow_settings();
             self.poll_exactly_once(context);
             self.poll_retained(context);
-            self.is_member = self.is_member && self.services.registry.serve_member(&self.registered);
+            if self.is_member {
+                self.serve_member();
+            }
             self.feeds.poll(&self.services, &self.mailbox, context, |words| {
                 self.rare.to_mut().words = Some(Box::new(words));
             });

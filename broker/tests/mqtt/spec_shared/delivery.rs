@@ -123,28 +123,57 @@ async fn a_repeated_subscribe_replaces_the_options_of_the_member() {
     assert_eq!(client.ping().await, []);
 }
 
+async fn a_member_at_its_receive_maximum_gets_no_further_job() {
+    for (version, strategy) in
+        [(Version::V5, "roundRobin"), (Version::V3_1_1, "random"), (Version::V5, "leastInFlight")]
+    {
+        let config = format!("limits: {{inFlight: 1}}\nsharedSubscriptions: {{strategy: {strategy}}}\n");
+        let broker = World::start_with(&config).await;
+        let worker =
+            |name| member_with(&broker, narrow(connect(version, name), 1), "$share/g/t", QoS::AtLeastOnce);
+        let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
+        let mut busy = worker("busy").await;
+        publish(&mut publisher, "t", [0]).await;
+        assert_eq!(number(&busy.receive().await), 0);
+        let mut idle = worker("idle").await;
+
+        publish(&mut publisher, "t", 1..20).await;
+
+        for expected in 1..20 {
+            assert_eq!(take(&mut idle).await, expected, "{strategy}");
+        }
+    }
+}
+
+async fn a_member_that_is_busy_with_another_group_is_skipped() {
+    let broker = World::start().await;
+    let mut busy =
+        member_with(&broker, narrow(connect(Version::V5, "busy"), 1), "$share/g/t", QoS::AtLeastOnce).await;
+    busy.subscribe(&[("$share/g/other", QoS::AtLeastOnce)]).await;
+    let mut idle = member(&broker, Version::V5, "idle", "$share/g/t").await;
+    let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
+    publisher.ping().await;
+    publish(&mut publisher, "other", [0]).await;
+    assert_eq!(number(&busy.receive().await), 0);
+    busy.ping().await;
+
+    publish(&mut publisher, "t", 1..5).await;
+
+    assert_eq!(numbers(&mut idle).await, [1, 2, 3, 4]);
+}
+
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
-async fn a_member_whose_mailbox_is_full_is_skipped() {
-    for version in VERSIONS {
-        let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
-        let mut slow =
-            member_with(&broker, narrow(connect(version, "slow"), 1), "$share/g/t", QoS::AtLeastOnce).await;
-        let mut quick = member(&broker, version, "quick", "$share/g/t").await;
-        let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
-        let mut taken = Vec::new();
+async fn a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_the_others() {
+    let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+    let mut slow = member(&broker, Version::V3_1_1, "slow", "$share/g/t").await;
+    let mut quick = member(&broker, Version::V3_1_1, "quick", "$share/g/t").await;
+    let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
-        // One message in flight and two waiting: then the slow member accepts no more.
-        for round in 0..4 {
-            publish(&mut publisher, "t", [2 * round, 2 * round + 1]).await;
-            taken.extend(take_all(&mut quick, if round < 3 { 1 } else { 2 }).await);
-            quick.ping().await;
-        }
+    publish(&mut publisher, "t", 0..7).await;
 
-        assert_eq!(taken, [1, 3, 5, 6, 7]);
-        assert_eq!(take_all(&mut slow, 3).await, [0, 2, 4]);
-        assert_eq!(dropped(&broker, "slow_client_closed"), 0);
-    }
+    assert_eq!(take_all(&mut quick, 5).await, [1, 2, 3, 5, 6]);
+    assert_eq!(take_all(&mut slow, 2).await, [0, 4]);
 }
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
@@ -214,6 +243,8 @@ async fn wills_are_shared_as_well() {
 }
 
 in_both_worlds!(
+    a_member_at_its_receive_maximum_gets_no_further_job,
+    a_member_that_is_busy_with_another_group_is_skipped,
     a_message_goes_to_exactly_one_member_and_every_member_has_its_turn,
     an_ordinary_subscription_of_a_member_brings_a_copy_of_its_own,
     two_filters_under_one_group_name_are_two_groups,

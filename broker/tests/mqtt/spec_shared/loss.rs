@@ -12,7 +12,8 @@ use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Versio
 #[tokio::test]
 async fn what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_order_and_once() {
     for version in VERSIONS {
-        let broker = World::start_with("limits: {inFlight: 2}\n").await;
+        let broker =
+            World::start_with("limits: {inFlight: 2}\nsharedSubscriptions: {strategy: sticky}\n").await;
         let lost = narrow(connect(version, "lost"), 2);
         let mut lost = member_with(&broker, lost, "$share/g/t", QoS::AtLeastOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -96,19 +97,22 @@ async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn what_other_members_have_no_room_for_waits_until_they_have() {
-    let broker = World::start_with("limits: {mailboxMessages: 3, inFlight: 1}\n").await;
+    let broker = World::start_with(
+        "limits: {mailboxMessages: 3, inFlight: 1}\nsharedSubscriptions: {strategy: sticky}\n",
+    )
+    .await;
     let mut lost = member(&broker, Version::V3_1_1, "a", "$share/g/t").await;
     let mut heir = member(&broker, Version::V3_1_1, "b", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     publish(&mut publisher, "t", 0..8).await;
-    assert_eq!((numbers(&mut lost).await, numbers(&mut heir).await), (vec![0], vec![1]), "four for each");
+    assert_eq!((numbers(&mut lost).await, numbers(&mut heir).await), (vec![0], vec![4]), "four for each");
 
     lose(&broker, lost, "a").await;
 
     assert_eq!(redistributed(&broker), 4);
     assert_eq!(dropped(&broker, "shared_backlog_full"), 1, "room for three");
     heir.puback(1).await;
-    assert_eq!(take_all(&mut heir, 6).await, [3, 5, 7, 2, 4, 6]);
+    assert_eq!(take_all(&mut heir, 6).await, [5, 6, 7, 1, 2, 3]);
     assert!(numbers(&mut heir).await.is_empty());
 }
 
@@ -134,7 +138,8 @@ async fn what_a_client_had_from_a_group_that_it_left_is_still_its_own() {
 #[tokio::test]
 async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_clean_session_else() {
     for version in VERSIONS {
-        let broker = World::start_with("limits: {inFlight: 2}\n").await;
+        let broker =
+            World::start_with("limits: {inFlight: 2}\nsharedSubscriptions: {strategy: sticky}\n").await;
         let lost = narrow(connect(version, "lost"), 2);
         let mut lost = member_with(&broker, lost, "$share/g/t", QoS::ExactlyOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;

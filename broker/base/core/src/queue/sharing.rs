@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) struct Sharing {
     /// The receivers that take new messages.
     pub(super) members: Members<ReceiverSlot>,
-    /// What the clients have in flight from elsewhere, for the strategy that goes by the load.
+    /// What the clients have in flight from elsewhere. Except with `leastInFlight`, it is 0 unless their window is full.
     pub(super) other_loads: BTreeMap<ReceiverSlot, usize>,
 
     served_count: u64,
@@ -43,7 +43,16 @@ impl Sharing {
         };
         let keys =
             PublishKeys { publisher: "", topic: "", random: xxh3_64(&self.served_count.to_le_bytes()) };
-        self.members.choose(keys, load).filter_map(|place| self.members.at(place).copied()).find(has_room)
+        let mut candidates = self
+            .members
+            .choose(keys, load)
+            .filter_map(|place| self.members.at(place).copied())
+            .filter(has_room)
+            .peekable();
+        // If other subscriptions fill all windows, the message waits at a host. It would otherwise never get its turn.
+        let first = *candidates.peek()?;
+        let is_ready = |slot: &ReceiverSlot| at(slot).is_some_and(|one| load(slot) < usize::from(one.window));
+        candidates.find(is_ready).or(Some(first))
     }
 
     pub(super) fn is_blocked(&self) -> bool {

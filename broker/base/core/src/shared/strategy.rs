@@ -37,6 +37,12 @@ impl Strategy {
         matches!(self, Self::HashPublisher | Self::HashTopic)
     }
 
+    /// Whether consecutive messages are meant for the same member.
+    #[must_use]
+    pub fn has_affinity(self) -> bool {
+        self.has_keys() || self == Self::Sticky
+    }
+
     #[must_use]
     pub fn key_of(self, message: &Message) -> Option<&str> {
         match self {

@@ -125,6 +125,18 @@ impl Connection {
         self.confirm_joins();
         self.announce_groups();
         self.services.router.forget_away(&self.registered.request.client_id);
+        self.send_shared_backlog();
+    }
+
+    /// Delivers the messages that the client has become ready for, from queues and from memory.
+    pub(super) fn serve_member(&mut self) {
+        self.is_member = self.services.registry.serve_member(&self.registered);
+        if !self.work.is_under_way() {
+            self.send_shared_backlog();
+        }
+    }
+
+    fn send_shared_backlog(&self) {
         if !self.services.router.has_shared_backlog() {
             return;
         }

@@ -6,6 +6,7 @@ use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
 use crate::metrics::DropReason;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tidemill_core::packet::QoS;
 use tidemill_core::partition::Offset;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::outbound::Lost;
@@ -38,6 +39,14 @@ impl Mailbox {
     pub fn has_room(&self) -> bool {
         let inner = self.inner.lock();
         inner.takes_deliveries() && !self.context.limits.get().are_reached(&inner, 0)
+    }
+
+    /// Whether a message would be sent without waiting for an acknowledgment or for the socket. Both events wake the
+    /// connection's task.
+    #[must_use]
+    pub fn is_ready_for(&self, qos: QoS) -> bool {
+        let inner = self.inner.lock();
+        !inner.is_blocked && inner.outbound.takes_at_once(qos)
     }
 
     /// Delivers one message of the shared subscription `share`, unless the mailbox is full or the connection is closing.

@@ -359,10 +359,23 @@ impl Membership {
         self.waiting.len() < waited
     }
 
-    /// What the client has in flight from elsewhere, if the group goes by that.
+    /// What the client has in flight from elsewhere, if the owner needs that to select a member.
     fn other_load(&self, client: &Registered) -> Option<u16> {
-        let other = client.mailbox.load().saturating_sub(self.in_flight.len() - self.waiting.len());
-        (self.terms.strategy == Strategy::LeastInFlight).then(|| other.try_into().unwrap_or(u16::MAX))
+        let (load, window) = (client.mailbox.load(), client.request.window);
+        let other = load.saturating_sub(self.in_flight.len() - self.waiting.len());
+        let other = u16::try_from(other).unwrap_or(u16::MAX);
+        if self.terms.strategy == Strategy::LeastInFlight {
+            return Some(other);
+        }
+        // Each change costs a notice, so the other strategies report only a full window.
+        let has_queue =
+            !self.done.is_empty() || self.terms.keeps_with(client.request.lifetime.expiry_secs()).is_some();
+        let is_busy = other > 0 && load >= usize::from(window);
+        if is_busy && has_queue && !self.terms.strategy.has_affinity() {
+            Some(other.min(window))
+        } else {
+            self.other_load.and(Some(0))
+        }
     }
 
     fn finish(&mut self, offsets: &[Offset]) {

@@ -211,21 +211,22 @@ impl Router {
         self.shared.has_backlog()
     }
 
-    /// Delivers the backlog of groups, as long as `mailbox`, one of their members, has room.
+    /// Delivers the backlog of groups, as long as `mailbox`, one of their members, has room. The oldest backlog is first,
+    /// so that one group cannot keep the member busy while another waits.
     pub fn drain_shared<'a>(
         &self,
         mailbox: &Arc<Mailbox>,
         targets: impl IntoIterator<Item = &'a SharedFilter>,
         batch: &mut WriteBatch,
     ) {
-        for target in targets {
-            if !mailbox.has_room() {
-                return;
-            }
-            let group = self.shared.index.lock().find(target).cloned();
-            if let Some(group) = group {
-                group.drain(batch);
-            }
+        let with_backlog = |target: &SharedFilter| {
+            let group = self.shared.index.lock().find(target).cloned()?;
+            Some((group.backlog_since_ms()?, group))
+        };
+        let mut groups: Vec<_> = targets.into_iter().filter_map(with_backlog).collect();
+        groups.sort_by_key(|(since_ms, _)| *since_ms);
+        for (_, group) in groups.iter().take_while(|_| mailbox.has_room()) {
+            group.drain(batch);
         }
     }
 

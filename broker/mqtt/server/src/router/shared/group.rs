@@ -1,4 +1,7 @@
-//! One shared subscription: its members, the choice of the member that gets a message, and the backlog while all are full.
+//! One shared subscription: its members, the choice of the member that gets a message, and the backlog while all are busy.
+//!
+//! A message waits in the backlog until a member is ready for it. It waits in a mailbox only if the strategy has affinity,
+//! if it has QoS 0, or if the backlog is full.
 
 use super::MemberLeaves;
 use crate::mailbox::{LiveDelivery, Mailbox, MailboxLimits, Offer, WriteBatch};
@@ -40,8 +43,10 @@ struct State {
     brokers: Brokers,
     /// Disconnected persistent sessions, with the QoS of their subscription.
     away: BTreeMap<ByteString, QoS>,
-    /// Messages that no member had room for. They are older than any new publish, so they are delivered first.
+    /// Messages that no member could take. They are older than any new publish, so they are delivered first.
     backlog: Backlog,
+    /// The place of the member that was selected last. It is the least likely to be stalled.
+    last_place: usize,
     /// State of a xorshift generator; never 0.
     random: u64,
 }
@@ -64,6 +69,17 @@ impl ConnectedMember {
             identifiers: identifier.map(|identifier| [identifier].into()),
         }
     }
+
+    /// False if the mailbox is full or closed.
+    fn offer(&self, share: ShareId, message: &Arc<Message>, batch: &mut WriteBatch) -> bool {
+        let delivery = LiveDelivery {
+            message,
+            qos: message.qos.min(self.qos),
+            retain: message.retain && self.retain_as_published,
+            identifiers: self.identifiers.as_ref(),
+        };
+        self.mailbox.offer(delivery, share, batch) == Offer::Taken
+    }
 }
 
 impl ShareGroup {
@@ -80,6 +96,7 @@ impl ShareGroup {
             brokers: Brokers::new(strategy),
             away: BTreeMap::new(),
             backlog: Backlog::new(limits.messages, limits.bytes),
+            last_place: 0,
             random: RandomState::new().hash_one(id) | 1,
         };
         let (metrics, backlogs) = (metrics.clone(), Arc::clone(backlogs));
@@ -178,27 +195,44 @@ impl ShareGroup {
 
     /// Delivers a message to one member, or keeps it; see [`Self::keep_or_drop`].
     pub(in crate::router) fn deliver(&self, message: &Arc<Message>, batch: &mut WriteBatch) {
-        self.change(|state| {
-            let is_next = message.qos == QoS::AtMostOnce || {
-                state.drain(self.id, batch);
-                state.backlog.is_empty()
-            };
+        let starts_backlog = self.change(|state| {
+            let was_empty = state.backlog.is_empty();
+            let is_next = was_empty || message.qos == QoS::AtMostOnce;
             if !is_next || !state.hand_out(self.id, message, batch) {
-                self.keep_or_drop(state, message);
+                self.keep_or_drop(state, message, batch);
             }
+            was_empty && !state.backlog.is_empty()
         });
+        // A member may have become ready, and checked for a backlog before this one was counted.
+        if starts_backlog {
+            self.drain(batch);
+        }
     }
 
     /// Adds a message above QoS 0 to the backlog if a member may take it later: one that is connected and full, or a disconnected
     /// session that subscribed above QoS 0. Otherwise the message is dropped.
-    fn keep_or_drop(&self, state: &mut State, message: &Arc<Message>) {
+    fn keep_or_drop(&self, state: &mut State, message: &Arc<Message>, batch: &mut WriteBatch) {
         if message.qos != QoS::AtMostOnce && state.keeps() {
-            self.report_drops(state.backlog.push(Arc::clone(message)), DropReason::SharedBacklogFull);
+            let excess = state.backlog.push(Arc::clone(message));
+            self.handle_excess(state, excess, batch);
         } else if state.connected.is_empty() {
             self.metrics.record_group_drop(&self.name, message, DropReason::NoSharedMember);
         } else {
             self.metrics.report_group_drop(&self.name, message, DropReason::MailboxFull);
         }
+    }
+
+    /// Moves messages that exceed the limits of the backlog to mailboxes. Drops them if those are full too.
+    fn handle_excess(&self, state: &mut State, mut excess: Vec<Arc<Message>>, batch: &mut WriteBatch) {
+        excess.retain(|message| {
+            !state.hand_out(self.id, message, batch) && !state.buffer(self.id, message, batch)
+        });
+        self.report_drops(excess, DropReason::SharedBacklogFull);
+    }
+
+    /// The publish time of the next message in the backlog.
+    pub(super) fn backlog_since_ms(&self) -> Option<u64> {
+        self.state.lock().backlog.first().map(|message| message.publish_time_ms)
     }
 
     fn report_drops(&self, messages: impl IntoIterator<Item = Arc<Message>>, reason: DropReason) {
@@ -225,10 +259,10 @@ impl ShareGroup {
             {
                 messages.next();
             }
-            let gone = state.backlog.push_older(messages);
-            self.report_drops(gone, DropReason::SharedBacklogFull);
-            state.drain(self.id, batch);
+            let excess = state.backlog.push_older(messages);
+            self.handle_excess(state, excess, batch);
         });
+        self.drain(batch);
     }
 
     /// Delivers the backlog as far as members have room.
@@ -251,30 +285,31 @@ impl ShareGroup {
 }
 
 impl State {
-    /// Offers a message to the chosen member, then to the others in order. False if none has room.
+    /// Offers a message to the chosen member, then to the others in order. False if none takes it.
     fn hand_out(&mut self, share: ShareId, message: &Arc<Message>, batch: &mut WriteBatch) -> bool {
         let keys = PublishKeys {
             publisher: &message.publisher,
             topic: message.topic.as_str(),
             random: next_random(&mut self.random),
         };
+        let has_affinity = self.connected.strategy().has_affinity();
         for place in self.connected.choose(keys, |member| member.mailbox.load()) {
-            let Some(member) = self.connected.at(place) else { continue };
-            let delivery = LiveDelivery {
-                message,
-                qos: message.qos.min(member.qos),
-                retain: message.retain && member.retain_as_published,
-                identifiers: member.identifiers.as_ref(),
-            };
-            match member.mailbox.offer(delivery, share, batch) {
-                Offer::Taken => {
-                    self.connected.handle_taken(place);
-                    return true;
-                }
-                Offer::Full | Offer::Closed => {}
+            if let Some(member) = self.connected.at(place)
+                && (has_affinity || member.mailbox.is_ready_for(message.qos.min(member.qos)))
+                && member.offer(share, message, batch)
+            {
+                self.connected.handle_taken(place);
+                self.last_place = place;
+                return true;
             }
         }
-        false
+        message.qos == QoS::AtMostOnce && self.buffer(share, message, batch)
+    }
+
+    /// Adds a message to the mailbox of a busy member. False if all mailboxes are full.
+    fn buffer(&self, share: ShareId, message: &Arc<Message>, batch: &mut WriteBatch) -> bool {
+        let places = (self.last_place..self.connected.len()).chain(0..self.last_place);
+        places.filter_map(|place| self.connected.at(place)).any(|member| member.offer(share, message, batch))
     }
 
     fn drain(&mut self, share: ShareId, batch: &mut WriteBatch) {
