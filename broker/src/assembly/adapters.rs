@@ -19,14 +19,18 @@ use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Re
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::owner::attach::Conflict;
+use tidemill_core::owner::effect::QueueEnd;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::queue::limits::DropReason;
+use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::routes::LiveRoute;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
+use tidemill_diagnostics::drops::Cause;
 use tidemill_diagnostics::events::Event;
+use tidemill_diagnostics::messages::DropReason::NoSharedMember;
 use tidemill_diagnostics::traces::ClientEvent;
 use tidemill_owner::inspect::describe_drop;
 use tidemill_owner::parts::OwnerContext;
@@ -206,19 +210,26 @@ impl OwnerContext for BrokerContext {
 
     fn messages_dropped(&self, queue: &QueueId, reason: DropReason, messages: u64) {
         let (diagnostics, now_ms) = (self.data_path.metrics.diagnostics(), self.now_ms());
-        let (cause, reason) = (reason.name(), describe_drop(reason));
-        diagnostics.record_events(
-            &queue.name,
-            now_ms,
-            messages,
-            Event::Dropped { topic: None, cause, reason },
-        );
+        let (label, reason) = (reason.name(), describe_drop(reason));
+        self.data_path.metrics.report_loss(&queue.name, Cause { label, reason }, messages);
         if diagnostics.traces.is_active() {
             let detail = &format!("{reason} (messages: {messages})");
             diagnostics
                 .traces
                 .event(ClientEvent { client: &queue.name, kind: "dropped", topic: None, detail }, now_ms);
         }
+    }
+
+    fn queue_deleted(&self, queue: &QueueId, end: QueueEnd, remainder: Remainder) {
+        for (reason, messages) in remainder.unreported {
+            self.messages_dropped(queue, reason, messages);
+        }
+        let cause = match end {
+            QueueEnd::SessionEnded => Cause::SESSION_ENDED,
+            QueueEnd::SessionExpired => Cause::SESSION_EXPIRED,
+            QueueEnd::NoMember => NoSharedMember.into(),
+        };
+        self.data_path.metrics.report_loss(&queue.name, cause, remainder.messages);
     }
 
     fn session_expired(&self, client_id: &str) {

@@ -1,6 +1,7 @@
 //! Records of clients and messages in bounded memory, and their admin API documents.
 
 pub mod documents;
+pub mod drops;
 pub mod events;
 pub mod findings;
 pub mod messages;
@@ -13,6 +14,7 @@ use tidemill_contract::config::Config;
 #[derive(Debug)]
 pub struct Diagnostics {
     pub messages: messages::Messages,
+    pub drops: drops::Drops,
     pub events: events::EventPool,
     pub traces: traces::Traces,
 }
@@ -22,6 +24,7 @@ impl Diagnostics {
     pub fn new(config: &Config) -> Self {
         Self {
             messages: messages::Messages::new(config.diagnostics.message_bytes),
+            drops: drops::Drops::default(),
             traces: traces::Traces::new(config),
             events: events::EventPool::new(config.diagnostics.event_bytes as usize),
         }

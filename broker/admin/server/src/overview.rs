@@ -11,7 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_diagnostics::documents::MissingBroker;
-use tidemill_diagnostics::documents::overview::{BrokerOverview, Counters, Gauges, Histogram, Overview};
+use tidemill_diagnostics::documents::overview::{
+    BrokerOverview, Counters, Gauges, Histogram, Overview, RecentDrop,
+};
+use tidemill_diagnostics::drops::combine;
+use tidemill_runtime::clock::unix_ms;
 use tokio::sync::Mutex;
 
 const BACKLOG_WAIT: Duration = Duration::from_millis(500);
@@ -49,10 +53,13 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn show(State(state): State<Arc<AdminState>>) -> Json<Overview> {
     let Answers { answers, mut missing } = state.brokers().ask_all(&OverviewQuery {}).await;
-    let mut brokers = Vec::new();
+    let (mut brokers, mut drops) = (Vec::new(), Vec::new());
     for (member, answer) in answers {
         match answer {
-            Some(broker) => brokers.push(broker),
+            Some(report) => {
+                brokers.push(report.overview);
+                drops.extend(report.drops);
+            }
             None => missing.push(MissingBroker {
                 broker: member.to_string(),
                 reason: "is starting or stopping".to_owned(),
@@ -66,16 +73,26 @@ async fn show(State(state): State<Arc<AdminState>>) -> Json<Overview> {
         partition_groups: state.parts.partitioning.group_count(),
         brokers,
         missing,
+        drops: combine(drops),
     })
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct OverviewQuery {}
 
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    #[serde(flatten)]
+    overview: BrokerOverview,
+    /// Release 0.2.0 omits it.
+    #[serde(default)]
+    drops: Vec<RecentDrop>,
+}
+
 impl Query for OverviewQuery {
     const NAME: &'static str = "overview";
     const TIMEOUT: Duration = Duration::from_secs(3);
-    type Answer = Option<BrokerOverview>;
+    type Answer = Option<Report>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
         let state = local.admin()?;
@@ -83,7 +100,8 @@ impl Query for OverviewQuery {
         let Json(status) = super::status(State(Arc::clone(&state))).await;
         let metrics = Snapshot([state.parts.metrics.registry().gather(), prometheus::gather()].concat());
         let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        Some(BrokerOverview {
+        let drops = state.parts.metrics.diagnostics().drops.recent(&status.member, unix_ms());
+        let overview = BrokerOverview {
             status,
             uptime_ms: state.statistics.started.elapsed().as_millis() as u64,
             counters: Counters {
@@ -106,7 +124,8 @@ impl Query for OverviewQuery {
             acknowledgement_latency: metrics.histogram("tidemill_publish_acknowledge_seconds"),
             delivery_latency: metrics.histogram("tidemill_delivery_seconds"),
             bridges: state.parts.bridges.statuses(),
-        })
+        };
+        Some(Report { overview, drops })
     }
 }
 

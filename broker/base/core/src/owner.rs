@@ -56,7 +56,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use clients::Clients;
 use discards::Discards;
-use effect::{AfterCommit, Effect, Outbox, Ticket};
+use effect::{AfterCommit, Effect, Outbox, QueueEnd, Ticket};
 use groups::Groups;
 use host_links::HostLinks;
 use numbering::Numbering;
@@ -286,7 +286,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         for queues in self.queues.all_served() {
             for client_id in queues.sessions.expired(now.unix_ms, left) {
                 left -= 1;
-                queues.delete_session(&client_id, &mut self.outbox);
+                queues.end_session(&client_id, QueueEnd::SessionExpired, &mut self.outbox);
                 self.outbox.push(Effect::SessionExpired(client_id));
             }
         }

@@ -14,11 +14,13 @@ use tidemill_core::attach::group::GroupPath;
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::owner::attach::Conflict;
+use tidemill_core::owner::effect::QueueEnd;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
 use tidemill_core::queue::limits::{DropReason, QueueLimits};
 use tidemill_core::queue::pace::TokenBucket;
+use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_runtime::format::FormatGate;
@@ -67,6 +69,8 @@ pub trait OwnerContext: Send + Sync + 'static {
     }
     /// Reports the number of messages that a queue has dropped since its last report.
     fn messages_dropped(&self, _queue: &QueueId, _reason: DropReason, _messages: u64) {}
+    /// Reports the undelivered messages of a deleted queue.
+    fn queue_deleted(&self, _queue: &QueueId, _end: QueueEnd, _remainder: Remainder) {}
     /// Reports that a persistent session was deleted at the end of its Session Expiry Interval.
     fn session_expired(&self, _client_id: &str) {}
     /// Reports that another owner has opened the group; this one has stopped serving it.

@@ -51,6 +51,7 @@ struct Instruments {
     bytes_received: IntCounter,
     bytes_sent: IntCounter,
     drops: [IntCounter; DropReason::ALL.len()],
+    acknowledged_drops: IntCounterVec,
     publish_seconds: Latency,
     delivery_seconds: Latency,
     appends: IntCounter,
@@ -118,6 +119,7 @@ impl Metrics {
             bytes_received: counter(&registry, "bytes_received_total", "Bytes read from clients")?,
             bytes_sent: counter(&registry, "bytes_sent_total", "Bytes written to clients")?,
             drops: DropReason::ALL.map(|reason| drops.with_label_values(&[reason.label()])),
+            acknowledged_drops: drops::register(&registry)?,
             publish_seconds: histogram(
                 &registry,
                 "publish_acknowledge_seconds",

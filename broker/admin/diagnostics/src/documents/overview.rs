@@ -20,6 +20,30 @@ pub struct Overview {
     pub brokers: Vec<BrokerOverview>,
     /// The brokers that did not respond.
     pub missing: Vec<MissingBroker>,
+    /// The acknowledged messages that were dropped in the last 15 minutes. Unexpected causes are first.
+    #[serde(default)]
+    pub drops: Vec<RecentDrop>,
+}
+
+/// The acknowledged messages that were recently dropped for one cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecentDrop {
+    /// The label `reason` of `tidemill_acknowledged_messages_dropped_total`. Later releases can add causes.
+    pub cause: String,
+    /// The cause in words. The wording can change between releases.
+    pub reason: String,
+    /// Whether the cause is part of normal operation, such as a Message Expiry Interval.
+    pub expected: bool,
+    /// The number of messages. A message counts once for each receiver.
+    pub count: u64,
+    /// The time of the latest drop (RFC 3339).
+    #[schemars(extend("format" = "date-time"))]
+    pub last_time: String,
+    /// At most five of the affected client IDs and shared subscriptions.
+    pub receivers: Vec<String>,
+    /// The member IDs of the brokers that dropped the messages.
+    pub brokers: Vec<String>,
 }
 
 /// The status and the statistics of one broker.

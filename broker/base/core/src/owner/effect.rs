@@ -8,6 +8,7 @@ use crate::member::{Member, OwnerEpoch};
 use crate::packet::PacketId;
 use crate::partition::Partition;
 use crate::queue::partition::QueueSlot;
+use crate::queue::partition::inspect::Remainder;
 use crate::session::in_flight::IncomingPublish;
 use crate::state::key::StateKey;
 use crate::topic::{SharedFilter, TopicFilter};
@@ -76,6 +77,19 @@ pub enum Effect {
     RaiseEpoch(OwnerEpoch),
     /// A session ended because its client stayed away too long; for log and metrics.
     SessionExpired(ByteString),
+    /// Count the undelivered messages of a deleted queue.
+    QueueDeleted(QueueId, QueueEnd, Remainder),
+}
+
+/// Why a queue was deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueEnd {
+    /// The client or an administrator ended the session.
+    SessionEnded,
+    /// The Session Expiry Interval elapsed.
+    SessionExpired,
+    /// No member can return to the shared subscription.
+    NoMember,
 }
 
 /// What continues when a commit is durable.

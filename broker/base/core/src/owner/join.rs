@@ -3,7 +3,7 @@
 //!
 //! After a change of owner, deliveries wait until the hosts have reported the in-flight messages of their members.
 
-use super::effect::{AfterCommit, Effect, Ticket};
+use super::effect::{AfterCommit, Effect, QueueEnd, Ticket};
 use super::groups::{Join, keeps_secs};
 use super::{Owner, Queues};
 use crate::attach::group::{
@@ -311,6 +311,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             {
                 owned.delete_queue(
                     &group.queue,
+                    QueueEnd::NoMember,
                     vec![StateKey::Group { queue: group.queue.clone() }],
                     &mut self.outbox,
                 );

@@ -8,7 +8,7 @@ mod subscribe;
 
 pub(super) use subscribe::{Applied, SubscriptionLimits};
 
-use super::effect::{AfterCommit, Effect, Outbox};
+use super::effect::{AfterCommit, Effect, Outbox, QueueEnd};
 use super::numbering::Numbering;
 use super::retained_due::RetainedDues;
 use super::sessions::{Session, Sessions};
@@ -137,7 +137,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             }
             discarded = self.queues.subscriptions(session.slot).map(|all| all.in_force()).unwrap_or_default();
             discarded.retain(|one| stream_of(one.target.filter().as_str()).is_some());
-            self.delete_session(client_id, outbox);
+            let end = if request.clean_start { QueueEnd::SessionEnded } else { QueueEnd::SessionExpired };
+            self.end_session(client_id, end, outbox);
         }
         let mut granted = Granted::new_session(numbering, request.lifetime != SessionLifetime::Clean);
         granted.grant.discarded = discarded;
@@ -206,18 +207,29 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         Granted { grant, is_persistent: true }
     }
 
-    /// Ends a session: its routes go at once, and its state with a commit that begins at once.
+    /// Ends a session at the request of its client or of an administrator.
     pub(super) fn delete_session(&mut self, client_id: &ByteString, outbox: &mut Outbox) {
+        self.end_session(client_id, QueueEnd::SessionEnded, outbox);
+    }
+
+    /// Ends a session: its routes go at once, and its state with a commit that begins at once.
+    pub(super) fn end_session(&mut self, client_id: &ByteString, end: QueueEnd, outbox: &mut Outbox) {
         let Some(session) = self.sessions.remove(client_id) else { return };
         let mut keys = session.exchange_keys();
         keys.push(StateKey::Meta { queue: session.id.clone() });
-        self.delete_queue(&session.id, keys, outbox);
+        self.delete_queue(&session.id, end, keys, outbox);
         self.sessions.note_end_unstored(client_id);
         outbox.push(Effect::AwaitCommit(AfterCommit::SessionEnd(client_id.clone())));
     }
 
     /// Deletes a queue, and `keys` with it.
-    pub(super) fn delete_queue(&mut self, queue: &QueueId, mut keys: Vec<StateKey>, outbox: &mut Outbox) {
+    pub(super) fn delete_queue(
+        &mut self,
+        queue: &QueueId,
+        end: QueueEnd,
+        mut keys: Vec<StateKey>,
+        outbox: &mut Outbox,
+    ) {
         let (partition, Some(slot)) = (self.partition, self.queues.slot(queue)) else { return };
         let targets = self.queues.subscriptions(slot).map(|all| all.targets()).unwrap_or_default();
         let dues = self.retained_dues.remove_all(slot);
@@ -233,6 +245,9 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             outbox.write(partition, key, None);
         }
         outbox.push(Effect::ResetReader { partition, slot });
+        if let Some(remainder) = self.queues.remainder(slot) {
+            outbox.push(Effect::QueueDeleted(queue.clone(), end, remainder));
+        }
         let orphans = self.queues.remove(slot);
         outbox.withdraw(partition, orphans);
     }

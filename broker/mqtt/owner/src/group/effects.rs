@@ -99,6 +99,7 @@ impl Group {
                 }
             }
             Effect::RaiseEpoch(epoch) => self.parts.surroundings.raise_epoch(self.group, epoch),
+            Effect::QueueDeleted(id, end, left) => self.parts.surroundings.queue_deleted(&id, end, left),
             Effect::SessionExpired(client_id) => {
                 info!(%client_id, "session expired");
                 self.parts.metrics.expired_sessions.inc();

@@ -3,11 +3,12 @@
 //! The mailbox keeps its latest outcome and its deliveries in flight. It writes to the broker's table only when the topic
 //! changes, a message is dropped, or the connection ends.
 
-use super::{Inner, Mailbox};
+use super::{CloseReason, Inner, Mailbox};
 use crate::metrics::{DropReason, Metrics};
 use std::collections::{BTreeMap, VecDeque};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, PacketId, QoS};
+use tidemill_diagnostics::drops::Cause;
 use tidemill_diagnostics::messages::{Delivery, Lookup, MessageId, Messages, Outcome, ReceiverKey, TopicKey};
 use tidemill_runtime::clock::unix_ms;
 
@@ -109,6 +110,30 @@ impl Inner {
     pub(super) fn record_drop(&mut self, metrics: &Metrics, message: &Message, qos: QoS, reason: DropReason) {
         self.store_latest(&metrics.diagnostics().messages);
         metrics.record_client_drop(&self.client_id, message, qos, reason);
+        if reason == DropReason::NoConnection {
+            metrics.report_loss(&self.client_id, self.close_cause(), (qos != QoS::AtMostOnce).into());
+        } else {
+            metrics.count_loss(&self.client_id, reason.into(), (message.qos != QoS::AtMostOnce).into());
+        }
+    }
+
+    fn close_cause(&self) -> Cause {
+        let is_requested = matches!(self.closing, Some(CloseReason::ClientDisconnect(_)));
+        if is_requested { Cause::SESSION_ENDED } else { Cause::CONNECTION_CLOSED }
+    }
+
+    /// Counts the deliveries that end with a clean session. Retained messages and streams remain available.
+    fn report_abandoned(&self, metrics: &Metrics) {
+        let is_lost = |packet_id: &PacketId| self.outbound.ends_with_connection(*packet_id);
+        let undecided = self.undecided.iter().flat_map(|undecided| &undecided.deliveries);
+        let undecided = undecided.filter_map(|waiting| waiting.sending.packet_id).filter(is_lost).count();
+        let unsent = self.outbound.pending_lost_count() + undecided;
+        metrics.report_loss(&self.client_id, self.close_cause(), unsent as u64);
+        if let Some(records) = &self.records {
+            let sent = records.in_flight.iter().map(|(id, entry)| (id, entry)).chain(&records.skipped);
+            let sent = sent.filter(|(id, (_, delivery))| !delivery.is_replay && is_lost(id));
+            metrics.count_loss(&self.client_id, Cause::UNACKNOWLEDGED, sent.count() as u64);
+        }
     }
 
     fn store_latest(&mut self, messages: &Messages) {
@@ -172,6 +197,7 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         let client = messages.client_key(&inner.client_id);
         inner.store_latest(messages);
+        inner.report_abandoned(&self.context.metrics);
         for (topic, sent) in inner.records.take().iter().flat_map(|records| records.unacknowledged()) {
             messages.record_delivery(client, *topic, &Delivery { outcome: Outcome::ClosedInFlight, ..*sent });
         }

@@ -11,8 +11,6 @@ use tidemill_core::partition::Offset;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::outbound::Lost;
 use tidemill_core::shared::{LostDelivery, ShareId};
-use tidemill_diagnostics::events::Event;
-use tidemill_runtime::clock::unix_ms;
 
 /// Whether a mailbox has accepted a message of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,8 +93,7 @@ impl Mailbox {
         if dropped > 0 {
             let (metrics, reason) = (&self.context.metrics, DropReason::SharedMemberLost);
             metrics.count_drops(reason, dropped);
-            let event = Event::Dropped { topic: None, cause: reason.label(), reason: reason.description() };
-            metrics.diagnostics().record_events(&inner.client_id, unix_ms(), dropped as u64, event);
+            metrics.report_loss(&inner.client_id, reason.into(), dropped as u64);
         }
         self.note_load(&inner);
         deliveries

@@ -1,14 +1,45 @@
 //! Reports dropped and rejected messages to the counters, the message records, the client events and the traces.
 
-use super::{DropReason, Metrics};
+use super::{DropReason, Metrics, counter_vec};
+use prometheus::{IntCounterVec, Registry};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
+use tidemill_diagnostics::drops::Cause;
 use tidemill_diagnostics::events::Event;
 use tidemill_diagnostics::messages::{Delivery, Outcome, ReceiverKey};
 use tidemill_diagnostics::traces::{ClientEvent, Step};
 use tidemill_runtime::clock::{unix_ms, unix_us};
 
+/// Each series starts at 0, because `increase()` does not detect the first sample of a series.
+pub(super) fn register(registry: &Registry) -> Result<IntCounterVec, prometheus::Error> {
+    let help = "QoS 1 and 2 messages that were accepted and then dropped, once for each receiver";
+    let counters = counter_vec(registry, "acknowledged_messages_dropped_total", help, "reason")?;
+    for label in Cause::labels() {
+        counters.with_label_values(&[label]);
+    }
+    Ok(counters)
+}
+
 impl Metrics {
+    /// Counts acknowledged messages that `receiver` will not get. Every path that discards such a message must call it.
+    #[cold]
+    pub(crate) fn count_loss(&self, receiver: &str, cause: Cause, messages: u64) {
+        if messages > 0 {
+            self.0.acknowledged_drops.with_label_values(&[cause.label]).inc_by(messages);
+            self.diagnostics().drops.record(receiver, cause, messages, unix_ms());
+        }
+    }
+
+    /// Counts acknowledged messages that `receiver` will not get, and records one event without a topic.
+    #[cold]
+    pub fn report_loss(&self, receiver: &str, cause: Cause, messages: u64) {
+        if messages > 0 {
+            let event = Event::Dropped { topic: None, cause: cause.label, reason: cause.reason };
+            self.diagnostics().record_events(receiver, unix_ms(), messages, event);
+            self.count_loss(receiver, cause, messages);
+        }
+    }
+
     /// Passes a step of a message to the traces, tails and spans, if any is active.
     #[inline]
     pub(crate) fn trace<'a>(&self, message: &Message, step: impl FnOnce() -> Step<'a>) {
@@ -34,6 +65,7 @@ impl Metrics {
     #[cold]
     pub(crate) fn report_group_drop(&self, name: &str, message: &Message, reason: DropReason) {
         self.count_drop(reason);
+        self.count_loss(name, reason.into(), (message.qos != QoS::AtMostOnce).into());
         self.record_group_drop(name, message, reason);
     }
 
@@ -90,6 +122,11 @@ impl Metrics {
             now_ms,
             Event::Dropped { topic: Some(topic), cause, reason },
         );
+    }
+
+    /// Counts a publish that was accepted, but not retained because of `limits.retainedBytes`.
+    pub(crate) fn count_unretained(&self, message: &Message) {
+        self.count_loss("", DropReason::RetainedFull.into(), (message.qos != QoS::AtMostOnce).into());
     }
 
     /// Records a publish that was rejected because of `limits.retainedBytes`.

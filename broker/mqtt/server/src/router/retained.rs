@@ -312,10 +312,13 @@ impl Router {
     /// (5.0, above QoS 0): the message is not delivered then. For other publishers it is delivered like any message, and the topic
     /// has no retained message any more, because an outdated one would be worse (MQTT-3.3.1-7 of 3.1.1 allows it).
     pub(super) fn retain(&self, retained: &Retained, change: Change<'_>, now_ms: u64) -> bool {
-        let (topic, can_be_refused) = (&change.message.topic, change.can_be_refused);
+        let (message, can_be_refused) = (change.message, change.can_be_refused);
         let Err(error) = retained.set(change, &self.metrics, now_ms) else { return true };
-        tracing::debug!(%topic, %error, "cannot retain a message: limits.retainedBytes is reached");
+        tracing::debug!(topic = %message.topic, %error, "cannot retain a message: limits.retainedBytes is reached");
         self.metrics.count_drop(DropReason::RetainedFull);
+        if !can_be_refused {
+            self.metrics.count_unretained(message);
+        }
         !can_be_refused
     }
 }

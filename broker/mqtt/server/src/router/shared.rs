@@ -241,7 +241,10 @@ impl Router {
             let group = self.shared.index.lock().by_id(share);
             match group {
                 Some(group) => group.take_back(messages, batch),
-                None => self.metrics.count_drops(DropReason::NoSharedMember, messages.len()),
+                None => {
+                    self.metrics.count_drops(DropReason::NoSharedMember, messages.len());
+                    self.metrics.count_loss("", DropReason::NoSharedMember.into(), messages.len() as u64);
+                }
             }
         }
     }

@@ -50,6 +50,7 @@ impl Model {
                 | Effect::SetGroupPath(..)
                 | Effect::ResetReader { .. }
                 | Effect::RaiseEpoch(_)
+                | Effect::QueueDeleted(..)
                 | Effect::SessionExpired(_) => {}
             }
         }

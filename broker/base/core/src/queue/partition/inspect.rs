@@ -50,6 +50,15 @@ impl DropHistory {
     }
 }
 
+/// The undelivered messages of a queue that is deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remainder {
+    /// The number of waiting and unacknowledged messages.
+    pub messages: u64,
+    /// The drops that [`PartitionQueues::report_drops`] has not reported.
+    pub unreported: Vec<(DropReason, u64)>,
+}
+
 /// The state of a message in a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
@@ -130,6 +139,16 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             last_drops: queue.drops.0.iter().map(last_drop).collect(),
             parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
         })
+    }
+
+    /// What must be reported if the queue is deleted. `None` if there is nothing to report.
+    #[must_use]
+    pub fn remainder(&self, slot: QueueSlot) -> Option<Remainder> {
+        let standing = self.standing(slot)?;
+        let messages = standing.waiting.messages + standing.open as u64;
+        let counts = self.queue(slot)?.drops.0.iter().filter(|count| count.unreported > 0);
+        let unreported: Vec<_> = counts.map(|count| (count.reason, count.unreported.into())).collect();
+        (messages > 0 || !unreported.is_empty()).then_some(Remainder { messages, unreported })
     }
 
     /// Whether [`Self::report_drops`] has work.

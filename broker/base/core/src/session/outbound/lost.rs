@@ -1,6 +1,7 @@
 //! Collects the unfinished shared subscription deliveries of a closed connection, for redelivery to other members.
 
 use super::{Exchange, Held, Outbound};
+use crate::packet::PacketId;
 use crate::session::delivery::Source;
 use crate::shared::LostDelivery;
 
@@ -15,6 +16,21 @@ pub struct Lost {
 }
 
 impl Outbound {
+    /// Whether this delivery is unacknowledged, and no session or shared subscription keeps its message.
+    #[must_use]
+    pub fn ends_with_connection(&self, packet_id: PacketId) -> bool {
+        matches!(
+            self.in_use.get(&packet_id),
+            Some(Exchange::AtLeastOnce(Held::Live) | Exchange::ExactlyOnce(Held::Live))
+        )
+    }
+
+    /// The number of pending deliveries that are lost when the connection ends.
+    #[must_use]
+    pub fn pending_lost_count(&self) -> usize {
+        self.pending().filter(|delivery| !self.is_persistent && delivery.source == Source::Live).count()
+    }
+
     /// At the end of the connection: takes the deliveries that do not stay with the session.
     pub fn take_lost(&mut self) -> Lost {
         let (mut sent, mut dropped) = (Vec::new(), 0);

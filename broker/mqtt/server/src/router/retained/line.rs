@@ -125,6 +125,7 @@ impl Router {
                 mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);
                 return true;
             }
+            self.metrics.count_unretained(message);
         }
         let (outcome, outcome_ready) = (Arc::new(OnceLock::new()), Arc::clone(&shared.pending.outcome_ready));
         let entry = Entry {
