@@ -116,6 +116,13 @@ groups:
           summary: Publishes are acknowledged slowly.
           description: 'The 99th percentile on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
           runbook_url: docs/monitoring.md#tidemillacknowledgementsslow
+      - alert: TidemillAcknowledgedMessagesDropped
+        expr: increase(tidemill_acknowledged_messages_dropped_total{job="tidemill", reason!~"expired|not_authorized|session_ended|unacknowledged"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Subscribers have lost acknowledged messages.
+          description: '{{ $labels.instance }} has dropped acknowledged messages with the reason {{ $labels.reason }}.'
+          runbook_url: docs/monitoring.md#tidemillacknowledgedmessagesdropped
       - alert: TidemillMessagesDropped
         expr: increase(tidemill_messages_dropped_total{job="tidemill", reason=~"mailbox_full|slow_client_closed|shared_backlog_full|no_shared_member|shared_member_lost|retained_full"}[10m]) > 0
         labels: {severity: warning}

@@ -18,7 +18,8 @@ function health ({ poll }) {
   if (poll.error) return badge('No connection', 'bad')
   if (!poll.value) return badge('Connecting')
   const { length } = healthIssues(poll.value)
-  return length ? badge(plural(length, 'health issue'), 'bad') : badge('Healthy', 'good')
+  if (length) return badge(plural(length, 'health issue'), 'bad')
+  return poll.value.drops?.some(({ expected }) => !expected) ? badge('Messages dropped', 'bad') : badge('Healthy', 'good')
 }
 
 /** @param {string} label @param {() => void} onclick */

@@ -111,5 +111,10 @@ pub(super) fn dropped(counts: &BTreeMap<String, u64>) -> Cell {
         .filter(|(_, count)| **count > 0)
         .map(|(reason, count)| format!("{count} ({reason})"))
         .collect();
-    if reasons.is_empty() { "0".into() } else { Cell::from(reasons.join(", ")).warning() }
+    let period = "since the last restart or change of owner";
+    if reasons.is_empty() {
+        format!("0 {period}").into()
+    } else {
+        Cell::from(format!("{} {period}", reasons.join(", "))).warning()
+    }
 }

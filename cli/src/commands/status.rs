@@ -11,14 +11,17 @@ use std::collections::BTreeSet;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_diagnostics::documents::findings::Findings;
-use tidemill_diagnostics::documents::overview::{BrokerOverview, Overview};
+use tidemill_diagnostics::documents::overview::{BrokerOverview, Overview, RecentDrop};
+use tidemill_diagnostics::drops::WINDOW_MINUTES;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "The exit code is 6 if there is a health issue. Findings do not change the exit code.
+#[command(
+    after_help = "The exit code is 6 if there is a health issue. Dropped messages and other findings do not change the exit code.
 
 Examples:
   tidemill status
-  kubectl tidemill status -n messaging --cluster prod -o json")]
+  kubectl tidemill status -n messaging --cluster prod -o json"
+)]
 pub(crate) struct Args {}
 
 pub(super) async fn run(context: &Context) -> Result<()> {
@@ -45,12 +48,12 @@ pub(super) async fn run(context: &Context) -> Result<()> {
     }
     let findings = api.get(&Path::new("/v1/findings")).await?;
     if out.is_json() {
-        document["healthy"] = issues.is_empty().into();
+        document["healthy"] = (issues.is_empty() && unexpected(&overview.drops) == 0).into();
         document["issues"] = json!(issues);
         document["findings"] = findings["findings"].clone();
         out.json(&document)?;
     } else {
-        print_findings(out, parse(&findings)?)?;
+        print_findings(out, &overview.drops, parse(&findings)?)?;
     }
     if issues.is_empty() { Missing::of(out, &findings).into_result() } else { Err(Exit::Problem.into()) }
 }
@@ -95,8 +98,22 @@ fn served_groups(overview: &Overview) -> usize {
     owned.filter(|one| one.serving).map(|one| one.group).collect::<BTreeSet<_>>().len()
 }
 
-fn health(issues: &[String]) -> Cell {
-    if issues.is_empty() { Cell::from("healthy").good() } else { Cell::from("degraded").bad() }
+fn unexpected(drops: &[RecentDrop]) -> u64 {
+    drops.iter().filter(|one| !one.expected).map(|one| one.count).sum()
+}
+
+fn dropped(count: u64) -> String {
+    let messages = if count == 1 { "message was" } else { "messages were" };
+    format!("{count} acknowledged {messages} dropped in the last {WINDOW_MINUTES} minutes")
+}
+
+fn health(issues: &[String], drops: &[RecentDrop]) -> Cell {
+    match (issues.is_empty(), unexpected(drops)) {
+        (true, 0) => Cell::from("healthy").good(),
+        (false, 0) => Cell::from("degraded").bad(),
+        (true, count) => Cell::from(dropped(count)).bad(),
+        (false, count) => Cell::from(format!("degraded; {}", dropped(count))).bad(),
+    }
 }
 
 fn print_overview(out: &Output, overview: &Overview, issues: &[String]) -> Result<()> {
@@ -105,7 +122,7 @@ fn print_overview(out: &Output, overview: &Overview, issues: &[String]) -> Resul
     let ready = sum(|one| one.status.ready.into());
     out.fields([
         ("Cluster", overview.cluster.as_str().into()),
-        ("Health", health(issues)),
+        ("Health", health(issues, &overview.drops)),
         ("Brokers", format!("{ready} of {} ready", brokers.len() + overview.missing.len()).into()),
         (
             "Partition groups",
@@ -152,10 +169,35 @@ fn print_issues(out: &Output, issues: &[String]) -> Result<()> {
     out.section(["HEALTH ISSUES"], issues.iter().map(|issue| [Cell::from(issue.as_str()).bad()]))
 }
 
-fn print_findings(out: &Output, Findings { findings, .. }: Findings) -> Result<()> {
+fn print_findings(out: &Output, drops: &[RecentDrop], Findings { findings, .. }: Findings) -> Result<()> {
     out.line("")?;
-    out.line(if findings.is_empty() { Cell::from("No findings.") } else { Cell::from("FINDINGS").bold() })?;
+    out.line(if findings.is_empty() && drops.is_empty() {
+        Cell::from("No findings.")
+    } else {
+        Cell::from("FINDINGS").bold()
+    })?;
     let mut rows = Vec::new();
+    for one in drops {
+        let kind = if one.expected {
+            Cell::from("expectedDrops").dim()
+        } else {
+            Cell::from("droppedMessages").bad()
+        };
+        rows.push(row![kind, Cell::from(one.cause.as_str()).bold()]);
+        rows.push(row!["", format!("{}: {}.", dropped(one.count), one.reason)]);
+        let mut facts = format!(
+            "Last drop: {}. Brokers: {}.",
+            format::time_and_age(&one.last_time),
+            one.brokers.join(", ")
+        );
+        if !one.receivers.is_empty() {
+            facts += &format!(" Receivers include: {}.", one.receivers.join(", "));
+        }
+        rows.push(row!["", Cell::from(facts).dim()]);
+    }
+    if unexpected(drops) > 0 {
+        rows.push(row!["", "Remedy: Check the events of the receivers. Increase the limit, or make them consume messages sooner."]);
+    }
     for similar in findings.chunk_by(|a, b| a.kind == b.kind && a.remedy == b.remedy) {
         for finding in similar {
             rows.push(row![
@@ -189,7 +231,7 @@ fn print_one_broker(out: &Output, document: &Value, mut issues: Vec<String>) -> 
         out.fields([
             ("Broker", status.member.into()),
             ("Version", status.version.into()),
-            ("Health", health(&issues)),
+            ("Health", health(&issues, &[])),
             ("Clients", status.connections.into()),
         ])?;
         print_issues(out, &issues)?;

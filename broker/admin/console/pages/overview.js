@@ -1,4 +1,4 @@
-// The overview: health issues, live charts, brokers and findings.
+// The overview: dropped messages, health issues, live charts, brokers and findings.
 
 import { healthIssues } from '../api/health.js'
 import { get } from '../api/http.js'
@@ -33,6 +33,19 @@ function healthCard (overview) {
     h('li', { key: title }, marker('bad'), h('strong', {}, title), h('p.muted', {}, detail), ago(since)))))
 }
 
+/** @param {Overview} overview */
+function dropsCard ({ drops = [] }) {
+  return drops.length > 0 && card('Acknowledged messages dropped in the last 15 minutes',
+    h('ul.issues', {}, drops.map(({ cause, reason, expected, count, lastTime, receivers, brokers }) =>
+      h('li', { key: cause }, marker(expected ? 'neutral' : 'bad'), h('strong', {}, plural(count, 'message')),
+        h('p.muted', {}, `${expected ? 'Expected' : 'Cause'}: ${reason}. Brokers: ${brokers.join(', ')}.`,
+          receivers.map((id, index) => [
+            index ? ', ' : ' Receivers include: ',
+            h('a', { href: href(/^\$(share|queue)\//.test(id) ? 'groups' : 'clients', { id }) }, literal(id, 32))
+          ])),
+        ago(lastTime)))))
+}
+
 /** @param {Finding} finding */
 function findingItem ({ kind, subject, count, summary, evidence, remedy }) {
   const [label, target] = kind === 'noSubscribers'
@@ -59,12 +72,12 @@ export function overviewPage (closed, cluster) {
   const poll = new Poll(closed, () => get('findings'), 10000)
   return () => [
     heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),
-    loaded(cluster.poll, (overview) => [healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
+    loaded(cluster.poll, (overview) => [dropsCard(overview), healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
     card('Findings', loaded(poll, ({ findings, missing }) => [
       missingBrokers(missing),
       findings.length
         ? findings.map(findingItem)
-        : empty('No findings', 'Duplicate client IDs, reconnect loops, slow subscribers, large backlogs and topics without subscribers appear here.')
+        : empty(cluster.poll.value?.drops?.length ? 'No other findings' : 'No findings', 'Duplicate client IDs, reconnect loops, slow subscribers, large backlogs and topics without subscribers appear here.')
     ]))
   ]
 }

@@ -14,7 +14,8 @@ export const queueFacts = ({ lag, unacknowledged, redeliveries, dropped }) => ({
   'Oldest message': lag.messages > 0 && duration(lag.ageSecs ?? 0),
   Unacknowledged: count(unacknowledged),
   Redeliveries: count(redeliveries),
-  Dropped: Object.entries(dropped).flatMap(([cause, messages]) => messages ? [`${count(messages)} (${cause})`] : []).join(', ') || '0'
+  Dropped: (Object.entries(dropped).flatMap(([cause, messages]) => messages ? [`${count(messages)} (${cause})`] : []).join(', ') || '0') +
+    ' since the last restart or change of owner'
 })
 
 /** @type {Record<string, (row: Partial<GroupQueue>) => View>} */

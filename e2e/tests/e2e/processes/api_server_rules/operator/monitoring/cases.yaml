@@ -44,6 +44,9 @@ TidemillAcknowledgementsSlow:
   - tidemill_publish_acknowledge_seconds_bucket{le="1"}: ["0+980x20", "0+995x20"]
     tidemill_publish_acknowledge_seconds_bucket{le="10"}: ["0+1000x20", "0+1000x20"]
     tidemill_publish_acknowledge_seconds_bucket{le="+Inf"}: ["0+1000x20", "0+1000x20"]
+TidemillAcknowledgedMessagesDropped:
+  - tidemill_acknowledged_messages_dropped_total{reason="session_expired"}: ["0x15 3x4", "0 3x19"]
+    tidemill_acknowledged_messages_dropped_total{reason="session_ended"}: ["0x20", "0+5x20"]
 TidemillMessagesDropped:
   - tidemill_messages_dropped_total{reason="mailbox_full"}: ["0x15 3x4", "0 3x19"]
     tidemill_messages_dropped_total{reason="expired"}: ["0x20", "0+5x20"]

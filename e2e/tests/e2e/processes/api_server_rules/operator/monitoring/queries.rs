@@ -161,7 +161,9 @@ async fn all_queries_match_real_metrics_and_a_full_queue_fires_an_alert() -> Res
 
     send_traffic(&single, &single, 2 * QUEUE_LIMIT).await?;
 
-    let alert = until("an alert", PATIENCE, || async { Ok(firing(&prometheus).await?.pop()) }).await?;
+    let both = || async { Ok(<[Value; 2]>::try_from(firing(&prometheus).await?).ok()) };
+    let [acknowledged, alert] = until("two alerts", PATIENCE, both).await?;
+    assert_eq!(acknowledged["labels"]["alertname"], "TidemillAcknowledgedMessagesDropped");
     assert_eq!(alert["labels"]["alertname"], "TidemillQueueDroppedMessages");
     assert_eq!(
         alert["annotations"]["description"],
