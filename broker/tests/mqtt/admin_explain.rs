@@ -27,6 +27,9 @@ in_both_worlds!(
     a_shared_subscription_selects_one_member,
     a_former_member_is_explained,
     evicted_records_give_no_verdict,
+    earlier_losses_are_listed,
+    rejections_and_similar_client_ids_are_suggested,
+    a_deleted_session_is_recorded,
 );
 
 struct Stage {
@@ -188,6 +191,7 @@ async fn the_login_was_rejected() {
     let world = World::start_with(&format!("auth: {{passwordFiles: [{:?}]}}", users.path())).await;
     let mut stage = Stage::on(world, login("publisher", "right")).await;
     stage.connect(login("c", "mistyped")).await.receive_or_end().await;
+    stage.expect("other", "t", "nothingPublished", r#""c" from 127.0.0.1 was rejected"#).await;
     stage.publish("t").await;
 
     let found = stage.expect("c", "t", "loginRejected", "password").await;
@@ -423,6 +427,61 @@ async fn a_former_member_is_explained() {
     stage.publish("t").await;
     let found = stage.expect("other", "t", "unacknowledged", "").await;
     assert!(found["links"].to_string().contains("last acknowledged message"), "{found}");
+}
+
+async fn earlier_losses_are_listed() {
+    let mut stage = Stage::start("sessions: {queue: {messages: 1}}").await;
+    stage.subscribe_and_leave(persistent("c"), "t").await;
+    stage.subscribe_and_leave(persistent("member"), "$share/g/t").await;
+    stage.world.get_until("/v1/groups", |page| page["groups"][0]["members"] == json!([])).await;
+    for _ in 0..3 {
+        stage.publish("t").await;
+    }
+    stage.world.get_until("/v1/overview", |overview| overview["drops"][0]["count"] == 4).await;
+
+    for id in ["c", "member"] {
+        let mut client = stage.connect(persistent(id)).await;
+        let packet_id = client.receive().await.message().1.unwrap();
+        client.puback(packet_id).await;
+        stage.expect(id, "t", "delivered", "Other messages were lost").await;
+        let found = stage.expect(id, "t&since=10m", "earlierLoss", "").await;
+        assert_eq!(states(&found), ["ok", "ok", "ok", "broken", "ok", "ok"]);
+        let losses = &found["losses"];
+        assert_eq!(json!([losses[0]["cause"], losses[0]["count"], losses[1]]), json!(["messages", 2, null]));
+    }
+
+    advance_clock().await;
+    let later = format!("t&since={}", tidemill_diagnostics::documents::time(unix_ms()));
+    assert_eq!(stage.expect("c", &later, "nothingPublished", "").await["losses"], json!([]));
+}
+
+async fn rejections_and_similar_client_ids_are_suggested() {
+    let mut stage = Stage::start("limits: {maximumPacketBytes: 1024}").await;
+    let _pump = stage.subscribe(clean("Pump-A"), "+").await;
+    stage.send(publish("small", b"", None)).await;
+    stage.expect("pump-a", "small", "notConnected", r#""Pump-A" differs only in letter case"#).await;
+
+    for (version, id) in [(Version::V5, "new"), (Version::V3_1_1, "old")] {
+        let mut camera = stage.connect(connect(version, id)).await;
+        camera.publish("large", &[0; 2_000], Some(1)).await;
+        camera.receive_or_end().await;
+        let hint = format!("{id:?} was disconnected");
+        stage.expect("Pump-A", "large", "nothingPublished", &hint).await;
+        stage.expect("Pump-A", "small", "sent", &hint).await;
+    }
+}
+
+async fn a_deleted_session_is_recorded() {
+    let mut stage = Stage::start("").await;
+    stage.subscribe_and_leave(persistent("c"), "+").await;
+    stage.publish("before").await;
+    advance_clock().await;
+    assert_eq!(stage.world.request("DELETE", "/v1/sessions/c", None).await.0, 204);
+    stage.publish("after").await;
+
+    for topic in ["before", "after"] {
+        stage.expect("c", topic, "sessionDeleted", "An administrator").await;
+    }
 }
 
 async fn evicted_records_give_no_verdict() {

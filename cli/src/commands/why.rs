@@ -5,11 +5,12 @@ use crate::api::Path;
 use crate::error::{Exit, Result};
 use crate::output::{Cell, Output, row};
 use crate::{Context, format};
-use tidemill_diagnostics::documents::explain::{Explanation, LinkState, Outcome};
+use tidemill_diagnostics::documents::explain::{Explanation, LinkState, Outcome, Verdict};
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The exit code is 0 if the message was delivered, 6 if it was not delivered or is pending, and 8 if that is unknown.
+With --since, it is also 6 if another message was lost in that period.
 
 Examples:
   tidemill why pump-7 devices/pump-7/cmd
@@ -40,12 +41,19 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
 
 fn print(out: &Output, explanation: Explanation) -> Result<()> {
     let outcome = match explanation.outcome {
+        Outcome::Delivered if !explanation.losses.is_empty() => {
+            Cell::from("last message delivered, others lost").warning()
+        }
+        Outcome::NotDelivered if explanation.verdict == Verdict::EarlierLoss => {
+            Cell::from("last message delivered, others lost").bad()
+        }
         Outcome::Delivered => Cell::from("delivered").good(),
         Outcome::Pending => Cell::from("pending").warning(),
         Outcome::NotDelivered => Cell::from("not delivered").bad(),
         Outcome::Unknown => Cell::from("unknown").warning(),
     };
     let mut fields = vec![("Result", outcome), ("Reason", explanation.summary.into())];
+    fields.extend(explanation.losses.into_iter().map(|loss| ("Loss", loss.summary.into())));
     fields.extend(explanation.remedy.map(|remedy| ("Remedy", remedy.into())));
     fields.extend(explanation.gaps.into_iter().map(|gap| ("Gap", gap.into())));
     fields

@@ -24,11 +24,12 @@ const STATES = {
 }
 
 /** @param {Explanation} explanation */
-const result = ({ client, topic, outcome, summary, remedy, message, links, gaps, missing }) => [
+const result = ({ client, topic, outcome, summary, remedy, message, links, gaps, missing, losses = [] }) => [
   missingBrokers(missing),
-  h(`section.card.verdict.${OUTCOMES[outcome]}`, { role: 'status' },
+  h(`section.card.verdict.${outcome === 'delivered' && losses.length ? 'warn' : OUTCOMES[outcome]}`, { role: 'status' },
     badge(words(outcome), OUTCOMES[outcome]),
     h('h2', {}, summary),
+    losses.map((loss) => h('p', {}, h('strong', {}, 'Loss: '), loss.summary)),
     remedy && h('p', {}, h('strong', {}, 'Remedy: '), remedy),
     h('ol.chain', { 'aria-label': 'Steps' }, links.map(({ name, state }) =>
       h(`li.${STATES[state][1]}`, {}, marker(STATES[state][1]), h('strong', {}, words(name)), h('span.note', {}, STATES[state][0]))))),

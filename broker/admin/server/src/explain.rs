@@ -7,7 +7,9 @@ mod delivery;
 mod evidence;
 mod finding;
 pub(super) mod gather;
+pub(super) mod hints;
 mod links;
+mod losses;
 mod near_miss;
 mod queue;
 #[cfg(test)]
@@ -82,7 +84,9 @@ async fn explain(
         tokio::time::sleep(RETRY_DELAY).await;
         gather::progress(state.brokers(), &mut evidence).await;
     }
-    Ok(Json(decide::decide(&evidence)))
+    let mut explanation = decide::decide(&evidence);
+    hints::gather(state.brokers(), &evidence).await.add_to(&evidence, &mut explanation);
+    Ok(Json(explanation))
 }
 
 fn parse(query: ExplainQuery, now_ms: u64) -> Result<Evidence, String> {

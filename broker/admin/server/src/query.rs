@@ -31,6 +31,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::explain::gather::ReadDeliveries>(),
     handler::<super::explain::gather::ReadQueues>(),
     handler::<super::explain::gather::ReadRecords>(),
+    handler::<super::explain::hints::FindHints>(),
     handler::<super::findings::CollectFindings>(),
     handler::<super::tail::OpenTail>(),
     handler::<super::tail::ReadTail>(),

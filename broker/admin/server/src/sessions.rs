@@ -11,6 +11,8 @@ use axum::http::{Method, StatusCode};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_contract::admin::sessions::{Session, SessionPage, SessionSummary};
+use tidemill_diagnostics::events::Event;
+use tidemill_runtime::clock::unix_ms;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::sessions";
 
@@ -78,6 +80,7 @@ async fn end(
 ) -> Result<StatusCode, Refusal> {
     let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     state.parts.cluster.sessions.end(client_id.clone()).await?;
+    state.parts.metrics.diagnostics().record_event(&client_id, unix_ms(), Event::SessionDeleted);
     tracing::info!(target: LOG_TARGET, client_id = &client_id[..], "session deleted by an administrator");
     Ok(StatusCode::NO_CONTENT)
 }

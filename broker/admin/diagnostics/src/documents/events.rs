@@ -43,7 +43,7 @@ pub enum EventKind {
     Denied,
     /// The broker dropped a message to or from the client.
     Dropped,
-    /// The persistent session expired.
+    /// The persistent session expired. If `cause` is `administrator`, an administrator deleted it.
     SessionExpired,
 }
 

@@ -25,6 +25,9 @@ pub struct Explanation {
     /// The message that the verdict is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<ExplainedMessage>,
+    /// All recorded losses in the period that can affect the topic and the client, oldest first.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
     /// The steps from the publisher to the subscriber, in order.
     pub links: Vec<Link>,
     /// The evidence that was unavailable, with the cause.
@@ -50,6 +53,7 @@ pub enum Verdict {
     TakenOver,
     SessionExpired,
     SessionReplaced,
+    SessionDeleted,
     NoSubscription,
     SubscribeRejected,
     SubscribedLater,
@@ -65,6 +69,7 @@ pub enum Verdict {
     RejectedByClient,
     Sent,
     Delivered,
+    EarlierLoss,
     #[serde(other)]
     Unknown,
 }
@@ -78,6 +83,26 @@ pub enum Outcome {
     Pending,
     NotDelivered,
     Unknown,
+}
+
+/// Messages that did not reach the client for one cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "ExplainedLoss")]
+pub struct Loss {
+    /// The step that failed.
+    pub link: LinkName,
+    /// The drop reason, or `rejected` for a rejected publish.
+    pub cause: String,
+    /// The number of messages, if it is known. It can include drops before `since`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// If false, the messages can have had other topics.
+    pub topic_known: bool,
+    /// The time of the latest loss. RFC 3339.
+    pub last_time: String,
+    /// The loss in words. The wording can change between releases.
+    pub summary: String,
 }
 
 /// A message without its payload.

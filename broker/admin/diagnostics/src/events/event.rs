@@ -65,6 +65,8 @@ pub enum Event<S> {
         reason: &'static str,
     },
     SessionExpired,
+    /// It has the kind `sessionExpired`, because release 0.2.0 cannot parse a new kind.
+    SessionDeleted,
 }
 
 impl<S: AsRef<str>> Event<S> {
@@ -105,6 +107,7 @@ impl<S: AsRef<str>> Event<S> {
                 Event::SubscribeFailed { filter: text(filter), code, reason: text(reason) }
             }
             Self::SessionExpired => Event::SessionExpired,
+            Self::SessionDeleted => Event::SessionDeleted,
             Self::Unsubscribed { ref filter } => Event::Unsubscribed { filter: text(filter) },
             Self::Denied { action, ref topic, ref rule } => {
                 Event::Denied { action, topic: text(topic), rule: text(rule) }
@@ -118,9 +121,11 @@ impl<S: AsRef<str>> Event<S> {
     /// The topic or topic filter.
     pub fn topic(&self) -> Option<&str> {
         match self {
-            Self::Connected { .. } | Self::Rejected { .. } | Self::Closed { .. } | Self::SessionExpired => {
-                None
-            }
+            Self::Connected { .. }
+            | Self::Rejected { .. }
+            | Self::Closed { .. }
+            | Self::SessionExpired
+            | Self::SessionDeleted => None,
             Self::Subscribed { filter, .. }
             | Self::SubscribeFailed { filter, .. }
             | Self::Unsubscribed { filter } => Some(filter.as_ref()),
@@ -141,7 +146,7 @@ impl<S: AsRef<str>> Event<S> {
             Self::Unsubscribed { .. } => EventKind::Unsubscribed,
             Self::SubscribeFailed { .. } | Self::Denied { .. } => EventKind::Denied,
             Self::Dropped { .. } => EventKind::Dropped,
-            Self::SessionExpired => EventKind::SessionExpired,
+            Self::SessionExpired | Self::SessionDeleted => EventKind::SessionExpired,
         }
     }
 
@@ -176,6 +181,7 @@ impl<S: AsRef<str>> Event<S> {
             }
             Event::Dropped { reason, .. } => reason.to_owned(),
             Event::SessionExpired => "the session expiry interval elapsed".to_owned(),
+            Event::SessionDeleted => "an administrator deleted the session".to_owned(),
         }
     }
 
@@ -226,6 +232,7 @@ impl<S: AsRef<str>> Event<S> {
                 (event.action, event.reason_code) = (Some("subscribe".to_owned()), Some(code.0));
             }
             Event::Unsubscribed { .. } | Event::SessionExpired => {}
+            Event::SessionDeleted => event.cause = Some("administrator".to_owned()),
             Event::Denied { action, rule, .. } => {
                 (event.action, event.rule) = (Some(action.to_owned()), Some(rule));
                 event.reason_code = Some(ReasonCode::NOT_AUTHORIZED.0);

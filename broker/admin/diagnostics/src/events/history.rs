@@ -53,7 +53,9 @@ enum Category {
 
 fn category<S>(event: &Event<S>) -> Category {
     match event {
-        Event::Connected { .. } | Event::Closed { .. } | Event::SessionExpired => Category::Connection,
+        Event::Connected { .. } | Event::Closed { .. } | Event::SessionExpired | Event::SessionDeleted => {
+            Category::Connection
+        }
         Event::Rejected { .. } => Category::Rejection,
         Event::Subscribed { .. } | Event::Unsubscribed { .. } => Category::Subscription,
         Event::SubscribeFailed { .. } | Event::Denied { .. } => Category::Denial,
@@ -160,7 +162,8 @@ impl History {
             | Event::Unsubscribed { .. }
             | Event::Denied { .. }
             | Event::Dropped { .. }
-            | Event::SessionExpired => return None,
+            | Event::SessionExpired
+            | Event::SessionDeleted => return None,
         };
         // One IPv6 host can use any address of its /64.
         let network = match address.to_canonical() {

@@ -88,7 +88,8 @@ impl Activity {
                 | Event::Unsubscribed { .. }
                 | Event::Denied { .. }
                 | Event::Dropped { .. }
-                | Event::SessionExpired => {}
+                | Event::SessionExpired
+                | Event::SessionDeleted => {}
             }
         }
         Self { last_reconnect: last.map(|(address, entry)| (address, entry.event.reason())), ..activity }

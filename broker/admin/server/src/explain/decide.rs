@@ -2,7 +2,7 @@
 
 use super::evidence::{Evidence, Subject};
 use super::finding::{Finding, quoted};
-use super::{delivery, links, near_miss, queue, timeline};
+use super::{delivery, links, losses, near_miss, queue, timeline};
 use std::collections::BTreeSet;
 use tidemill_diagnostics::documents::explain::{ExplainedMessage, Explanation, LinkName, Outcome, Verdict};
 use tidemill_diagnostics::documents::time;
@@ -10,11 +10,12 @@ use tidemill_diagnostics::messages::{Rejection, RejectionCause};
 
 pub(super) fn decide(evidence: &Evidence) -> Explanation {
     let (mut finding, subject) = last_attempt(evidence);
+    finding.gaps.extend(losses::gaps(evidence));
     let mut seen = BTreeSet::new();
     finding.gaps.retain(|gap| seen.insert(gap.clone()));
     let needs_trace = finding.outcome == Outcome::Unknown || !finding.gaps.is_empty();
     let topic = evidence.topic.to_string();
-    Explanation {
+    let mut explanation = Explanation {
         client: evidence.client.clone(),
         since: evidence.since_ms.map(time),
         verdict: finding.verdict,
@@ -28,6 +29,7 @@ pub(super) fn decide(evidence: &Evidence) -> Explanation {
             retain: publish.retain,
             bytes: publish.payload_bytes.into(),
         }),
+        losses: Vec::new(),
         links: links::build(evidence, &finding),
         summary: finding.summary,
         gaps: finding.gaps,
@@ -35,7 +37,9 @@ pub(super) fn decide(evidence: &Evidence) -> Explanation {
             .then(|| format!("tidemill trace --filter='{}'", topic.replace('\'', r"'\''"))),
         missing: evidence.missing.clone(),
         topic,
-    }
+    };
+    losses::add(evidence, &mut explanation);
+    explanation
 }
 
 /// Explains the last publish, whether it was accepted or rejected.
@@ -155,7 +159,7 @@ fn retained_removal(evidence: &Evidence, subject: Subject<'_>) -> (&'static str,
     }
 }
 
-fn rejected(rejection: &Rejection) -> Finding {
+pub(super) fn rejected(rejection: &Rejection) -> Finding {
     let start = format!("The publish of {} at {} was", quoted(&rejection.publisher), time(rejection.time_ms));
     match &rejection.cause {
         RejectionCause::Denied(rule) => {

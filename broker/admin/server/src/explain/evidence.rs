@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tidemill_core::topic::{SubscriptionTarget, TopicName};
 use tidemill_diagnostics::documents::events::{ClientEvent, EventKind};
 use tidemill_diagnostics::documents::{MissingBroker, time};
+use tidemill_diagnostics::events::Entry;
 use tidemill_diagnostics::messages::{Delivery, Lookup, MessageId, Publish, Rejection};
 
 /// A younger message can be between two brokers, or between a broker and the message log.
@@ -80,6 +81,9 @@ pub(crate) struct QueueReport {
     pub(super) in_memory: Option<MessageId>,
     pub(super) dropped_from_memory: Option<Delivery>,
     pub(super) durable: Option<DurableQueue>,
+    /// The events of the shared subscription. Release 0.2.0 omits them.
+    #[serde(default)]
+    pub(super) drops: Vec<Event>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -129,6 +133,10 @@ impl Subject<'_> {
 }
 
 impl Event {
+    pub(super) fn of(entry: &Entry, broker: &str) -> Self {
+        Self { first_ms: entry.first_ms, last_ms: entry.last_ms, details: entry.document(broker) }
+    }
+
     pub(super) fn is(&self, kind: EventKind) -> bool {
         self.details.kind == kind
     }

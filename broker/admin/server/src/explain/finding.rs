@@ -48,11 +48,12 @@ fn classify(verdict: Verdict) -> (LinkName, Outcome) {
         | V::OfflineQos0
         | V::TakenOver
         | V::SessionExpired
+        | V::SessionDeleted
         | V::SessionReplaced => LinkName::Connection,
         V::NoSubscription | V::SubscribeRejected | V::SubscribedLater | V::Unsubscribed | V::NoLocal => {
             LinkName::Subscription
         }
-        V::Dropped | V::Expired | V::OtherMember => LinkName::Queue,
+        V::Dropped | V::Expired | V::EarlierLoss | V::OtherMember => LinkName::Queue,
         V::ReceiveDenied => LinkName::Authorization,
         V::TooLarge | V::RejectedByClient => LinkName::Delivery,
         V::Queued => return (LinkName::Queue, Outcome::Pending),
@@ -78,6 +79,7 @@ fn remedy(verdict: Verdict) -> &'static str {
         V::TakenOver => UNIQUE_IDS,
         V::SessionExpired => "Increase the Session Expiry Interval. sessions.maxExpirySecs limits it.",
         V::SessionReplaced => "Connect with Clean Start 0. Subscribe again if Session Present is 0.",
+        V::SessionDeleted => "Reconnect the client, and subscribe again.",
         V::NoSubscription => "Correct the topic filter of the client or the topic of the publisher.",
         V::SubscribeRejected => "Remove the cause of the rejection, and subscribe again.",
         V::SubscribedLater => "Subscribe before the publish, or publish with the RETAIN flag.",
@@ -92,6 +94,9 @@ fn remedy(verdict: Verdict) -> &'static str {
         V::Unacknowledged => "Check that the client reads from its connection and acknowledges messages.",
         V::RejectedByClient => "Check the log of the client. The broker does not send the message again.",
         V::Sent => "To confirm deliveries, publish and subscribe with QoS 1.",
+        V::EarlierLoss => {
+            "Remove the cause of each loss. To check only later messages, use a shorter period."
+        }
         V::Delivered => "",
         V::Unknown => "Start a trace, and publish the message again.",
     }

@@ -7,7 +7,9 @@ use super::{near_miss, timeline};
 use crate::query::{Brokers, Local, Query};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use tidemill_core::attach::{StoredSubscription, group};
+use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
 use tidemill_core::owner::standing::SessionQuery;
 use tidemill_core::packet::RetainHandling;
@@ -64,9 +66,14 @@ pub(super) async fn progress(brokers: &Brokers, evidence: &mut Evidence) {
 }
 
 /// Skips the brokers that missed an earlier query, so that each of them causes only one timeout.
-async fn ask<Q: Query>(brokers: &Brokers, evidence: &mut Evidence, query: &Q) -> Vec<Q::Answer> {
+pub(super) fn responding(brokers: &Brokers, evidence: &Evidence) -> BTreeSet<MemberId> {
     let mut members = brokers.members();
     members.retain(|member| evidence.missing.iter().all(|missing| missing.broker != member.as_str()));
+    members
+}
+
+async fn ask<Q: Query>(brokers: &Brokers, evidence: &mut Evidence, query: &Q) -> Vec<Q::Answer> {
+    let members = responding(brokers, evidence);
     let asking: Vec<_> = members.iter().map(|member| brokers.ask(member, query)).collect();
     let mut answers = Vec::new();
     for result in join_all(asking).await {
@@ -107,11 +114,7 @@ impl Query for ReadRecords {
             subscriptions: most_relevant(registered.list_subscriptions(), &topic),
         });
         let recorded = diagnostics.events.read(&self.client);
-        let events = recorded.entries.iter().map(|entry| Event {
-            first_ms: entry.first_ms,
-            last_ms: entry.last_ms,
-            details: entry.document(&broker),
-        });
+        let events = recorded.entries.iter().map(|entry| Event::of(entry, &broker));
         // A record that exists is the latest one, even if other records were evicted.
         let publishes_since_ms = if publish.record.is_some() { 0 } else { publish.complete_since_ms };
         let rejections_since_ms = if rejection.record.is_some() { 0 } else { rejection.complete_since_ms };
@@ -209,6 +212,8 @@ impl ReadQueues {
             };
             report.members = others.take(MEMBERS_MAX).scan(MEMBER_BYTES_MAX, within_limit).collect();
             report.group = Some(truncated(&name));
+            let entries = parts.metrics.diagnostics().events.read(&name).entries;
+            report.drops = entries.iter().map(|entry| Event::of(entry, &report.broker)).collect();
             report.in_memory = parts.router.last_in_group_backlog(&shared, &self.topic);
             report.dropped_from_memory =
                 parts.metrics.diagnostics().messages.last_group_drop(&name, &self.topic).record;

@@ -400,6 +400,11 @@ fn same_filter(one: &str, other: &str) -> bool {
 
 fn session_end(event: &Event) -> Option<Finding> {
     let (time, address) = (&event.details.time, event.address());
+    if event.details.cause.as_deref() == Some("administrator") {
+        let summary =
+            format!("An administrator deleted the session at {time}, with its subscriptions and its queue.");
+        return Some(Finding::new(Verdict::SessionDeleted, summary));
+    }
     if event.is(EventKind::SessionExpired) {
         let summary =
             format!("The session expired at {time}, which deleted its subscriptions and its queue.");

@@ -99,6 +99,30 @@ async fn a_binary_message_is_published_tailed_and_explained() {
 }
 
 #[tokio::test]
+async fn status_and_why_report_the_drops_of_a_full_queue() {
+    let site = Site::start(json!({"sessions": {"queue": {"messages": 1}}})).await;
+    let mut pump = site.client("pump", false).await;
+    pump.subscribe("cmd", 1).await.unwrap();
+    pump.disconnect().await.unwrap();
+    site.until_printed("sessions show pump -o json", r#""connected": false"#).await;
+    for number in 0..3 {
+        site.expect(&format!("pub cmd {number}"), 0, "Published").await;
+    }
+
+    site.until_printed("status", "2 acknowledged messages").await;
+    site.expect("status", 0, "Health: 2 acknowledged messages were dropped").await;
+    site.expect("status", 0, "FINDINGS droppedMessages messages").await;
+    assert_eq!(site.json("status").await["healthy"], false);
+    site.expect("sessions show pump", 0, "Dropped: 2 (messages) since the last restart").await;
+
+    let mut pump = site.client("pump", false).await;
+    pump.next_delivery().await.unwrap();
+    pump.round_trip().await.unwrap();
+    site.expect("why pump cmd", 0, "Result: last message delivered, others lost").await;
+    site.expect("why pump cmd --since 10m", 6, "dropped 2 messages of the client").await;
+}
+
+#[tokio::test]
 async fn a_trace_is_deleted_after_a_signal_or_a_closed_pipe_unless_it_is_detached() {
     let site = Site::start(json!({})).await;
     let detached = site.json("trace --filter a/# --detach").await;
