@@ -336,6 +336,15 @@ async fn a_retained_message_is_followed() {
     let wrong = stage.subscribe(clean("wrong"), "State").await;
 
     stage.expect("c", "state", "delivered", "retained message").await;
+    // The client does not acknowledge the replays, on its first connection or on a later one.
+    client.subscribe(&[("state", AtLeastOnce)]).await;
+    for _ in 0..2 {
+        client.receive().await;
+        stage.expect("c", "state", "delivered", "").await;
+        stage.leave(client, "c").await;
+        stage.expect("c", "state", "delivered", "").await;
+        client = stage.subscribe(clean("c"), "state").await;
+    }
     stage.expect("skips", "state", "subscribedLater", "Retain Handling 2").await;
     stage.expect("wrong", "state", "noSubscription", "letter case").await;
     stage.leave(wrong, "wrong").await;
@@ -486,6 +495,11 @@ async fn a_deleted_session_is_recorded() {
 
 async fn evicted_records_give_no_verdict() {
     let mut stage = Stage::start("diagnostics: {messageBytes: 65536}").await;
+    let mut former = stage.subscribe(clean("former"), "state").await;
+    stage.send(PublishPacket { retain: true, ..publish("state", b"old", None) }).await;
+    former.receive().await;
+    stage.leave(former, "former").await;
+    stage.publish("state").await;
     stage.publish("t").await;
     advance_clock().await;
     for number in 0..2_000 {
@@ -496,6 +510,7 @@ async fn evicted_records_give_no_verdict() {
     let found = stage.expect("c", "t", "unknown", "incomplete").await;
     assert!(found["gaps"].to_string().contains("diagnostics.messageBytes"), "{found}");
     assert_eq!(found["traceCommand"], "tidemill trace --filter='t'");
+    stage.expect("former", "state", "unknown", "applies to the retained message").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

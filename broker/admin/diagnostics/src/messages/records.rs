@@ -129,7 +129,15 @@ impl Delivery {
                 && !self.is_replay
         };
         let (time_ms, known_ms) = (self.id.publish_time_ms, known.id.publish_time_ms);
-        time_ms > known_ms || (time_ms == known_ms && !is_backlog())
+        time_ms > known_ms || (time_ms == known_ms && !is_backlog() && !self.is_unfinished_replay_of(known))
+    }
+
+    /// Whether this repeats a message that `known` has delivered, and is not complete itself.
+    #[inline]
+    #[must_use]
+    pub fn is_unfinished_replay_of(&self, known: &Self) -> bool {
+        let is_delivered = |one: &Self| matches!(one.outcome, Outcome::Sent | Outcome::Acknowledged);
+        self.is_replay && self.id == known.id && is_delivered(known) && !is_delivered(self)
     }
 }
 

@@ -71,6 +71,14 @@ fn last_attempt(evidence: &Evidence) -> (Finding, Option<Subject<'_>>) {
         (_, Some(accepted)) => accepted,
         (None, None) => return (no_message(evidence, later.is_some()), None),
     };
+    if subject.is_some_and(|subject| may_hide_later_message(evidence, subject)) {
+        finding.summary +=
+            " This applies to the retained message. The record of a later message can have been evicted.";
+        if finding.outcome == Outcome::Delivered {
+            finding = Finding::unknown(LinkName::Publish, finding.summary, finding.gaps);
+        }
+        finding.outcome = Outcome::Unknown;
+    }
     finding.gaps.extend(evidence.publish_gaps(time_ms));
     let publishes = evidence.brokers.iter().filter_map(|one| one.publish.as_ref());
     if subject.is_some_and(|subject| subject.publish.is_ambiguous)
@@ -82,6 +90,14 @@ fn last_attempt(evidence: &Evidence) -> (Finding, Option<Subject<'_>>) {
     }
     finding.gaps.extend(queue::gaps(evidence));
     (finding, subject)
+}
+
+/// A retained message outlasts the publish records, so it is not necessarily the last message on its topic.
+fn may_hide_later_message(evidence: &Evidence, subject: Subject<'_>) -> bool {
+    let mut recorded = evidence.brokers.iter().filter_map(|one| one.publish.as_ref());
+    evidence.is_retained(subject)
+        && recorded.all(|publish| publish.id != subject.publish.id)
+        && evidence.brokers.iter().any(|one| one.publishes_since_ms > subject.time_ms().max(one.started_ms))
 }
 
 /// On a busy topic, the newest message is always in flight. This explains an acknowledged message instead, if it is

@@ -201,7 +201,9 @@ impl Evidence {
     /// The last delivery to the client, with its broker.
     pub(super) fn delivery(&self) -> Option<(&str, Delivery)> {
         let own = self.deliveries.iter().filter(|report| report.member.is_none());
-        own.filter_map(|report| Some((report.broker.as_str(), report.lookup.record?)))
+        let own = own.filter_map(|report| Some((report.broker.as_str(), report.lookup.record?)));
+        own.clone()
+            .filter(|(_, one)| !own.clone().any(|(_, known)| one.is_unfinished_replay_of(&known)))
             .max_by_key(|(_, delivery)| (delivery.id.publish_time_ms, delivery.time_ms))
     }
 
