@@ -19,7 +19,7 @@ mod world;
 
 pub use stream::Stream;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, get};
 use crate::environment::number;
 use crate::kafka::{KafkaCluster, PLAIN};
 use crate::mosquitto::Endpoint;
@@ -29,6 +29,7 @@ use plan::{Disaster, Moment, Outage, Plan};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tidemill_contract::config::Config;
+use tidemill_testkit::balance;
 use tokio::task::JoinSet;
 use world::{Stage, World};
 
@@ -116,12 +117,25 @@ async fn run(broker: &mut Broker, kafka: Option<&KafkaCluster>, world: &World) -
     for last in [false, false, true] {
         broker.wait_until_ready().await?;
         let is_complete = drain(world).await;
+        audit_drops(broker, world).await?;
         // What has not arrived by now never will, whatever happens to the broker.
         if last || !is_complete {
             break;
         }
         strike(broker, kafka, world).await.context("after the last round")?;
     }
+    Ok(())
+}
+
+/// Passes the drops of all running brokers to the auditor.
+async fn audit_drops(broker: &Broker, world: &World) -> Result<()> {
+    let read = || async {
+        let (status, body) = get(broker.admin(), "/v1/overview").await?;
+        ensure!(status == 200, "{status}: {body}");
+        Ok(Some(balance::drops(&serde_json::from_str(&body)?)))
+    };
+    let dropped = crate::wait::until("the overview", QUIET, read).await?;
+    world.auditor.lock().record_drops(dropped);
     Ok(())
 }
 

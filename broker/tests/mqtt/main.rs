@@ -9,6 +9,7 @@ mod worlds;
 
 mod admin_bans;
 mod admin_clients;
+mod admin_drops;
 mod admin_explain;
 mod admin_message_records;
 mod admin_openapi;

@@ -4,6 +4,7 @@ use super::plan::Group;
 use super::stream::Stream;
 use std::collections::BTreeMap;
 use std::mem::discriminant;
+use tidemill_testkit::balance::Balance;
 
 /// Of each kind, so that a flood of one hides no other. Further violations are only counted.
 const VIOLATIONS_MAX: usize = 20;
@@ -13,6 +14,8 @@ const VIOLATIONS_MAX: usize = 20;
 pub enum Violation {
     /// `count` acknowledged messages that were due to `subscriber` never arrived.
     Lost { subscriber: u32, stream: Stream, count: usize, first: u64 },
+    /// The drops that the brokers have counted differ from the messages that are missing.
+    Unbalanced { what: String },
     /// A message that must arrive exactly once arrived again.
     Duplicate { subscriber: u32, stream: Stream, sequence: u64, arrivals: u32 },
     /// The message first arrived after a later one of its stream.
@@ -201,6 +204,15 @@ impl Auditor {
     #[must_use]
     pub fn retained(&self) -> BTreeMap<Stream, u64> {
         self.last_acknowledged().filter(|(stream, _)| stream.is_retained()).collect()
+    }
+
+    /// Call this with the drops that the brokers report by cause, after the subscribers have drained their queues.
+    pub fn record_drops(&mut self, dropped: BTreeMap<String, u64>) {
+        let delivered = self.due().filter(|due| due.arrivals > 0).count() as u64;
+        let balance = Balance { due: self.due().count() as u64, delivered, waiting: 0, dropped };
+        if let Err(error) = balance.check() {
+            self.record_violation(Violation::Unbalanced { what: error.to_string() });
+        }
     }
 
     pub fn record_violation(&mut self, violation: Violation) {

@@ -3,7 +3,7 @@
 use super::plan::{BROKERS, Disaster, Event, Loss, Moment, ROUNDS_PER_LOSS};
 use super::stream::{self, Stream};
 use super::world::World;
-use super::{audit, drain, wait_for};
+use super::{audit, audit_drops, drain, wait_for};
 use crate::broker::{Broker, READY_LIMIT};
 use crate::mosquitto::Endpoint;
 use crate::processes::{Processes, Surroundings, unique};
@@ -96,7 +96,9 @@ async fn run(
         strike(cluster, world, loss, victims).await.with_context(|| format!("loss {number}"))?;
         recover(cluster, world).await.with_context(|| format!("after loss {number}"))?;
     }
-    if !settle(world).await? {
+    let is_complete = settle(world).await?;
+    audit_drops(&cluster.brokers[0], world).await?;
+    if !is_complete {
         return Ok(());
     }
 

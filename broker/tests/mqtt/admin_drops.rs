@@ -1,0 +1,132 @@
+//! Every acknowledged message is delivered, is waiting, or is counted with a cause, on one broker and on three.
+
+use crate::client::{Client, connect};
+use crate::worlds::{World, in_both_worlds};
+use serde_json::{Value, json};
+use std::num::NonZeroU32;
+use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_testkit::balance::{Balance, drops};
+
+in_both_worlds!(
+    full_and_deleted_queues_are_balanced,
+    an_expired_session_is_balanced,
+    a_full_mailbox_is_balanced_after_the_client_has_left,
+    clean_sessions_are_balanced,
+    a_shared_subscription_is_balanced_after_its_last_member_has_left,
+);
+
+const MESSAGES: u64 = 20;
+const DISCONNECT: [u8; 2] = [0xE0, 0];
+
+fn clean(id: &str) -> Connect {
+    connect(Version::V5, id)
+}
+
+fn persistent(id: &str, expiry_secs: u32) -> Connect {
+    Connect { clean_start: false, session_expiry_secs: Some(expiry_secs), ..clean(id) }
+}
+
+async fn subscribe(world: &World, connect: Connect, filter: &str) -> Client {
+    let mut client = Client::connect_with(world.address(), connect).await.0;
+    client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
+    client
+}
+
+/// Returns when all messages have reached their mailboxes and queues.
+async fn publish(world: &World) {
+    let mut publisher = Client::connect(world.address(), Version::V5, "publisher").await;
+    for number in 0..MESSAGES {
+        publisher.publish("t", &[number as u8; 200], Some(1)).await;
+        assert_eq!(publisher.receive().await.first_byte, 0x40);
+    }
+    publisher.ping().await;
+}
+
+async fn acknowledge(client: &mut Client, messages: u64) {
+    for _ in 0..messages {
+        let id = client.receive().await.message().1.unwrap();
+        client.puback(id).await;
+    }
+    client.ping_once().await;
+}
+
+/// Waits until the balance holds with the drops `by_cause`. Returns their documents.
+async fn audit(world: &World, receivers: u64, delivered: u64, by_cause: Value) -> Value {
+    let is_balanced = |overview: &Value| {
+        let brokers = overview["brokers"].as_array().unwrap().iter();
+        let waiting = brokers.map(|broker| broker["gauges"]["backlog"].as_u64().unwrap()).sum();
+        let balance = Balance { due: receivers * MESSAGES, delivered, waiting, dropped: drops(overview) };
+        balance.check().is_ok() && json!(balance.dropped) == by_cause
+    };
+    let overview = world.get_until("/v1/overview", is_balanced).await;
+    for (cause, count) in drops(&overview) {
+        let series = format!("tidemill_acknowledged_messages_dropped_total{{reason={cause:?}}}");
+        assert_eq!(world.counted(&series), count);
+    }
+    overview["drops"].clone()
+}
+
+async fn full_and_deleted_queues_are_balanced() {
+    let world = World::start_with("sessions: {queue: {messages: 15}}").await;
+    for id in ["offline", "returns", "deleted", "replaced"] {
+        drop(subscribe(&world, persistent(id, 600), "t").await);
+        world.get_until(&format!("/v1/sessions/{id}"), |session| session["connected"] == false).await;
+    }
+    publish(&world).await;
+
+    let _replaced = Client::connect_with(world.address(), clean("replaced")).await;
+    world.request("DELETE", "/v1/sessions/deleted", None).await;
+    let mut returns = Client::connect_with(world.address(), persistent("returns", 600)).await.0;
+    acknowledge(&mut returns, 15).await;
+
+    let found = audit(&world, 4, 15, json!({"messages": 20, "session_ended": 30})).await;
+    assert_eq!(json!([found[0]["expected"], found[1]["expected"]]), json!([false, true]));
+}
+
+async fn an_expired_session_is_balanced() {
+    let world = World::start_with("limits: {inFlight: 2}").await;
+    let mut client = subscribe(&world, persistent("c", 1), "t").await;
+    publish(&world).await;
+    acknowledge(&mut client, 3).await;
+    drop(client);
+
+    audit(&world, 1, 3, json!({"session_expired": 17})).await;
+}
+
+async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
+    let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 16}").await;
+    let slow = subscribe(&world, connect(Version::V3_1_1, "slow"), "t").await;
+    publish(&world).await;
+    drop(slow);
+
+    let by_cause = json!({"mailbox_full": 2, "connection_closed": 16, "unacknowledged": 2});
+    assert_eq!(audit(&world, 1, 0, by_cause).await[0]["receivers"], json!(["slow"]));
+}
+
+async fn clean_sessions_are_balanced() {
+    let world = World::start_with("limits: {inFlight: 2}").await;
+    let mut leaves = subscribe(&world, clean("leaves"), "t").await;
+    let small = Connect { maximum_packet_bytes: NonZeroU32::new(150), ..clean("small") };
+    let mut small = subscribe(&world, small, "+").await;
+    small.publish("qos0", &[0; 200], None).await;
+    publish(&world).await;
+    acknowledge(&mut leaves, 3).await;
+    leaves.send_raw(&DISCONNECT).await;
+
+    audit(&world, 2, 3, json!({"larger_than_client_accepts": 20, "session_ended": 15, "unacknowledged": 2}))
+        .await;
+}
+
+async fn a_shared_subscription_is_balanced_after_its_last_member_has_left() {
+    let world = World::start_with("limits: {inFlight: 2}").await;
+    let mut members = [
+        subscribe(&world, clean("clean"), "$share/memory/t").await,
+        subscribe(&world, persistent("durable", 1), "$share/stored/t").await,
+    ];
+    publish(&world).await;
+    for member in &mut members {
+        member.send_raw(&DISCONNECT).await;
+    }
+
+    audit(&world, 2, 0, json!({"no_shared_member": 40})).await;
+}
