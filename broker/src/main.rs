@@ -13,6 +13,7 @@ use tidemill_broker::kafka_command::CheckKafka;
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
 use tidemill_broker::{assembly, import_command, log_filter};
 use tidemill_contract::config::{Config, Coordination};
+use tidemill_contract::tls_error::readable;
 use tidemill_runtime::clock::ExpiryClock;
 use tidemill_store::logs::{LogId, StreamName};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -157,7 +158,7 @@ fn main() -> ExitCode {
 
 /// For people. If nobody listens, the exit status has to do.
 fn complain(error: &anyhow::Error) {
-    let _ = writeln!(std::io::stderr(), "tidemill-broker: {error:#}");
+    let _ = writeln!(std::io::stderr(), "tidemill-broker: {}", readable(format_args!("{error:#}")));
 }
 
 /// A panic anywhere ends the process: a broker with a dead part is worse than one that restarts.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use tidemill_contract::tls_error::readable;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -32,7 +33,7 @@ pub(crate) struct Error {
 
 impl Error {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), remedy: None }
+        Self { exit, message: readable(message.into()), remedy: None }
     }
 
     pub(crate) fn remedy(self, remedy: impl Into<String>) -> Self {

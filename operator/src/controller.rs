@@ -45,6 +45,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::names::LABEL_CLUSTER;
+use tidemill_contract::tls_error::readable;
 use tidemill_crds::{MqttCluster, MqttUser};
 use tracing::{Instrument, debug, info_span, warn};
 
@@ -224,7 +225,7 @@ fn without_errors<K: Send + 'static>(
     let context = context.clone();
     stream.filter_map(move |change| {
         if let Err(error) = &change {
-            warn!(kind, %error, "watch failed; retrying");
+            warn!(kind, error = readable(error), "watch failed; retrying");
             context.metrics.count_watch_error(kind);
         }
         std::future::ready(change.ok().map(Ok))
@@ -287,7 +288,7 @@ fn after_failure(guarded: Arc<Guarded>, error: &PassError, passes: Arc<Passes>) 
         *count = count.saturating_add(1);
         backoff(*count)
     };
-    warn!(cluster = %reference, %error, pause_secs = pause.as_secs(), "reconcile failed; retrying with back-off");
+    warn!(cluster = %reference, error = readable(error), pause_secs = pause.as_secs(), "reconcile failed; retrying with back-off");
     Action::requeue(pause)
 }
 

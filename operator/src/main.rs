@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_contract::input_file;
+use tidemill_contract::tls_error::readable;
 use tidemill_operator::admin::{Readiness, listen, router};
 use tidemill_operator::api_client;
 use tidemill_operator::clients::aws_identity::IdentityGrant;
@@ -237,7 +238,7 @@ async fn detect_platform(client: &Client) -> Platform {
     loop {
         match Platform::detect(client).await {
             Ok(platform) => return platform,
-            Err(error) => warn!(%error, "cannot query the Kubernetes API server; retrying"),
+            Err(error) => warn!(error = readable(error), "cannot query the Kubernetes API server; retrying"),
         }
         tokio::time::sleep(DETECT_PAUSE).await;
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::tls::PeerTls;
 use tidemill_contract::config;
+use tidemill_contract::tls_error::readable;
 use tidemill_server::listener::common_name;
 
 use tokio::task::JoinSet;
@@ -56,7 +57,7 @@ impl Listener for TlsListener {
                 }
                 Some(Ok((shaken, address))) = self.handshakes.join_next() => match shaken {
                     Ok(stream) => return (stream, address),
-                    Err(error) => tracing::debug!(target: LOG_TARGET, %address, %error, "TLS handshake with an admin API client failed"),
+                    Err(error) => tracing::debug!(target: LOG_TARGET, %address, error = readable(error), "TLS handshake with an admin API client failed"),
                 },
             }
         }

@@ -17,7 +17,7 @@ pub fn with_causes(error: &(dyn Error + 'static)) -> String {
             text = format!("{text}: {cause}");
         }
     }
-    text
+    crate::tls_error::readable(text)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidemill_contract::input_file;
+use tidemill_contract::tls_error::readable;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -32,7 +33,7 @@ pub struct FileError {
 
 impl FileError {
     pub fn new(subject: impl AsRef<Path>, reason: impl Display) -> Self {
-        Self { subject: subject.as_ref().display().to_string(), reason: reason.to_string() }
+        Self { subject: subject.as_ref().display().to_string(), reason: readable(reason) }
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use tidemill_contract::config::StoreTls;
 use tidemill_contract::input_file;
+use tidemill_contract::tls_error::readable;
 use tidemill_tls::{ClientTls, TlsError, system_cas};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -89,7 +90,7 @@ impl Dialer {
     #[must_use]
     pub fn failure(&self, address: &str, error: &io::Error) -> CallError {
         if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
-            let section = self.section;
+            let (section, error) = (self.section, readable(error));
             CallError::Unusable(format!(
                 "TLS with {address} failed: {error}; check {section}.tls and the server"
             ))
@@ -121,7 +122,11 @@ impl Dialer {
             }
             (TlsError::Identity(cause), _) => {
                 let file = tls.key_file.clone().unwrap_or_default();
-                unusable(&key("keyFile"), &file, format!("cannot be used with the certificate: {cause}"))
+                unusable(
+                    &key("keyFile"),
+                    &file,
+                    format!("cannot be used with the certificate: {}", readable(cause)),
+                )
             }
         })
     }

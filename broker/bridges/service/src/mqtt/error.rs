@@ -5,6 +5,7 @@ use rustls::{AlertDescription, CertificateError};
 use std::time::Duration;
 use std::{fmt, io};
 use tidemill_codec::{DecodeError, EncodeError};
+use tidemill_contract::tls_error::readable;
 use tidemill_core::packet::ReasonCode;
 
 /// Another client with the same ID is expected to reconnect within this time.
@@ -21,7 +22,7 @@ pub(super) enum Failure {
     Settings(String),
     #[error("cannot connect: {0}")]
     Connect(io::Error),
-    #[error("TLS failed: {}{}", .0, tls_remedy(.0))]
+    #[error("TLS failed: {}{}", readable(.0), tls_remedy(.0))]
     Tls(io::Error),
     #[error("the connection failed: {0}")]
     Io(io::Error),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_codec::{ClientCodec, DecodeError, Encoder, ServerPacket};
 use tidemill_contract::bridges::{BridgeMqtt, MqttTls, MqttVersion};
+use tidemill_contract::tls_error::readable;
 use tidemill_core::packet::{ConnAck, Connect, QoS, Version, Will};
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::random::random_u64;
@@ -228,5 +229,5 @@ fn tls_config(files: &MqttTls) -> Result<ClientConfig, String> {
 
 /// Adds the config key to an error.
 fn at<E: std::fmt::Display>(key: &'static str) -> impl Fn(E) -> String {
-    move |cause| format!("mqtt.{key}: {cause}")
+    move |cause| format!("mqtt.{key}: {}", readable(cause))
 }

@@ -6,6 +6,7 @@ use crate::wire::{Body, FRAME_HEADROOM_BYTES, Frame, Lane, WireError, take_frame
 use bytes::BytesMut;
 use tidemill_cluster_api::{ClusterView, MemberInfo};
 use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
+use tidemill_contract::tls_error::readable;
 use tidemill_core::member::{Member, MemberEpoch, MemberId};
 use tidemill_core::partition::Partitioning;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -34,7 +35,7 @@ impl LinkTerms {
 /// Why a connection does not become a link.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    #[error("connection failed: {0}")]
+    #[error("connection failed: {}", readable(.0))]
     Io(#[from] std::io::Error),
     #[error("malformed handshake message: {0}")]
     Wire(#[from] WireError),

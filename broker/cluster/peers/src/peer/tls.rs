@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::PeerTls as PeerTlsFiles;
 use tidemill_contract::input_file;
+use tidemill_contract::tls_error::readable;
 use tidemill_core::member::MemberId;
 
 /// The files are no usable TLS identity, or a peer's certificate does not match.
@@ -22,10 +23,10 @@ pub enum TlsError {
         error: std::io::Error,
     },
     /// A file does not have the expected content.
-    #[error("cannot use {path}: {reason}")]
+    #[error("cannot use {path}: {}", readable(.reason))]
     File { path: PathBuf, reason: String },
     /// Certificate, key and authority do not match.
-    #[error("certificates and key do not match: {0}")]
+    #[error("certificates and key do not match: {}", readable(.0))]
     Identity(#[from] rustls::Error),
     /// Reading was interrupted because the broker stops.
     #[error("broker is stopping")]

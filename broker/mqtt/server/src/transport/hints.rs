@@ -1,8 +1,9 @@
 //! Hints about the usual causes of TLS errors.
 
-use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use rustls::{AlertDescription, InvalidMessage};
 use std::error::Error;
 use std::io;
+use tidemill_contract::tls_error::readable;
 
 pub(crate) const UNKNOWN_CA: &str = "the remote side does not trust the CA that issued this broker's certificate, \
     or the chain is incomplete; append the intermediate CA certificates to certificateFile";
@@ -11,7 +12,7 @@ pub(crate) const UNKNOWN_CA: &str = "the remote side does not trust the CA that 
 pub(crate) fn explained(error: &(dyn Error + 'static)) -> String {
     match tls_error(error).and_then(hint_for) {
         Some(hint) => format!("{error}: {hint}"),
-        None => error.to_string(),
+        None => readable(error),
     }
 }
 
@@ -24,13 +25,6 @@ pub(crate) fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rust
 }
 
 fn hint_for(error: &rustls::Error) -> Option<&'static str> {
-    if let rustls::Error::InvalidCertificate(CertificateError::Other(cause)) = error {
-        // rustls does not export the error type of webpki, so the variant is identified by its name.
-        let is_ca = format!("{cause:?}").contains("CaUsedAsEndEntity");
-        return is_ca.then_some(
-            "the certificate is a CA certificate (CA:TRUE); use it to issue an end-entity certificate",
-        );
-    }
     let hints = [
         (
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType),

@@ -6,7 +6,6 @@ use crate::transport::hints::{UNKNOWN_CA, explained, tls_error};
 use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey};
 use openssl::ssl::{Ssl, SslContext, SslMethod};
-use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use std::cell::Cell;
 use std::io;
@@ -107,18 +106,6 @@ pub(super) fn failed_handshake(error: &io::Error) -> String {
     } else {
         explained(error)
     }
-}
-
-/// The text of a verification error of rustls, without lists of bytes.
-pub(super) fn certificate_error(error: &rustls::Error) -> String {
-    if let rustls::Error::InvalidCertificate(
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-    ) = error
-    {
-        return "invalid peer certificate: unsupported signature algorithm".to_owned();
-    }
-    explained(error)
 }
 
 /// Records why the first certificate of `chain` is rejected. `issuers` are the matching certificates of `caFile`.

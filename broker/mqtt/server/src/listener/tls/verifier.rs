@@ -10,6 +10,7 @@
 
 use super::diagnosis;
 use crate::reload::FileError;
+use crate::transport::hints::explained;
 use crate::transport::pem;
 use openssl::pkey::PKey;
 use openssl::x509::X509Crl;
@@ -209,9 +210,8 @@ impl ClientCertVerifier for Verifier {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check_chain(own, between, now).inspect_err(|error| {
-            self.report(&diagnosis::certificate_error(error), [own].into_iter().chain(between))
-        })
+        self.check_chain(own, between, now)
+            .inspect_err(|error| self.report(&explained(error), [own].into_iter().chain(between)))
     }
 
     fn verify_tls12_signature(
@@ -221,7 +221,7 @@ impl ClientCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.check_tls12_signature(message, own, signed)
-            .inspect_err(|error| self.report(&diagnosis::certificate_error(error), [own]))
+            .inspect_err(|error| self.report(&explained(error), [own]))
     }
 
     fn verify_tls13_signature(
@@ -231,7 +231,7 @@ impl ClientCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.check_tls13_signature(message, own, signed)
-            .inspect_err(|error| self.report(&diagnosis::certificate_error(error), [own]))
+            .inspect_err(|error| self.report(&explained(error), [own]))
     }
 }
 
