@@ -8,7 +8,7 @@ use tidemill_contract::bridges::{
     Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute, ROUTES_MAX,
     SPAN_PATTERN,
 };
-use tidemill_contract::config::Compression;
+use tidemill_contract::config::{Compression, TlsLibrary};
 use tidemill_contract::span::ConfigDuration;
 
 /// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
@@ -136,4 +136,10 @@ pub struct BridgeMqttTls {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
+    /// TLS implementation. Default: `rustls`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub library: Option<TlsLibrary>,
+    /// Whether the server certificate must match the host of `url`. `false` requires an OpenSSL `library`. Default: `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_hostname: Option<bool>,
 }

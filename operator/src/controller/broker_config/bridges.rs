@@ -118,6 +118,8 @@ fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut Bri
             ca_file: path(tls.ca_secret_name.as_deref(), kafka::CA),
             certificate_file: path(tls.secret_name.as_deref(), "tls.crt"),
             key_file: path(tls.secret_name.as_deref(), "tls.key"),
+            library: tls.library,
+            verify_hostname: tls.verify_hostname,
         }),
         keep_alive: remote.keep_alive,
         in_flight: remote.in_flight,

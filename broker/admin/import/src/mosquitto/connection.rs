@@ -106,5 +106,6 @@ fn tls(block: &mut Block) -> Result<Option<MqttTls>, ImportError> {
         ca_file: ca_file.map(Into::into),
         certificate_file: block.take_text("bridge_certfile").map(Into::into),
         key_file: block.take_text("bridge_keyfile").map(Into::into),
+        ..MqttTls::default()
     }))
 }

@@ -1,7 +1,7 @@
 //! The connection of a bridge to another MQTT broker.
 
 use super::check::{invalid, require};
-use crate::config::ConfigError;
+use crate::config::{ConfigError, TlsLibrary};
 use crate::span::ConfigDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
@@ -56,6 +56,20 @@ pub struct MqttTls {
     /// The private key of the client certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+    /// The TLS implementation. The default is `rustls`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub library: Option<TlsLibrary>,
+    /// Whether the server certificate must match the host of the URL. The default is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_hostname: Option<bool>,
+}
+
+impl MqttTls {
+    /// Whether `library` is one of the OpenSSL variants.
+    #[must_use]
+    pub fn uses_openssl(&self) -> bool {
+        self.library.is_some_and(|library| library != TlsLibrary::Rustls)
+    }
 }
 
 /// An MQTT protocol version.
@@ -152,6 +166,8 @@ impl BridgeMqtt {
             require("tls", address.is_some_and(|address| address.is_tls), "requires an mqtts:// URL")?;
             let is_complete = tls.certificate_file.is_some() == tls.key_file.is_some();
             require("tls", is_complete, "certificateFile and keyFile must be set together")?;
+            let is_supported = tls.verify_hostname != Some(false) || tls.uses_openssl();
+            require("tls.verifyHostname", is_supported, "false requires tls.library: openssl")?;
         }
         let keep_alive = ConfigDuration::from_secs(1)..=ConfigDuration::from_secs(u16::MAX.into());
         require(

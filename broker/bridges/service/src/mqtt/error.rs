@@ -11,6 +11,8 @@ use tidemill_core::packet::ReasonCode;
 /// Another client with the same ID is expected to reconnect within this time.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(60);
 const TAKEOVERS_REPORTED: u32 = 3;
+pub(super) const USE_OPENSSL: &str =
+    "; mqtt.tls.library: openssl accepts more certificates and cipher suites";
 
 /// A reason code with its reason string.
 #[derive(Debug, Clone)]
@@ -84,6 +86,22 @@ fn tls_remedy(error: &io::Error) -> &'static str {
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateRequired)) => {
             "; set mqtt.tls.certificateFile and mqtt.tls.keyFile"
         }
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForName)) => {
+            "; use a name from the certificate in mqtt.url, or set mqtt.tls.verifyHostname: false"
+        }
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+            "; correct mqtt.url, or see mqtt.tls.library and mqtt.tls.verifyHostname"
+        }
+        Some(
+            rustls::Error::InvalidCertificate(CertificateError::Other(_))
+            | rustls::Error::AlertReceived(AlertDescription::HandshakeFailure),
+        ) => USE_OPENSSL,
+        Some(
+            rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
+                ..
+            })
+            | rustls::Error::PeerIncompatible(_),
+        ) => "; mqtt.tls.library: opensslLegacy accepts older algorithms and TLS versions",
         Some(_) | None => "",
     }
 }

@@ -1,11 +1,10 @@
 //! Reads the credentials, opens a connection and exchanges CONNECT and CONNACK.
 
-use super::error::{Failure, Response};
+use super::error::{Failure, Response, USE_OPENSSL};
 use super::incoming::RECEIVE_MAXIMUM;
 use super::socket::Socket;
 use crate::blocking;
 use bytes::Bytes;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::Path;
@@ -18,7 +17,7 @@ use tidemill_core::packet::{ConnAck, Connect, QoS, Version, Will};
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::random::random_u64;
 use tidemill_server::reload::read_secret;
-use tidemill_server::transport::pem;
+use tidemill_server::transport::{OpensslConnector, pem};
 use tidemill_tls::{ClientTls, TlsError};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -34,8 +33,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Login<'a> {
     settings: &'a BridgeMqtt,
     password: Option<Bytes>,
-    tls: Option<TlsConnector>,
+    tls: Option<Connector>,
     packet_bytes_max: usize,
+}
+
+enum Connector {
+    Rustls(TlsConnector),
+    Openssl(OpensslConnector),
 }
 
 /// A connection after a successful CONNACK.
@@ -110,10 +114,18 @@ impl<'a> Login<'a> {
         stream.set_nodelay(true)?;
         tidemill_runtime::platform::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX);
         let codec = ClientCodec::new(self.version(), self.packet_bytes_max);
-        let Some(tls) = &self.tls else { return Ok(Socket::new(stream, codec)) };
-        let name = ServerName::try_from(address.host.to_owned()).map_err(|_| invalid())?;
-        let stream = step("the TLS handshake", Box::pin(tls.connect(name, stream))).await?;
-        Ok(Socket::new(stream.map_err(Failure::Tls)?, codec))
+        match &self.tls {
+            None => Ok(Socket::new(stream, codec)),
+            Some(Connector::Rustls(tls)) => {
+                let name = ServerName::try_from(address.host.to_owned()).map_err(|_| invalid())?;
+                let stream = step("the TLS handshake", Box::pin(tls.connect(name, stream))).await?;
+                Ok(Socket::new(stream.map_err(Failure::Tls)?, codec))
+            }
+            Some(Connector::Openssl(tls)) => {
+                let stream = step("the TLS handshake", Box::pin(tls.connect(address.host, stream))).await?;
+                Ok(Socket::new(stream.map_err(Failure::Tls)?, codec))
+            }
+        }
     }
 
     /// Sets no Maximum Packet Size, because the remote broker would discard larger messages without notice.
@@ -199,11 +211,11 @@ async fn read_connack(socket: &mut Socket) -> Result<Box<ConnAck>, Failure> {
     }
 }
 
-fn read_files(settings: &BridgeMqtt) -> Result<(Option<Bytes>, Option<TlsConnector>), String> {
+fn read_files(settings: &BridgeMqtt) -> Result<(Option<Bytes>, Option<Connector>), String> {
     let password = settings.password_file.as_deref().map(read_password).transpose();
     let is_tls = settings.address().is_some_and(|address| address.is_tls);
-    let tls = is_tls.then(|| tls_config(&settings.tls.clone().unwrap_or_default())).transpose()?;
-    Ok((password.map_err(at("passwordFile"))?, tls.map(|config| Arc::new(config).into())))
+    let tls = is_tls.then(|| connector(&settings.tls.clone().unwrap_or_default())).transpose()?;
+    Ok((password.map_err(at("passwordFile"))?, tls))
 }
 
 fn read_password(path: &Path) -> Result<Bytes, String> {
@@ -212,7 +224,7 @@ fn read_password(path: &Path) -> Result<Bytes, String> {
     fits.then(|| password.into()).ok_or_else(|| "the password exceeds 65535 bytes".to_owned())
 }
 
-fn tls_config(files: &MqttTls) -> Result<ClientConfig, String> {
+fn connector(files: &MqttTls) -> Result<Connector, String> {
     let cas = files.ca_file.as_deref().map(pem::certificates).transpose().map_err(at("tls.caFile"))?;
     let identity = match (&files.certificate_file, &files.key_file) {
         (Some(chain), Some(key)) => Some((
@@ -221,8 +233,16 @@ fn tls_config(files: &MqttTls) -> Result<ClientConfig, String> {
         )),
         _ => None,
     };
-    ClientTls { cas, identity, is_plaintext: false }.build().map_err(|error| match error {
+    let tls = ClientTls { cas, identity, is_plaintext: false };
+    if let Some(library) = files.library.filter(|_| files.uses_openssl()) {
+        let connector = OpensslConnector::new(tls, library, files.verify_hostname != Some(false));
+        return connector.map(Connector::Openssl).map_err(at("tls"));
+    }
+    tls.build().map(|config| Connector::Rustls(Arc::new(config).into())).map_err(|error| match error {
         TlsError::EmptyTrustStore => "mqtt.tls.caFile: no valid CA certificate was found".to_owned(),
+        TlsError::Identity(cause @ rustls::Error::InvalidCertificate(_)) => {
+            at("tls.certificateFile")(cause) + USE_OPENSSL
+        }
         TlsError::Identity(cause) => at("tls.certificateFile")(cause),
     })
 }

@@ -3,6 +3,7 @@
 use bytes::{Buf, BytesMut};
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, Ssl, SslContext, SslStream};
+use openssl::x509::X509VerifyResult;
 use rustls::pki_types::CertificateDer;
 use rustls::{HandshakeKind, ServerConfig, ServerConnection};
 use std::io::{self, BufRead, IoSlice, Read, Write};
@@ -37,6 +38,21 @@ impl Session {
         let mut tls = Ssl::new(context)?;
         tls.set_accept_state();
         Ok(Self { engine: Engine::Openssl(SslStream::new(tls, Buffers::default())?), record_bytes })
+    }
+
+    pub(super) fn openssl_client(mut tls: Ssl) -> io::Result<Self> {
+        tls.set_connect_state();
+        // OpenSSL splits the data into records of the maximum size.
+        Ok(Self {
+            engine: Engine::Openssl(SslStream::new(tls, Buffers::default())?),
+            record_bytes: usize::MAX,
+        })
+    }
+
+    /// Why OpenSSL has rejected the certificate of the other side.
+    pub(super) fn verification_error(&self) -> Option<X509VerifyResult> {
+        let Engine::Openssl(tls) = &self.engine else { return None };
+        Some(tls.ssl().verify_result()).filter(|result| *result != X509VerifyResult::OK)
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The server side of a TLS connection.
+/// One side of a TLS connection.
 #[derive(Debug)]
 pub struct TlsStream {
     pub socket: TcpStream,

@@ -82,3 +82,52 @@ async fn check_bridge_keeps_the_session_if_the_remote_broker_replaces_the_client
         start(&bridge).await.wait_for_metric(NAME, "received_total", |count| count > 0.0).await;
     }
 }
+
+#[tokio::test]
+async fn openssl_accepts_certificates_without_extensions_and_still_verifies_them() {
+    let (site, port, misnamed) = (Site::create().unwrap(), free_port().unwrap(), free_port().unwrap());
+    let run = async |line: String| output_of(&mut site.command(&line)).await.unwrap();
+    let request = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    run(format!("{request} -x509 -subj /CN=root -keyout root.key -out root.pem")).await;
+    let mut settings = "allow_anonymous true\n".to_owned();
+    for (port, name) in [(port, HOST), (misnamed, "other")] {
+        run(format!("{request} -subj /CN={name} -keyout {port}.key -out csr")).await;
+        run(format!("openssl x509 -req -in csr -CA root.pem -CAkey root.key -out {port}.pem")).await;
+        settings += &format!("listener {port} {HOST}\ncertfile {port}.pem\nkeyfile {port}.key\n");
+        settings += "cafile root.pem\nrequire_certificate true\n";
+    }
+    let remote = site.mosquitto(&settings).await.unwrap();
+    let with = |port: u16, ca: &str, mut tls: Value| {
+        tls["caFile"] = site.path(ca).into();
+        if tls["library"] == "openssl" {
+            tls["certificateFile"] = site.path(&format!("{port}.pem")).into();
+            tls["keyFile"] = site.path(&format!("{port}.key")).into();
+        }
+        let mut bridge = bridge(port, "5");
+        (bridge["mqtt"]["url"], bridge["mqtt"]["tls"]) = (format!("mqtts://{HOST}:{port}").into(), tls);
+        bridge
+    };
+    let (openssl, any_name) =
+        (json!({"library": "openssl"}), json!({"library": "openssl", "verifyHostname": false}));
+
+    let local = start(&with(port, "root.pem", openssl.clone())).await;
+    let (mut here, mut there) =
+        (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+    let payload = "x".repeat(900_000);
+    send(&mut here, "up", &payload).await;
+    assert!(next(&mut there).await == format!("up {payload}"));
+    send(&mut there, "down", &payload).await;
+    assert!(next(&mut here).await == format!("down {payload}"));
+
+    for (bridge, expected) in [
+        (with(port, "root.pem", json!({})), "mqtt.tls.library"),
+        (with(misnamed, "root.pem", openssl), "set mqtt.tls.verifyHostname"),
+        (with(misnamed, "ca.crt", any_name.clone()), "invalid peer certificate"),
+        (with(misnamed, "root.pem", any_name), "login: accepted"),
+    ] {
+        local.set_bridges(&[bridge]);
+        let output =
+            output_of(&mut local.check_bridge(NAME, "up")).await.unwrap_or_else(|error| error.to_string());
+        assert!(output.contains(expected) && !output.contains("OtherError"), "{output}");
+    }
+}
