@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidemill_contract::bridges::{
-    Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute, ROUTES_MAX,
-    SPAN_PATTERN,
+    BridgeBit, Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute,
+    ROUTES_MAX, SPAN_PATTERN,
 };
 use tidemill_contract::config::{Compression, TlsLibrary};
 use tidemill_contract::span::ConfigDuration;
@@ -94,6 +94,9 @@ pub struct BridgeMqtt {
     /// Protocol version: `"3.1.1"` or `"5"`. Default: `"5"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<MqttVersion>,
+    /// Use of Mosquitto's bridge bit in MQTT 3.1.1. Default: `auto`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bridge_bit: Option<BridgeBit>,
     /// Username. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]

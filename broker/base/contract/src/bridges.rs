@@ -8,7 +8,7 @@ mod mqtt;
 pub use buffer::{Buffer, ExactlyOnce, WhenFull, buffer_name};
 pub use check::is_reserved_header;
 pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
-pub use mqtt::{BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
+pub use mqtt::{BridgeBit, BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 
 use crate::config::{Compression, Kafka, KafkaSasl, KafkaTls};
 use crate::span::ConfigDuration;

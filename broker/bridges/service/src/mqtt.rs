@@ -28,7 +28,7 @@ use socket::Socket;
 use state::RemoteState;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::BridgeState;
-use tidemill_contract::bridges::BridgeMqtt;
+use tidemill_contract::bridges::{BridgeBit, BridgeMqtt};
 use tidemill_core::stream::field::Field;
 use tidemill_mapping::Mapping;
 use tidemill_runtime::backoff::Backoff;
@@ -133,12 +133,15 @@ impl<'a> Client<'a> {
             }
             login.resume_session(socket, has_bridge_bit).await
         };
-        let has_bridge_bit = !login.version().is_v5();
+        let mode = self.settings.bridge_bit.unwrap_or_default();
+        let has_bridge_bit = !login.version().is_v5() && mode != BridgeBit::Never;
         let outcome = match attempt(socket, has_bridge_bit).await {
-            Err(cause) if has_bridge_bit && cause.may_refuse_bridge_bit() => match overlap(&plan.mapping) {
-                Some((out, inbound)) => Err(Failure::Overlap { cause: Box::new(cause), out, inbound }),
-                None => async { attempt(login.open().await?, false).await }.await,
-            },
+            Err(cause) if has_bridge_bit && cause.may_refuse_bridge_bit() => {
+                match overlap(&plan.mapping).filter(|_| mode == BridgeBit::Auto) {
+                    Some((out, inbound)) => Err(Failure::Overlap { cause: Box::new(cause), out, inbound }),
+                    None => async { attempt(login.open().await?, false).await }.await,
+                }
+            }
             outcome => outcome,
         };
         if !matches!(outcome, Ok(_) | Err(Failure::Refused(_))) {

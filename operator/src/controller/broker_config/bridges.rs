@@ -112,6 +112,7 @@ fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut Bri
         url: remote.url,
         client_id: remote.client_id,
         version: remote.version,
+        bridge_bit: remote.bridge_bit,
         username: remote.username,
         password_file: path(remote.password_secret_name.as_deref(), kafka::PASSWORD),
         tls: remote.tls.map(|tls| MqttTls {

@@ -20,6 +20,9 @@ pub struct BridgeMqtt {
     /// The protocol version. The default is `5`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<MqttVersion>,
+    /// The use of Mosquitto's bridge bit in MQTT 3.1.1. The default is `auto`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bridge_bit: Option<BridgeBit>,
     /// The username.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
@@ -70,6 +73,20 @@ impl MqttTls {
     pub fn uses_openssl(&self) -> bool {
         self.library.is_some_and(|library| library != TlsLibrary::Rustls)
     }
+}
+
+/// Use of Mosquitto's bridge bit in MQTT 3.1.1: `auto`, `optional` or `never`. Without the bit, an outbound message
+/// returns if it matches an inbound route. Default: `auto`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum BridgeBit {
+    /// If the remote broker rejects the bit, the bridge connects without it, unless routes overlap.
+    #[default]
+    Auto,
+    /// If the remote broker rejects the bit, the bridge connects without it.
+    Optional,
+    /// The bridge does not set the bit.
+    Never,
 }
 
 /// An MQTT protocol version.
@@ -162,6 +179,8 @@ impl BridgeMqtt {
             self.password_file.is_none() || self.username.is_some(),
             "requires username",
         )?;
+        let is_v311 = self.version == Some(MqttVersion::V311);
+        require("bridgeBit", self.bridge_bit.is_none() || is_v311, "requires version 3.1.1")?;
         if let Some(tls) = &self.tls {
             require("tls", address.is_some_and(|address| address.is_tls), "requires an mqtts:// URL")?;
             let is_complete = tls.certificate_file.is_some() == tls.key_file.is_some();

@@ -46,7 +46,7 @@ pub(super) enum Failure {
     Encode(#[from] EncodeError),
     #[error(
         "{cause}; the bridge requires MQTT 5 or the bridge bit of MQTT 3.1.1, because the remote topics of out[{out}] \
-         and in[{inbound}] overlap"
+         and in[{inbound}] overlap; to connect and receive those messages back, set mqtt.bridgeBit: optional"
     )]
     Overlap { cause: Box<Self>, out: usize, inbound: usize },
     #[error("the cluster membership of this broker has expired")]

@@ -223,3 +223,25 @@ async fn three_closes_on_one_message_make_a_dead_letter() {
     send(&mut here, "up", "next").await;
     Remote::accept(&listener, SESSION_PRESENT).await.expect_publish("next").await;
 }
+
+#[tokio::test]
+async fn bridge_bit_allows_overlapping_routes_without_a_loop() {
+    for mode in ["optional", "never"] {
+        let (listener, mut bridge) = listen("3.1.1").await;
+        (bridge["mqtt"]["bridgeBit"], bridge["in"]) = (mode.into(), json!([route("up/#")]));
+        let local = Fixture::start(&[bridge]).await;
+        let mut here = subscriber(local.broker.mqtt(), "#").await;
+        if mode == "optional" {
+            assert_eq!(Remote::accept(&listener, UNSUPPORTED_VERSION).await.level, 0x84);
+        }
+        let mut remote = Remote::accept(&listener, NEW_SESSION).await;
+        assert_eq!(remote.level, 4);
+        remote.answer_subscribe(1).await;
+
+        remote.publish("up", 1, b"inbound");
+        remote.expect_puback(1).await;
+        assert_eq!(next(&mut here).await, "up inbound");
+        send(&mut here, "up", "outbound").await;
+        remote.expect_publish("outbound").await;
+    }
+}
