@@ -6,7 +6,7 @@ mod expect;
 mod mqtt;
 
 pub use buffer::{Buffer, ExactlyOnce, WhenFull, buffer_name};
-pub use check::is_reserved_header;
+pub use check::{is_broker_topic, is_reserved_header};
 pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
 pub use mqtt::{BridgeBit, BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 

@@ -4,6 +4,7 @@ use crate::record::Source;
 use crate::routes::RouteKey;
 use crate::template::{Input, Template, quote};
 use crate::{MappingError, Unmappable};
+use tidemill_contract::bridges::is_broker_topic;
 use tidemill_core::topic::{TopicFilter, TopicName};
 
 const ALLOWED_MAX: usize = 64;
@@ -13,6 +14,8 @@ pub(crate) struct TopicTemplate {
     template: Template,
     allowed: Vec<TopicFilter>,
     is_inbound: bool,
+    /// The config determines that the result starts with `$`.
+    has_dollar: bool,
 }
 
 impl TopicTemplate {
@@ -32,8 +35,14 @@ impl TopicTemplate {
         }
         let keeps_dollar = text.starts_with("${topic}")
             && matches!(input, Input::Remote(filter) if filter.as_str().starts_with('$'));
-        if is_inbound && (example.starts_with('$') || keeps_dollar) {
-            return Err(key.error("topic", "the local topic must not start with $"));
+        let is_fixed = template.has_literal_first_level() && !is_broker_topic(&example)
+            || text == "${topic}"
+                && matches!(input, Input::Remote(filter) if !is_broker_topic(filter.as_str()));
+        let has_dollar = example.starts_with('$') || keeps_dollar;
+        if is_inbound && has_dollar && !is_fixed {
+            let reason =
+                "a local first level with $ must be fixed, and not one that the broker uses, such as $SYS";
+            return Err(key.error("topic", reason));
         }
         // The filter of the route already limits an unchanged topic.
         if is_inbound && allowed.is_empty() && text != "${topic}" && !template.has_literal_first_level() {
@@ -46,7 +55,12 @@ impl TopicTemplate {
             return Err(key.error("allowed", "must have at most 64 topic filters"));
         }
         let allowed: Result<_, _> = allowed.iter().map(TopicFilter::parse).collect();
-        Ok(Self { template, allowed: allowed.map_err(|cause| key.error("allowed", cause))?, is_inbound })
+        Ok(Self {
+            template,
+            allowed: allowed.map_err(|cause| key.error("allowed", cause))?,
+            is_inbound,
+            has_dollar,
+        })
     }
 
     pub(crate) fn render(&self, source: &Source<'_>) -> Result<TopicName, Unmappable> {
@@ -54,10 +68,10 @@ impl TopicTemplate {
         let text =
             if is_listed { self.template.render(source)? } else { self.template.render_levels(source)? };
         let may_be_reserved = || {
-            !self.is_inbound
-                && (is_listed
-                    || self.template.has_literal_first_level()
-                    || text == source.message.topic.as_str())
+            if self.is_inbound {
+                return self.has_dollar;
+            }
+            is_listed || self.template.has_literal_first_level() || text == source.message.topic.as_str()
         };
         let topic = parse_topic(&text).filter(|_| !text.starts_with('$') || may_be_reserved());
         let topic = topic.ok_or_else(|| Unmappable::InvalidTopic(quote(&text)))?;

@@ -94,6 +94,8 @@ fn routes_map_topics_as_mosquitto_does() {
     for (lines, direction, topic, expected) in [
         ("d", "out", "d", Some(("d", 0))),
         ("d", "in", "d", None),
+        ("$aws/+/delta in 1", "in", "$aws/a/delta", Some(("$aws/a/delta", 1))),
+        ("# in 1 $iot/ R/", "in", "R/a", Some(("$iot/a", 1))),
         ("# both 1 L/ R/", "out", "L/a/b", Some(("R/a/b", 1))),
         ("# both 1 L/ R/", "in", "R/", Some(("L/", 1))),
         ("# both 1 L/ R/", "in", "L/a", None),

@@ -235,6 +235,13 @@ pub fn is_reserved_header(name: &str) -> bool {
     name.trim_start().get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case("mqtt-"))
 }
 
+/// Whether the first level of a topic or filter has a meaning for the broker. A route must not publish there.
+#[must_use]
+pub fn is_broker_topic(topic: &str) -> bool {
+    let first = topic.split('/').next().unwrap_or_default();
+    ["$SYS", "$dead", "$queue", "$share", "$stream", "$tidemill"].contains(&first)
+}
+
 pub(super) fn require(key: &'static str, holds: bool, reason: &'static str) -> Result<(), ConfigError> {
     if holds { Ok(()) } else { Err(conflict(key, reason)) }
 }

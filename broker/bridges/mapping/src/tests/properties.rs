@@ -112,9 +112,10 @@ fn a_remote_message_stays_in_allowed_or_below_the_first_level() {
             None if template == "${topic}" => filter.to_owned(),
             None => format!("{}/#", template.split('/').next().unwrap()),
         };
+        let is_fixed = template.starts_with("$d/") || template == "${topic}";
         let route = InRoute { filter: Some(filter.into()), topic: template, allowed, ..InRoute::default() };
         let Some(result) = map_inbound(route, topic, value) else { return Ok(false) };
-        prop_assert!(matches(&limit, &result) && !result.starts_with('$'), "{}", result);
+        prop_assert!(matches(&limit, &result) && (is_fixed || !result.starts_with('$')), "{}", result);
         Ok(true)
     });
 }
