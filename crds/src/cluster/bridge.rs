@@ -121,6 +121,10 @@ pub struct BridgeMqtt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub state_topic: Option<String>,
+    /// Topic on this cluster with the same values as `stateTopic`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub local_state_topic: Option<String>,
     /// Action when the remote broker denies a message: `retry` or `deadLetter`. Default: `retry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_denied: Option<OnDenied>,

@@ -8,6 +8,7 @@ mod error;
 mod feed;
 mod incoming;
 mod keep_alive;
+mod local_state;
 mod login;
 mod outgoing;
 mod requests;
@@ -32,6 +33,7 @@ use tidemill_contract::bridges::{BridgeBit, BridgeMqtt};
 use tidemill_core::stream::field::Field;
 use tidemill_mapping::Mapping;
 use tidemill_runtime::backoff::Backoff;
+use tokio::sync::watch;
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -49,9 +51,16 @@ struct Client<'a> {
 
 /// Returns after [`Session::stopping`], when the connection is closed.
 pub(crate) async fn run(session: &Session<'_>, settings: &BridgeMqtt) {
+    let (connected, states) = watch::channel(false);
+    let local_state = local_state::run(session, settings.local_state_topic.as_deref(), states);
+    tokio::join!(stay_connected(session, settings, connected).boxed(), local_state.boxed());
+}
+
+async fn stay_connected(session: &Session<'_>, settings: &BridgeMqtt, connected: watch::Sender<bool>) {
     let mut client = Client::new(session, settings);
     session.status.set_state(BridgeState::Connecting);
-    while let Err(failure) = client.connect_and_run().await {
+    while let Err(failure) = client.connect_and_run(&connected).await {
+        connected.send_replace(false);
         let causes = [Some(failure.to_string()), client.takeovers.error(), client.outgoing.window.error()];
         let causes: Vec<_> = causes.into_iter().flatten().collect();
         let reason = format!("{}: {}", settings.url, causes.join("; "));
@@ -82,7 +91,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    async fn connect_and_run(&mut self) -> Result<(), Failure> {
+    async fn connect_and_run(&mut self, connected: &watch::Sender<bool>) -> Result<(), Failure> {
         let session = self.session;
         let (login, socket) = tokio::select! {
             biased;
@@ -92,6 +101,7 @@ impl<'a> Client<'a> {
         let accepted = self.log_in(&login, socket).boxed().await?;
         let (bridge, session_present) = (&session.context.monitor.name, accepted.connack.session_present);
         tracing::info!(bridge, session_present, "bridge connected to the remote broker");
+        connected.send_replace(true);
         if !session_present {
             self.state.clear_session();
             self.outgoing.restart_feed(&self.state);

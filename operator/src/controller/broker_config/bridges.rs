@@ -125,6 +125,7 @@ fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut Bri
         keep_alive: remote.keep_alive,
         in_flight: remote.in_flight,
         state_topic: remote.state_topic,
+        local_state_topic: remote.local_state_topic,
         on_denied: remote.on_denied,
     }
 }

@@ -1,6 +1,6 @@
 //! The connection of a bridge to another MQTT broker.
 
-use super::check::{invalid, require};
+use super::check::{invalid, is_broker_topic, require};
 use crate::config::{ConfigError, TlsLibrary};
 use crate::span::ConfigDuration;
 use schemars::JsonSchema;
@@ -41,6 +41,9 @@ pub struct BridgeMqtt {
     /// A topic on the remote broker. It has the retained value `1` while the bridge is connected, and `0` otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_topic: Option<String>,
+    /// A topic on this broker with the same values as `stateTopic`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_state_topic: Option<String>,
     /// The action when the remote broker denies a message. The default is `retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_denied: Option<OnDenied>,
@@ -162,6 +165,14 @@ impl BridgeMqtt {
         (port > 0).then_some(MqttAddress { host, port, is_tls })
     }
 
+    /// Whether `topic` is valid as `localStateTopic`.
+    #[must_use]
+    pub fn is_local_state_topic(topic: &str) -> bool {
+        let is_state =
+            topic.strip_prefix("$SYS/broker/connection/").is_some_and(|rest| rest.ends_with("/state"));
+        is_text(topic) && !topic.contains(['+', '#']) && (is_state || !is_broker_topic(topic))
+    }
+
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         // The URL is not quoted, because it may contain a password.
         let address = self.address();
@@ -170,7 +181,6 @@ impl BridgeMqtt {
             address.is_some(),
             "must be mqtt://HOST[:PORT] or mqtts://HOST[:PORT], without credentials",
         )?;
-        let is_text = |text: &str| (1..=1_024).contains(&text.len()) && !text.contains(char::is_control);
         let text = "must have 1 to 1024 bytes and no control characters";
         require("clientId", is_text(&self.client_id), text)?;
         require("username", self.username.as_deref().is_none_or(is_text), text)?;
@@ -199,8 +209,17 @@ impl BridgeMqtt {
             self.in_flight.is_none_or(|count| (1..=10_000).contains(&count)),
             "must be 1 to 10000",
         )?;
+        require(
+            "localStateTopic",
+            self.local_state_topic.as_deref().is_none_or(Self::is_local_state_topic),
+            "must be a topic name that the broker does not use, or $SYS/broker/connection/NAME/state",
+        )?;
         let bad_topic =
             self.state_topic.as_ref().filter(|topic| !is_text(topic) || topic.contains(['+', '#']));
         bad_topic.map_or(Ok(()), |topic| Err(invalid("stateTopic", topic, "a topic name without wildcards")))
     }
+}
+
+fn is_text(text: &str) -> bool {
+    (1..=1_024).contains(&text.len()) && !text.contains(char::is_control)
 }

@@ -245,3 +245,30 @@ async fn bridge_bit_allows_overlapping_routes_without_a_loop() {
         remote.expect_publish("outbound").await;
     }
 }
+
+#[tokio::test]
+async fn the_local_state_topic_follows_the_connection() {
+    const TOPIC: &str = "$SYS/broker/connection/hub/state";
+    let (listener, mut bridge) = listen("3.1.1").await;
+    (bridge["mqtt"]["localStateTopic"], bridge["in"]) = (TOPIC.into(), json!([]));
+    let mut local = Fixture::start(&[bridge]).await;
+    let wait_for = async |local: &Fixture, value: u8| {
+        let mut here = subscriber(local.broker.mqtt(), TOPIC).await;
+        while next(&mut here).await != format!("{TOPIC} {value} retained") {}
+    };
+    wait_for(&local, 0).await;
+
+    for end in ["close", "crash", "removal"] {
+        let remote = Remote::accept(&listener, NEW_SESSION).await;
+        wait_for(&local, 1).await;
+        match end {
+            "close" => drop(remote),
+            "crash" => {
+                local.broker.kill().await.unwrap();
+                local.broker.restart().await.unwrap();
+            }
+            _ => local.set_bridges(&[]),
+        }
+        wait_for(&local, 0).await;
+    }
+}
