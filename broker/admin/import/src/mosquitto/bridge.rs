@@ -166,9 +166,7 @@ fn unused_name(original: &str, bridges: &[Bridge]) -> String {
 fn omission_reason(line: &Line) -> Result<Option<&'static str>, ImportError> {
     let (differs, reason) = match current_name(line) {
         "cleansession" | "local_cleansession" => (line.boolean()?, "the session is always persistent"),
-        "try_private" => (!line.boolean()?, "the bridge first tries to identify itself as a bridge"),
         "round_robin" => (line.boolean()?, "a bridge has one address"),
-        "bridge_insecure" => (line.boolean()?, "the hostname in the certificate is always verified"),
         "bridge_require_ocsp" => (line.boolean()?, "OCSP is not supported"),
         "bridge_outgoing_retain" => {
             (!line.boolean()?, "the retain flag is cleared only if an MQTT 5 broker does not support it")
@@ -183,11 +181,10 @@ fn omission_reason(line: &Line) -> Result<Option<&'static str>, ImportError> {
             (true, "local authentication and ACLs do not apply to bridges")
         }
         "remote_password" => (true, "it has no effect without remote_username"),
-        "notification_topic" => (true, "notifications to the remote broker are disabled"),
-        "bridge_certfile" | "bridge_keyfile" => {
+        "notification_topic" => (true, "notifications are disabled"),
+        "bridge_certfile" | "bridge_keyfile" | "bridge_insecure" | "bridge_tls_version" => {
             (true, "TLS is disabled without bridge_cafile or bridge_capath")
         }
-        "bridge_tls_version" => (true, "TLS connections negotiate version 1.2 or 1.3"),
         "bridge_alpn" => (true, "ALPN is not supported; use a port that does not require it"),
         _ => (true, "there is no equivalent setting"),
     };

@@ -3,19 +3,31 @@
 use super::bridge::Block;
 use super::conf::words;
 use crate::ImportError;
-use tidemill_contract::bridges::{BridgeMqtt, MqttTls, MqttVersion};
+use tidemill_contract::bridges::{BridgeBit, BridgeMqtt, MqttTls, MqttVersion};
+use tidemill_contract::config::TlsLibrary;
 use tidemill_contract::span::ConfigDuration;
 
 /// Returns all settings except the password.
 pub(super) fn convert(block: &mut Block, hostname: Option<&str>) -> Result<BridgeMqtt, ImportError> {
     let (tls, client_id) = (tls(block)?, client_id(block, hostname)?);
+    let version = version(block)?;
+    let bridge_bit =
+        if block.take_boolean("try_private", true)? { BridgeBit::Optional } else { BridgeBit::Never };
+    let is_local_only = block.take_boolean("notifications_local_only", false)?;
+    let state_topic = state_topic(block, &client_id)?;
+    let local_state_topic = state_topic.clone().filter(|topic| BridgeMqtt::is_local_state_topic(topic));
+    if local_state_topic != state_topic {
+        block.note("local notifications are omitted; set localStateTopic to a topic outside $SYS");
+    }
     Ok(BridgeMqtt {
         url: url(block, if tls.is_some() { "mqtts" } else { "mqtt" })?,
-        version: Some(version(block)?),
+        version: Some(version),
+        bridge_bit: (version == MqttVersion::V311).then_some(bridge_bit),
         username: block.take_text("remote_username"),
-        tls: tls.filter(|tls| *tls != MqttTls::default()),
+        tls,
         keep_alive: Some(ConfigDuration::from_secs(keep_alive_secs(block)?)),
-        state_topic: state_topic(block, &client_id)?,
+        state_topic: state_topic.filter(|_| !is_local_only),
+        local_state_topic,
         client_id,
         ..BridgeMqtt::default()
     })
@@ -81,13 +93,11 @@ fn keep_alive_secs(block: &mut Block) -> Result<u32, ImportError> {
 }
 
 fn state_topic(block: &mut Block, client_id: &str) -> Result<Option<String>, ImportError> {
-    let is_local_only = block.take_boolean("notifications_local_only", false)?;
     if !block.take_boolean("notifications", true)? {
         return Ok(None);
     }
-    block.note("notifications are not published on the local broker; GET /v1/bridges shows the state");
     let default = || format!("$SYS/broker/connection/{client_id}/state");
-    Ok((!is_local_only).then(|| block.take_text("notification_topic").unwrap_or_else(default)))
+    Ok(Some(block.take_text("notification_topic").unwrap_or_else(default)))
 }
 
 /// `None` if the connection does not use TLS.
@@ -102,10 +112,20 @@ fn tls(block: &mut Block) -> Result<Option<MqttTls>, ImportError> {
     if uses_system && ca_file.is_some() {
         block.note("bridge_tls_use_os_certs is omitted: the bridge trusts only bridge_cafile");
     }
-    Ok((ca_file.is_some() || ca_directory.is_some() || uses_system).then(|| MqttTls {
+    if ca_file.is_none() && ca_directory.is_none() && !uses_system {
+        return Ok(None);
+    }
+    let version = block.take("bridge_tls_version");
+    if let Some(line) = version.as_ref().filter(|line| line.word() == "tlsv1.3") {
+        block.notes.add(line, "omitted: the bridge also accepts TLS 1.2");
+    }
+    let is_legacy = version.is_some_and(|line| matches!(line.word(), "tlsv1" | "tlsv1.1"));
+    Ok(Some(MqttTls {
         ca_file: ca_file.map(Into::into),
         certificate_file: block.take_text("bridge_certfile").map(Into::into),
         key_file: block.take_text("bridge_keyfile").map(Into::into),
-        ..MqttTls::default()
+        // Mosquitto uses OpenSSL, which accepts more certificates than the default library.
+        library: Some(if is_legacy { TlsLibrary::OpensslLegacy } else { TlsLibrary::Openssl }),
+        verify_hostname: block.take_boolean("bridge_insecure", false)?.then_some(false),
     }))
 }

@@ -31,12 +31,15 @@ fn options_and_defaults_are_converted_and_differences_are_listed() {
     let (bridges, report) = convert_into(directory.path(), CONF).unwrap();
 
     let password = directory.path().canonicalize().unwrap().join("bridge-cloud-hub.password");
-    let tls = json!({"caFile": "/etc/hub/ca.crt", "certificateFile": "/etc/hub/site.crt", "keyFile": "/etc/hub/site.key"});
+    let tls = json!({"caFile": "/etc/hub/ca.crt", "certificateFile": "/etc/hub/site.crt", "keyFile": "/etc/hub/site.key",
+        "library": "openssl"});
     let expected = json!([
         {"url": "mqtts://hub.example:8883", "clientId": "site-7", "version": "5", "username": "site 7",
-         "passwordFile": password, "tls": tls, "keepAlive": "5s", "stateTopic": "sites/7/state"},
+         "passwordFile": password, "tls": tls, "keepAlive": "5s", "stateTopic": "sites/7/state",
+         "localStateTopic": "sites/7/state"},
         {"url": "mqtt://plain.example:1883", "clientId": "edge.plain", "version": "3.1.1", "keepAlive": "1m",
-         "stateTopic": "$SYS/broker/connection/edge.plain/state"},
+         "stateTopic": "$SYS/broker/connection/edge.plain/state", "bridgeBit": "optional",
+         "localStateTopic": "$SYS/broker/connection/edge.plain/state"},
     ]);
     assert_eq!(json!([bridges[0].mqtt, bridges[1].mqtt]), expected);
     assert_eq!(json!(bridges[0].buffer)["whenFull"], "dropOldest");
@@ -49,7 +52,6 @@ fn options_and_defaults_are_converted_and_differences_are_listed() {
         &[
             "line 2: listener: omitted",
             "line 4: connection: renamed to cloud-hub",
-            "line 4: connection: notifications",
             "line 4: connection: a buffer",
             "line 5: addresses: only the first",
             "line 12: password: quotes and the text after #",
@@ -57,7 +59,6 @@ fn options_and_defaults_are_converted_and_differences_are_listed() {
             "line 14: keepalive_interval: raised",
             "line 15: cleansession: omitted",
             "line 18: topic: QoS 2 becomes QoS 1",
-            "line 20: connection: notifications",
         ],
     );
 }
@@ -196,4 +197,21 @@ fn a_file_with_any_byte_missing_is_rejected_or_gives_a_valid_config() {
     for index in 0..CONF.len() {
         drop(convert(&[&CONF[..index], &CONF[index + 1..]].concat()));
     }
+}
+
+#[test]
+fn the_connection_options_of_a_gateway_keep_their_effect() {
+    let (bridges, report) = convert(
+        "connection b\naddress h\ntopic a in\ntry_private false\nbridge_cafile ca\nbridge_insecure true\n\
+         bridge_tls_version tlsv1.1\nnotifications_local_only true\nnotification_topic link",
+    )
+    .unwrap();
+
+    let mqtt = json!(bridges[0].mqtt);
+    assert_eq!(mqtt["tls"], json!({"caFile": "ca", "library": "opensslLegacy", "verifyHostname": false}));
+    assert_eq!(
+        json!([mqtt["bridgeBit"], mqtt["localStateTopic"], mqtt["stateTopic"]]),
+        json!(["never", "link", null])
+    );
+    assert_notes(&report, &[]);
 }

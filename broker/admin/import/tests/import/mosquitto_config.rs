@@ -32,13 +32,19 @@ fn a_config_is_converted_however_it_is_saved() {
         "auth": {"mosquitto": {"passwordFile": "p", "aclFile": "a"}},
         "admin": {"address": "127.0.0.1:8081", "tokenFile": "OUT/admin.token"},
         "sessions": {"maxExpirySecs": 1_209_600, "queue": {"messages": 70, "policy": "dropNewest"}},
-        "limits": {"maximumPacketBytes": 2024},
+        "limits": {"maximumPacketBytes": 2024, "mailboxMessages": 70},
         "bridges": [],
     });
     assert_eq!(config, expected);
     assert_notes(
         &report,
-        &["8: cafile: cannot read", "13: message_size_limit", "15: ciphers_tls1.3", "16: future_option"],
+        &[
+            "8: cafile: cannot read",
+            "12: max_queued_messages",
+            "13: message_size_limit: a larger message disconnects",
+            "15: ciphers_tls1.3",
+            "16: future_option",
+        ],
     );
     for saved in [text.replace('\n', " \r\n"), format!("\u{feff}{}", text.trim()), text.replace(' ', "\t")] {
         assert_eq!(convert(&saved).1, report);
@@ -111,4 +117,15 @@ fn access_that_mosquitto_did_not_grant_is_reported() {
         included.path().display()
     ));
     assert_notes(&report, &["5: allow_anonymous: applied to the last listener of this file"]);
+}
+
+#[test]
+fn queue_limits_also_apply_to_clean_sessions() {
+    for (text, limits) in [
+        ("max_queued_messages 8192", json!({"mailboxMessages": 8212})),
+        ("max_queued_bytes 100000000", json!({"mailboxBytes": 100_000_000})),
+        ("max_queued_messages 0\nmax_queued_bytes 0", Value::Null),
+    ] {
+        assert_eq!(convert(text).0["limits"], limits, "{text}");
+    }
 }
