@@ -9,13 +9,13 @@ use tidemill_admin::state_import::{ImportCounts, Importer};
 use tidemill_contract::config::{Acl, Admin, Auth, Config, Listener, Listeners, Permission};
 use tidemill_import::{Import, PendingState};
 
-/// Prints the config to `report`, with all other results as comments.
+/// Prints the config to `report`, with all other results as comments. Standard error also gets the differences.
 ///
 /// # Errors
 ///
 /// An input is invalid, or an output cannot be written.
 pub fn run(import: &Import, report: &mut impl Write) -> anyhow::Result<()> {
-    let Some(state) = import.run(report)? else { return Ok(()) };
+    let Some(state) = import.run(report, &mut std::io::stderr())? else { return Ok(()) };
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime threads")?;
     let stored = runtime.block_on(store(state));
     runtime.shutdown_background();
@@ -28,6 +28,8 @@ pub fn run(import: &Import, report: &mut impl Write) -> anyhow::Result<()> {
     )?;
     for (description, count) in omitted {
         writeln!(report, "# Omitted {description}: {count}")?;
+        // A closed standard error does not fail the import.
+        let _ = writeln!(std::io::stderr(), "# Omitted {description}: {count}");
     }
     Ok(())
 }

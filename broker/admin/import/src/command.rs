@@ -88,20 +88,28 @@ pub enum ImportError {
 
 impl Import {
     /// Writes the files, and prints to `report` the config that uses them and what has no exact translation.
+    /// `warnings` gets those notes too, as YAML comments, so the config stays valid if both outputs are merged.
     ///
     /// # Errors
     ///
     /// [`ImportError`]: show it. No file is left behind, except with [`ImportError::Report`].
-    pub fn run(&self, report: &mut impl Write) -> Result<Option<mosquitto::PendingState>, ImportError> {
-        let (text, state) = match &self.source {
+    pub fn run(
+        &self,
+        report: &mut impl Write,
+        warnings: &mut impl Write,
+    ) -> Result<Option<mosquitto::PendingState>, ImportError> {
+        let (text, notes, state) = match &self.source {
             Source::Access(source) => {
                 let mut translation = source.translate()?;
                 translation.notes.extend(overlaps::find(&translation.rules));
-                (output::write(&translation, &self.out)?, None)
+                (output::write(&translation, &self.out)?, translation.notes, None)
             }
             Source::Mosquitto(arguments) => mosquitto::import(arguments, &self.out)?,
         };
-        report.write_all(text.as_bytes()).map(|()| state).map_err(ImportError::Report)
+        report.write_all(text.as_bytes()).map_err(ImportError::Report)?;
+        // A closed standard error does not stop the import.
+        let _ = warnings.write_all(output::build_notes(&notes).as_bytes());
+        Ok(state)
     }
 }
 

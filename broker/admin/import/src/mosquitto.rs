@@ -53,13 +53,14 @@ struct Conversion {
     /// The files to write, with their content.
     files: Vec<(PathBuf, String)>,
     notes: conf::Notes,
+    lacks_listeners: bool,
 }
 
-/// Writes the files that the config needs to `directory`, and returns the report.
+/// Writes the files that the config needs to `directory`, and returns the report and its notes.
 pub(crate) fn import(
     arguments: &Arguments,
     directory: &Path,
-) -> Result<(String, Option<PendingState>), ImportError> {
+) -> Result<(String, Vec<String>, Option<PendingState>), ImportError> {
     let mut conversion = Conversion::default();
     let mut lines = conf::read(&arguments.file, &mut conversion.notes)?;
     let directory = output::create_directory(directory)?;
@@ -69,7 +70,7 @@ pub(crate) fn import(
     access::convert(&mut lines, &directory, &mut conversion)?;
     limits::convert(&mut lines, &mut conversion)?;
     let snapshot = read_database(arguments, &mut lines, &mut conversion)?;
-    let Conversion { settings, bridges, files, mut notes } = conversion;
+    let Conversion { settings, bridges, files, mut notes, lacks_listeners } = conversion;
     notes.omit(&lines);
     let invalid = |reason: String| {
         ImportError::Malformed(arguments.file.clone(), Malformed::at("the converted config", reason))
@@ -81,8 +82,12 @@ pub(crate) fn import(
             .check_limits(&config)
             .map_err(|reason| invalid(reason + " (max_queued_messages, max_queued_bytes)"))?;
     }
-    let report = output::write_config(&settings, &bridges, &files, &notes.in_file_order(), &directory)?;
-    Ok((report, snapshot.map(|snapshot| PendingState { config, snapshot })))
+    let mut notes = notes.into_texts();
+    if lacks_listeners {
+        notes.insert(0, "no listener was converted, so no client can connect".to_owned());
+    }
+    let report = output::write_config(&settings, &bridges, &files, &notes, &directory)?;
+    Ok((report, notes, snapshot.map(|snapshot| PendingState { config, snapshot })))
 }
 
 fn read_database(

@@ -60,7 +60,7 @@ pub(crate) fn write_config(
         create(file, 0o600, text)
             .inspect_err(|_| paths().take(written).for_each(|file| drop(fs::remove_file(file))))?;
     }
-    Ok(format!("# Imported bridges: {}\n{config}{}", bridges.len(), build_notes(notes)))
+    Ok(format!("# Imported bridges: {}\n{}{config}", bridges.len(), build_notes(notes)))
 }
 
 /// Returns the absolute path.
@@ -74,7 +74,7 @@ fn require_absent<'a>(mut files: impl Iterator<Item = &'a PathBuf>) -> Result<()
         .map_or(Ok(()), |file| Err(ImportError::Exists(file.clone())))
 }
 
-fn build_notes(notes: &[String]) -> String {
+pub(crate) fn build_notes(notes: &[String]) -> String {
     let mut seen = BTreeSet::new();
     // A name with a line break must not end the comment.
     let breaks_line = |letter: char| letter.is_control() || letter.is_whitespace();

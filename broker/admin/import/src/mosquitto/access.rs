@@ -8,6 +8,11 @@ use ring::rand::{SystemRandom, generate};
 use serde_json::{Value, json};
 use std::path::Path;
 
+const SESSION_OWNERS: &str = "a client is rejected if its client ID has the session of another user; \
+    use separate client IDs, or delete the session";
+const DENIED_WILLS: &str = "a client is rejected if it may not publish its will; Mosquitto accepts the client \
+    and drops the will. Add `topic write` or `pattern write` lines for will topics";
+
 pub(super) fn convert(
     lines: &mut Vec<Line>,
     directory: &Path,
@@ -23,7 +28,11 @@ pub(super) fn convert(
             }
         }
         into.notes.append(std::mem::take(&mut draft.notes));
-        if draft.is_omitted {
+        for (line, reason) in &draft.omissions {
+            let address = &draft.listener.address;
+            into.notes.add_major(line, format!("omitted with the whole listener {address}: {reason}"));
+        }
+        if !draft.omissions.is_empty() {
             continue;
         }
         if kept.iter().any(|other| other.listener.name == draft.listener.name) {
@@ -41,6 +50,7 @@ pub(super) fn convert(
     }
     into.settings["listeners"] = kept.iter().map(|draft| json!(draft.listener)).collect();
     if kept.is_empty() {
+        into.lacks_listeners = true;
         // The default listeners would accept anonymous clients.
         into.settings["listeners"] =
             json!([{"name": "mqtt", "protocol": "mqtt", "address": "localhost:1883", "anonymous": false}]);
@@ -60,6 +70,7 @@ fn add_file(into: &mut Conversion, directory: &Path, name: &str, text: String) -
 fn share_files(drafts: &[Draft], directory: &Path, into: &mut Conversion) {
     if let Some(file) = drafts.iter().find_map(|draft| draft.password_file.as_ref()) {
         into.settings["auth"]["mosquitto"]["passwordFile"] = json!(file.value);
+        into.notes.add(file, SESSION_OWNERS);
         for (index, draft) in drafts.iter().enumerate() {
             if draft.password_file.is_none() && !draft.has_certificate_users() {
                 into.settings["listeners"][index]["ignoreCredentials"] = json!(true);
@@ -68,6 +79,7 @@ fn share_files(drafts: &[Draft], directory: &Path, into: &mut Conversion) {
     }
     let Some(file) = drafts.iter().find_map(|draft| draft.acl_file.as_ref()) else { return };
     into.settings["auth"]["mosquitto"]["aclFile"] = json!(file.value);
+    into.notes.add(file, DENIED_WILLS);
     let names: Vec<_> =
         drafts.iter().filter(|draft| draft.acl_file.is_none()).map(|draft| &draft.listener.name).collect();
     if !names.is_empty() {

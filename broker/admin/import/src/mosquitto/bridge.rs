@@ -106,11 +106,11 @@ pub(super) fn convert(
     into: &mut Conversion,
 ) -> Result<(), ImportError> {
     if let Some(line) = block.take("bridge_psk") {
-        into.notes.add(&line, "the whole connection is omitted: TLS-PSK is not supported");
+        into.notes.add_major(&line, "the whole connection is omitted: TLS-PSK is not supported");
         return Ok(());
     }
     if into.bridges.len() == BRIDGES_MAX {
-        into.notes.add(&block.start, format!("omitted: at most {BRIDGES_MAX} bridges are allowed"));
+        into.notes.add_major(&block.start, format!("omitted: at most {BRIDGES_MAX} bridges are allowed"));
         return Ok(());
     }
     let name = unused_name(block.start.word(), &into.bridges);
@@ -136,7 +136,7 @@ pub(super) fn convert(
         );
     }
     if bridge.out.is_empty() && bridge.inbound.is_empty() {
-        block.note("omitted: none of its topics can be converted");
+        block.notes.add_major(&block.start, "omitted: none of its topics can be converted");
     } else {
         into.bridges.push(bridge);
         into.files.extend(password);

@@ -1,6 +1,7 @@
 //! The syntax of mosquitto.conf, including `include_dir`.
 
 use crate::{ImportError, Malformed};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use tidemill_contract::input_file;
@@ -44,12 +45,23 @@ impl Line {
 
 /// The differences from Mosquitto.
 #[derive(Default)]
-pub(super) struct Notes(Vec<(usize, String)>);
+pub(super) struct Notes(Vec<Note>);
+
+struct Note {
+    /// False if a whole listener, connection or route is omitted.
+    is_minor: bool,
+    line: Line,
+    text: String,
+}
 
 impl Notes {
     pub(super) fn add(&mut self, line: &Line, text: impl std::fmt::Display) {
-        let Line { file, number, name, position, .. } = line;
-        self.0.push((*position, format!("{}, line {number}: {name}: {text}", file.display())));
+        self.0.push(Note { is_minor: true, line: line.clone(), text: text.to_string() });
+    }
+
+    /// Reports an omitted listener, connection or route.
+    pub(super) fn add_major(&mut self, line: &Line, text: impl std::fmt::Display) {
+        self.0.push(Note { is_minor: false, line: line.clone(), text: text.to_string() });
     }
 
     /// Lists options that no converter has taken.
@@ -63,9 +75,20 @@ impl Notes {
         self.0.extend(other.0);
     }
 
-    pub(super) fn in_file_order(mut self) -> Vec<String> {
-        self.0.sort_by_key(|(position, _)| *position);
-        self.0.into_iter().map(|(_, text)| text).collect()
+    /// Major notes come first. Lines of one file that have the same note share it.
+    pub(super) fn into_texts(mut self) -> Vec<String> {
+        self.0.sort_by_key(|note| (note.is_minor, note.line.position));
+        let mut numbers = BTreeMap::<_, BTreeSet<_>>::new();
+        for Note { line, text, .. } in &self.0 {
+            numbers.entry((&line.file, &line.name, text)).or_default().insert(line.number);
+        }
+        let texts = self.0.iter().filter_map(|Note { line, text, .. }| {
+            let numbers = numbers.remove(&(&line.file, &line.name, text))?;
+            let noun = if numbers.len() == 1 { "line" } else { "lines" };
+            let numbers = numbers.iter().map(usize::to_string).collect::<Vec<_>>().join(", ");
+            Some(format!("{}, {noun} {numbers}: {}: {text}", line.file.display(), line.name))
+        });
+        texts.collect()
     }
 }
 

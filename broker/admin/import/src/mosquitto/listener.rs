@@ -44,8 +44,8 @@ pub(super) struct Draft {
     pub(super) connections: Option<Line>,
     /// The server certificate followed by the intermediates from `cafile`.
     pub(super) chain: Option<String>,
-    /// The listener would allow more than in Mosquitto, or would not work.
-    pub(super) is_omitted: bool,
+    /// Why the listener would allow more than in Mosquitto, or would not work.
+    pub(super) omissions: Vec<(Line, String)>,
     pub(super) notes: Notes,
 }
 
@@ -109,8 +109,7 @@ impl Draft {
 
     /// Omits the listener because of `line`.
     pub(super) fn omit(&mut self, line: &Line, reason: &str) {
-        self.is_omitted = true;
-        self.notes.add(line, format!("omitted with the whole listener: {reason}"));
+        self.omissions.push((line.clone(), reason.to_owned()));
     }
 
     pub(super) fn has_certificate_users(&self) -> bool {
@@ -137,8 +136,23 @@ impl Draft {
         self.connections = self.take("max_connections");
         self.convert_address()?;
         self.convert_security()?;
+        if let Some(line) = &protocol {
+            self.note_origins(line);
+        }
         self.notes.omit(&self.options);
         Ok(())
+    }
+
+    fn note_origins(&mut self, protocol: &Line) {
+        let allowed = if self.listener.is_local() && self.listener.anonymous == Some(true) {
+            "localhost"
+        } else if self.listener.takes_certificates() {
+            "the broker's host"
+        } else {
+            return;
+        };
+        let remedy = "add their origins to allowedOrigins of the listener";
+        self.notes.add(protocol, format!("web pages that are not from {allowed} get HTTP 403; {remedy}"));
     }
 
     fn convert_address(&mut self) -> Result<(), ImportError> {
@@ -192,7 +206,7 @@ impl Draft {
                 }
             }
         }
-        if has_users || self.is_omitted {
+        if has_users || !self.omissions.is_empty() {
             return Ok(());
         }
         if !is_anonymous && let Some(line) = self.start.clone().or(anonymous) {

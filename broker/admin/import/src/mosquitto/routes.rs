@@ -4,6 +4,7 @@ use super::bridge::{self, Block};
 use super::conf::{Line, Notes, split_word, words};
 use crate::ImportError;
 use tidemill_contract::bridges::{Bridge, InRoute, OutRoute};
+use tidemill_core::filter::covers;
 use tidemill_core::topic::{TopicFilter, levels};
 use tidemill_mapping::filters_overlap;
 
@@ -38,7 +39,15 @@ pub(super) fn convert(block: &mut Block, bridge: &mut Bridge) -> Result<(), Impo
                 route.note_differences(&added, &mut block.notes);
                 added.push(route);
             }
-            Err(reason) => route.note(&mut block.notes, &format!("omitted: {reason}")),
+            // An earlier route carries all its messages in the same way.
+            Err(_)
+                if added
+                    .iter()
+                    .any(|other| route.has_effect_of(other) && covers(&other.source, &route.source)) => {}
+            Err(reason) => {
+                let text = format!("{}: omitted: {reason} (route {})", route.direction(), route.source);
+                block.notes.add_major(route.line, text);
+            }
         }
     }
     Ok(())
@@ -113,6 +122,19 @@ impl Route<'_> {
         self.source != self.pattern || self.target != self.pattern
     }
 
+    fn prefixes(&self) -> [Option<&str>; 2] {
+        [&self.source, &self.target].map(|filter| filter.strip_suffix(self.pattern))
+    }
+
+    /// Whether a message that matches both routes gets the same topic and QoS from each.
+    fn has_effect_of(&self, other: &Self) -> bool {
+        (self.is_inbound, self.qos, self.prefixes()) == (other.is_inbound, other.qos, other.prefixes())
+    }
+
+    fn direction(&self) -> &'static str {
+        if self.is_inbound { "in" } else { "out" }
+    }
+
     /// Mosquitto takes the topic from the first matching line with a prefix, and the QoS from the most specific filter.
     fn precedence(&self) -> Option<Vec<(bool, bool)>> {
         (!self.has_prefix())
@@ -156,7 +178,7 @@ impl Route<'_> {
 
     fn note_differences(&self, earlier: &[Self], notes: &mut Notes) {
         for other in earlier.iter().filter(|other| other.is_inbound == self.is_inbound) {
-            if filters_overlap(&other.source, &self.source) {
+            if filters_overlap(&other.source, &self.source) && !self.has_effect_of(other) {
                 let number = other.line.number;
                 self.note(
                     notes,
@@ -178,6 +200,6 @@ impl Route<'_> {
     }
 
     fn note(&self, notes: &mut Notes, text: &str) {
-        notes.add(self.line, format!("{}: {text}", if self.is_inbound { "in" } else { "out" }));
+        notes.add(self.line, format!("{}: {text}", self.direction()));
     }
 }

@@ -43,6 +43,7 @@ pub(super) fn convert(draft: &mut Draft) -> Result<Option<ListenerTls>, ImportEr
     if let Some(line) = &ca_file {
         complete_chain(draft, &certificate, line);
     }
+    draft.notes.add(&certificate, "clients that need CBC cipher suites, P-521 or 1024-bit RSA are rejected; for them, set tls.library: openssl");
     let mut tls = ListenerTls {
         certificate_file: certificate.value.into(),
         key_file: key.value.into(),

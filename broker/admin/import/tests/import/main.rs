@@ -39,9 +39,17 @@ fn run_import(folder: &Path, arguments: &str, content: &[u8]) -> Result<String, 
     fs::write(&file, content).unwrap();
     let paths = [file.to_str().unwrap(), "--out", folder.to_str().unwrap()];
     let line = CommandLine::try_parse_from(["import"].into_iter().chain(arguments.split(' ')).chain(paths));
-    let mut report = Vec::new();
-    line.map_err(|error| error.to_string())?.import.run(&mut report).map_err(|error| error.to_string())?;
-    Ok(String::from_utf8(report).unwrap())
+    let (mut report, mut warnings) = (Vec::new(), Vec::new());
+    line.map_err(|error| error.to_string())?
+        .import
+        .run(&mut report, &mut warnings)
+        .map_err(|error| error.to_string())?;
+    let [report, warnings] = [report, warnings].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert!(
+        report.lines().filter(|line| line.starts_with("# - ")).eq(warnings.lines().skip(1)),
+        "{warnings}"
+    );
+    Ok(report)
 }
 
 /// Reads the files that the printed config names.

@@ -50,6 +50,7 @@ fn options_and_defaults_are_converted_and_differences_are_listed() {
     assert_notes(
         &report,
         &[
+            "no listener was converted",
             "line 2: listener: omitted",
             "line 4: connection: renamed to cloud-hub",
             "line 4: connection: a buffer",
@@ -140,6 +141,9 @@ fn unsupported_routes_and_connections_are_listed() {
         ("topic a\nbridge_psk 00", 0, &["line 5: bridge_psk: the whole connection is omitted"]),
         ("topic # in 0 L/ R/", 1, &[r#""R" itself becomes "L" instead of "L/R""#]),
         ("topic a/# in 0 L/ R/\ntopic a/b in 0 M/ R/", 1, &["line 5: topic: in: omitted: filter"]),
+        ("topic a/+ in\ntopic +/b in\ntopic c/# in 0 L/ R/\ntopic c/d in 0 L/ R/", 1, &[]),
+        ("topic a/+ in 1\ntopic +/b in", 1, &["also matches line 4"]),
+        ("topic a in 2\ntopic b in 2\ntopic $SYS/a", 1, &["(route $SYS/a)", "lines 4, 5: topic: QoS 2"]),
         (&many_topics, 1, &["line 68: topic: in: omitted"]),
     ] {
         let (bridges, report) = convert(&format!("{BLOCK}{options}")).unwrap();

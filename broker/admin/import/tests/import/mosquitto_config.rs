@@ -39,6 +39,9 @@ fn a_config_is_converted_however_it_is_saved() {
     assert_notes(
         &report,
         &[
+            "1: password_file",
+            "2: acl_file",
+            "6: certfile",
             "8: cafile: cannot read",
             "12: max_queued_messages",
             "13: message_size_limit: a larger message disconnects",
@@ -102,7 +105,16 @@ fn users_and_rules_do_not_replace_those_of_another_listener() {
     );
 
     assert_eq!(config["listeners"].as_array().unwrap().len(), 1);
-    assert_notes(&report, &["6: password_file: omitted", "9: acl_file: omitted", "10: listener: omitted"]);
+    assert_notes(
+        &report,
+        &[
+            "6: password_file: omitted",
+            "9: acl_file: omitted",
+            "10: listener: omitted",
+            "3: password_file",
+            "4: acl_file",
+        ],
+    );
 }
 
 #[test]
@@ -116,7 +128,10 @@ fn access_that_mosquitto_did_not_grant_is_reported() {
         "per_listener_settings true\nlistener 1\npassword_file p\ninclude_dir {}\nallow_anonymous true",
         included.path().display()
     ));
-    assert_notes(&report, &["5: allow_anonymous: applied to the last listener of this file"]);
+    assert_notes(
+        &report,
+        &["3: password_file", "5: allow_anonymous: applied to the last listener of this file"],
+    );
 }
 
 #[test]
@@ -128,4 +143,17 @@ fn queue_limits_also_apply_to_clean_sessions() {
     ] {
         assert_eq!(convert(text).0["limits"], limits, "{text}");
     }
+}
+
+#[test]
+fn differences_that_reject_clients_are_reported() {
+    let (_, report) = convert("listener 1 127.0.0.1\nprotocol websockets\nallow_anonymous true\nacl_file a");
+    assert_notes(&report, &["allowedOrigins", "usernames are not verified", "may not publish its will"]);
+}
+
+#[test]
+fn omitted_listeners_are_reported_first() {
+    let (_, report) = convert("user root\nauth_plugin a.so\nlistener 1883\nlistener 1884");
+    assert_notes(&report, &["no client can connect", "listener [::]:1883", "listener [::]:1884", "1: user"]);
+    assert!(report.find("# - ") < report.find("listeners:"), "{report}");
 }
