@@ -11,6 +11,7 @@ mod admin_bans;
 mod admin_clients;
 mod admin_drops;
 mod admin_explain;
+mod admin_import;
 mod admin_message_records;
 mod admin_openapi;
 mod admin_overview;

@@ -1,8 +1,10 @@
 //! `/v1/import/mosquitto`: imports a mosquitto.db in the background, because that can outlast a request.
 
 use super::paging::Span;
+use super::query::{self, Brokers, Local};
 use super::refusal::OWNER_UNAVAILABLE;
 use super::route::Route;
+use super::survey::documents::Failure;
 use super::{AdminState, problem};
 use crate::state_import::{ImportCounts, Importer};
 use axum::Json;
@@ -10,9 +12,10 @@ use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Result;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tidemill_contract::config::Config;
 use tidemill_contract::input_file;
@@ -28,6 +31,19 @@ pub(super) struct Imports {
     running: Arc<tokio::sync::Mutex<()>>,
     importer: Mutex<Option<Arc<Importer>>>,
     outcome: Mutex<Option<Result<(), String>>>,
+}
+
+/// Whether a broker is receiving or storing an import.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct IsImporting {}
+
+impl query::Query for IsImporting {
+    const NAME: &'static str = "isImporting";
+    type Answer = bool;
+
+    async fn answer(self, local: &Local) -> bool {
+        local.admin().is_some_and(|admin| admin.imports.running.try_lock().is_err())
+    }
 }
 
 /// The status of the latest import on this broker.
@@ -74,6 +90,7 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
     let running = Arc::clone(&imports.running)
         .try_lock_owned()
         .map_err(|_| conflict("an import is already running"))?;
+    require_idle_peers(state.brokers()).await?;
     let config = Arc::clone(&parts.config.borrow());
     let snapshot = read(body, Arc::clone(&config)).await;
     let snapshot = snapshot.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad request", detail))?;
@@ -101,6 +118,28 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
         drop(running);
     });
     Ok((StatusCode::ACCEPTED, status))
+}
+
+/// The caller holds its own lock, so at least one of two concurrent imports finds the other.
+async fn require_idle_peers(brokers: &Brokers) -> Result<()> {
+    let mut peers = brokers.members();
+    peers.remove(&brokers.local().parts.own.id);
+    let asking: Vec<_> = peers.iter().map(|peer| brokers.try_ask(peer, &IsImporting {})).collect();
+    let answers = join_all(asking).await;
+    for (peer, answer) in peers.iter().zip(answers) {
+        match answer {
+            Ok(false) | Err(Failure::Outdated) => {}
+            Ok(true) => {
+                let detail = format!("an import is already running on broker {peer}");
+                return Err(problem(StatusCode::CONFLICT, "conflict", detail).into());
+            }
+            Err(failure) => {
+                let detail = format!("cannot check for another import: broker {peer} {failure}");
+                return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable", detail).into());
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn read(body: Body, config: Arc<Config>) -> Result<Snapshot, String> {

@@ -33,6 +33,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::explain::gather::ReadRecords>(),
     handler::<super::explain::hints::FindHints>(),
     handler::<super::findings::CollectFindings>(),
+    handler::<super::import::IsImporting>(),
     handler::<super::tail::OpenTail>(),
     handler::<super::tail::ReadTail>(),
     handler::<super::tail::CloseTail>(),
@@ -127,6 +128,11 @@ impl Brokers {
         member: &MemberId,
         query: &Q,
     ) -> Result<Q::Answer, MissingBroker> {
+        let answer = self.try_ask(member, query).await;
+        answer.map_err(|failure| MissingBroker { broker: member.to_string(), reason: failure.to_string() })
+    }
+
+    pub(crate) async fn try_ask<Q: Query>(&self, member: &MemberId, query: &Q) -> Result<Q::Answer, Failure> {
         let asking = async {
             if *member == self.local.parts.own.id {
                 return Ok(query.clone().answer(self.local()).await);
@@ -138,8 +144,7 @@ impl Brokers {
             let inquiry = Inquiry::Query { name: Q::NAME.to_owned(), body: json!(query) };
             Ok(decode(&ask_peer(node, member, &inquiry).await?)?.content)
         };
-        let answer = timeout(Q::TIMEOUT, asking).await.unwrap_or(Err(Failure::Late));
-        answer.map_err(|failure| MissingBroker { broker: member.to_string(), reason: failure.to_string() })
+        timeout(Q::TIMEOUT, asking).await.unwrap_or(Err(Failure::Late))
     }
 
     pub(crate) async fn ask_all<Q: Query>(&self, query: &Q) -> Answers<Q::Answer> {
