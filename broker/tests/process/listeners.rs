@@ -7,6 +7,7 @@ mod bypasses;
 mod commands;
 mod devices;
 mod foreign_files;
+mod foreign_topics;
 mod handshake_rules;
 mod hostile;
 mod input_files;

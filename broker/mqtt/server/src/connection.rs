@@ -10,6 +10,7 @@ mod events;
 mod exactly_once;
 mod fairness;
 mod feeds;
+mod foreign_topics;
 mod handshake;
 mod input;
 mod limiter;

@@ -48,6 +48,7 @@ impl Connection {
     ) {
         let filter = &*entry.filter;
         if !code.is_failure() {
+            self.report_foreign_topic(filter);
             return self.record(Event::Subscribed { filter, qos: code.0, no_local: entry.options.no_local });
         }
         // `AccessControl` records a denial, because it knows the rule.

@@ -158,7 +158,13 @@ impl Connection {
                 self.record_rejection(topic.as_str(), "payload_format_invalid", reason);
             }
         })?;
-        if self.services.refuses_topic(message.topic.as_str()) {
+        let is_refused = if message.topic.is_reserved() {
+            self.report_foreign_topic(message.topic.as_str());
+            self.services.refuses_topic(message.topic.as_str())
+        } else {
+            self.services.refuses_depth(message.topic.as_str())
+        };
+        if is_refused {
             let reason = "the topic exceeded limits.topicLevels, or was reserved for reading a stream";
             self.record_rejection(message.topic.as_str(), "topic_name_invalid", reason);
             return Err(self.inbound.refuse(message.qos, ReasonCode::TOPIC_NAME_INVALID));
