@@ -128,6 +128,8 @@ async fn a_wrong_request_names_stream_and_cause_and_stores_nothing() {
         ("receive", r#"{"last": "yesterday"}"#, 400, "last"),
         ("receive", r#"{"last": "2026-12-24"}"#, 400, "no time zone; for UTC, write 2026-12-24T00:00:00Z"),
         ("receive", r#"{"last": "2026-12-24 18:00"}"#, 400, "write 2026-12-24T18:00:00Z"),
+        ("receive", r#"{"last": "20991231"}"#, 400, "write 2099-12-31T00:00:00Z"),
+        ("receive", r#"{"last": 202612241800}"#, 400, "write 2026-12-24T18:00:00Z"),
         ("receive", r#"{"last": true}"#, 400, "last: expected a string or a Unix time"),
         ("receive", r#"{"wait": 20}"#, 400, r#"such as "20s""#),
         ("receive", r#"{"max": "10"}"#, 400, "max: expected a whole number without quotes"),

@@ -5,6 +5,9 @@ use tidemill_core::stream::token::{Start, Token};
 
 /// The error is a message for the client.
 pub(super) fn parse_last(last: &str, partitions: u16) -> Result<Token, String> {
+    if let Some(time) = compact_date(last) {
+        return Err(format!("{last} can be a date or a Unix time; for the date in UTC, write {time}Z"));
+    }
     let time = || {
         let time = unix_time(last).or_else(|| last.parse().ok())?;
         Some(Timestamp::before(time.as_millisecond().try_into().unwrap_or(0)))
@@ -21,6 +24,16 @@ pub(super) fn parse_last(last: &str, partitions: u16) -> Result<Token, String> {
             Err(_) => error.to_string(),
         }),
     }
+}
+
+/// Reads `YYYY[MM[DD[hhmm[ss]]]]`. No Unix time from 2002 to 2285 has one of these lengths.
+fn compact_date(text: &str) -> Option<jiff::civil::DateTime> {
+    if ![4, 6, 8, 12, 14].contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let digits = format!("{text}{}", &"00000101000000"[text.len()..]);
+    let time: jiff::civil::DateTime = format!("{}T{}", &digits[..8], &digits[8..]).parse().ok()?;
+    (time.year() >= 1970).then_some(time)
 }
 
 /// EMQX counts microseconds. A number that would then be before 1973 is taken for milliseconds, or else seconds.
