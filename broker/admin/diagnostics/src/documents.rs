@@ -11,6 +11,8 @@ pub mod publish;
 pub mod topics;
 pub mod traces;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,4 +31,14 @@ pub struct MissingBroker {
 pub fn time(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     time.unwrap_or(Timestamp::MAX).to_string()
+}
+
+/// Decodes standard or URL-safe Base64. Padding is optional, and line breaks are skipped.
+///
+/// # Errors
+///
+/// The text is not Base64. A space is invalid, because form decoding can have replaced a `+` with it.
+pub fn decode_base64(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
+    let decode = |text: &str| STANDARD_NO_PAD.decode(text.trim_end_matches('='));
+    decode(text).or_else(|_| decode(&text.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/")))
 }

@@ -7,8 +7,6 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde_json::json;
@@ -18,6 +16,7 @@ use tidemill_contract::admin::{MessageProperties, UserProperty};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PublishProperties, QoS};
 use tidemill_core::topic::TopicName;
+use tidemill_diagnostics::documents::decode_base64;
 use tidemill_diagnostics::documents::publish::{PublishRequest, Published};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::connection::Services;
@@ -164,5 +163,5 @@ fn string(field: &str, text: String) -> Result<ByteString, String> {
 }
 
 fn decode(field: &str, encoded: &str) -> Result<Bytes, String> {
-    STANDARD.decode(encoded).map(Into::into).map_err(|error| format!("{field}: invalid Base64: {error}"))
+    decode_base64(encoded).map(Into::into).map_err(|error| format!("{field}: invalid Base64: {error}"))
 }

@@ -6,8 +6,6 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytestring::ByteString;
 use ring::digest;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -23,6 +21,7 @@ use tidemill_core::packet::{PublishProperties, QoS};
 use tidemill_core::stream::entry::{DELIVERIES_PROPERTY, Guarantee};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicName;
+use tidemill_diagnostics::documents::decode_base64;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::connection::Services;
 use tidemill_server::stream_service::{Outgoing, SEND_MAX};
@@ -205,9 +204,9 @@ impl Envelope<'_> {
         }
         let payload = match (draft.payload, draft.payload_base64) {
             (Some(text), None) => text.into_bytes(),
-            (None, Some(coded)) => STANDARD_NO_PAD
-                .decode(coded.trim_end_matches('='))
-                .map_err(|error| Failure::invalid(error).within("payloadBase64"))?,
+            (None, Some(coded)) => {
+                decode_base64(&coded).map_err(|error| Failure::invalid(error).within("payloadBase64"))?
+            }
             _ => return Err(Failure::invalid("expected either payload or payloadBase64")),
         };
         let frame_bytes = PACKET_BYTES + PROPERTY_BYTES * properties.user_properties.len();

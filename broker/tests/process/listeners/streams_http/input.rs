@@ -70,3 +70,15 @@ async fn a_listener_serves_the_openapi_document_of_its_operations() {
         assert_eq!(site.web().post(verb, "", "").status, 401, "{path}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn base64_may_be_wrapped_or_url_safe() {
+    let site = start(Folder::with(&[]), "protocol: http", "").await;
+    let send =
+        |text| site.web().post("messages", "", json!({"topic": "chat/a", "payloadBase64": text})).status;
+
+    assert_eq!(["+/+/\r\n/w==\n", "-_-__w", " / //w=="].map(send), [200, 200, 400]);
+
+    let messages = site.web().post("receive", "", "").json["messages"].take();
+    assert_eq!([&messages[0]["payloadBase64"], &messages[1]["payloadBase64"]], ["+/+//w=="; 2]);
+}
