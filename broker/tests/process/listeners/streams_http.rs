@@ -83,7 +83,8 @@ async fn what_is_sent_in_any_form_is_received_as_it_was_and_reaches_subscribers(
     subscriber.ask_for("chat/#").await;
     let text = json!({"topic": "chat/\"a\"", "payload": "\0\n\\ 🌊", "contentType": "text/plain",
         "userProperties": [{"name": "k", "value": "1"}, {"name": "k", "value": "2"}]});
-    let binary = json!({"topic": "chat/b", "payloadBase64": "/w=="});
+    let binary = json!({"topic": "chat/b", "payloadBase64": "/w==", "responseTopic": "re/1",
+        "correlationDataBase64": "/wE="});
     let once =
         json!({"topic": "chat/c", "payload": "", "deliveries": 1, "userProperties": {"deliveries": "9"}});
     let mut web = site.web();
@@ -115,6 +116,7 @@ async fn a_wrong_request_names_stream_and_cause_and_stores_nothing() {
     for (verb, body, status, cause) in [
         ("messages", "{", 400, "not valid JSON"),
         ("messages", "[]", 400, "at least one"),
+        ("messages", r#"{"topic": "chat/a", "payload": "", "responseTopic": "+"}"#, 400, "responseTopic: "),
         ("messages", r#"{"topic": "chat/a"}"#, 400, "payloadBase64"),
         ("messages", r#"{"topic": "chat/a", "payload": {}}"#, 400, "payload: "),
         ("messages", r#"{"topic": "chat/a", "payloadBase64": "*"}"#, 400, "payloadBase64: "),

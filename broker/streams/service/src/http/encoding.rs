@@ -22,9 +22,12 @@ pub(super) fn json_bytes(messages: &[Delivered]) -> usize {
         let texts = [message.topic.as_str(), &message.publisher]
             .into_iter()
             .chain(properties.and_then(|properties| properties.content_type.as_deref()))
+            .chain(properties.and_then(|properties| properties.response_topic.as_deref()))
             .chain(pairs.iter().flat_map(|(name, value)| [&**name, &**value]));
         let text_bytes: usize = texts.map(|text| escaped_bytes(text.as_bytes())).sum();
-        FRAME_BYTES + PROPERTY_BYTES * pairs.len() + text_bytes + payload_bytes
+        let correlation = properties.and_then(|properties| properties.correlation_data.as_ref());
+        let correlation_bytes = correlation.map_or(0, |data| PROPERTY_BYTES + data.len() * 4 / 3);
+        FRAME_BYTES + PROPERTY_BYTES * pairs.len() + text_bytes + payload_bytes + correlation_bytes
     };
     messages.iter().map(of_message).sum()
 }

@@ -112,6 +112,12 @@ pub(super) struct StreamMessage<'a> {
     /// The MQTT Content Type, if the message has one.
     #[schemars(skip_serializing_if = "Option::is_none")]
     content_type: Option<&'a str>,
+    /// The MQTT Response Topic, if the message has one.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    response_topic: Option<&'a str>,
+    /// The MQTT Correlation Data in Base64, if the message has any.
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    correlation_data_base64: Option<String>,
     /// The MQTT user properties, if the message has any.
     #[schemars(skip_serializing_if = "Vec::is_empty")]
     user_properties: Vec<Pair<'a>>,
@@ -253,6 +259,10 @@ impl<'a> StreamMessage<'a> {
             payload,
             payload_base64: payload.is_none().then(|| STANDARD.encode(&message.payload)),
             content_type: properties.and_then(|properties| properties.content_type.as_deref()),
+            response_topic: properties.and_then(|properties| properties.response_topic.as_deref()),
+            correlation_data_base64: properties
+                .and_then(|properties| properties.correlation_data.as_ref())
+                .map(|data| STANDARD.encode(data)),
             user_properties: pairs.iter().map(|(name, value)| Pair { name, value }).collect(),
         }
     }
@@ -274,6 +284,12 @@ impl<'a> StreamMessage<'a> {
         }
         if let Some(kind) = self.content_type {
             write_value(json, r#","contentType":"#, kind)?;
+        }
+        if let Some(topic) = self.response_topic {
+            write_value(json, r#","responseTopic":"#, topic)?;
+        }
+        if let Some(encoded) = self.correlation_data_base64 {
+            write_value(json, r#","correlationDataBase64":"#, encoded)?;
         }
         if !self.user_properties.is_empty() {
             write_value(json, r#","userProperties":"#, self.user_properties)?;

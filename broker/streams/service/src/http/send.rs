@@ -29,7 +29,7 @@ use tidemill_server::stream_service::{Outgoing, SEND_MAX};
 /// The largest body, unless one message may be larger than half of it.
 const BODY_BYTES: usize = 16 << 20;
 const PROPERTIES_MAX: usize = 64;
-/// What a PUBLISH takes at most beside its texts, and what each user property adds.
+/// What a PUBLISH takes at most beside its texts, and what each further property adds.
 const PACKET_BYTES: usize = 16;
 const PROPERTY_BYTES: usize = 5;
 
@@ -68,6 +68,10 @@ struct Draft {
     ttl: Option<ConfigDuration>,
     /// The MQTT Content Type.
     content_type: Option<String>,
+    /// The MQTT Response Topic.
+    response_topic: Option<String>,
+    /// The MQTT Correlation Data in Base64.
+    correlation_data_base64: Option<String>,
     /// The MQTT user properties.
     user_properties: Option<Pairs>,
     /// A key of 1 to 256 bytes for deduplication. A message with the same key, topic and payload is stored
@@ -209,7 +213,10 @@ impl Envelope<'_> {
             }
             _ => return Err(Failure::invalid("expected either payload or payloadBase64")),
         };
-        let frame_bytes = PACKET_BYTES + PROPERTY_BYTES * properties.user_properties.len();
+        let count = properties.user_properties.len()
+            + usize::from(properties.response_topic.is_some())
+            + usize::from(properties.correlation_data.is_some());
+        let frame_bytes = PACKET_BYTES + PROPERTY_BYTES * count;
         let message = Message {
             topic,
             payload: payload.into(),
@@ -246,10 +253,28 @@ impl Draft {
         Ok(PublishProperties {
             message_expiry_secs: self.ttl.map(expiry_secs).transpose()?,
             content_type: self.content_type.take().map(|kind| mqtt_text("contentType", kind)).transpose()?,
+            response_topic: self.response_topic.take().map(response_topic).transpose()?,
+            correlation_data: self
+                .correlation_data_base64
+                .as_deref()
+                .map(correlation_data)
+                .transpose()?
+                .map(Into::into),
             user_properties: pairs.collect::<Result<_, Failure>>()?,
             ..PublishProperties::default()
         })
     }
+}
+
+fn response_topic(text: String) -> Result<ByteString, Failure> {
+    let text = mqtt_text("responseTopic", text)?;
+    TopicName::parse(text.clone()).map_err(|error| Failure::invalid(error).within("responseTopic"))?;
+    Ok(text)
+}
+
+fn correlation_data(encoded: &str) -> Result<Vec<u8>, Failure> {
+    let data = decode_base64(encoded).ok().filter(|data| data.len() <= usize::from(u16::MAX));
+    data.ok_or_else(|| Failure::invalid("correlationDataBase64: expected at most 65535 bytes in Base64"))
 }
 
 fn expiry_secs(ttl: ConfigDuration) -> Result<u32, Failure> {
