@@ -8,6 +8,7 @@ use crate::kubernetes::elements;
 use crate::output::{Cell, Output, row};
 use crate::{Context, format};
 use serde_json::{Value, json};
+use tidemill_contract::streams::Stream;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -120,8 +121,13 @@ fn print_list(out: &Output, list: Value) -> Result<()> {
         out.note("No streams found.");
     }
     let rows = streams.iter().map(|one| {
-        [&one["name"], &one["filters"], &one["partitions"], &one["retention"], &one["archive"]["url"]]
-            .map(cell)
+        row![
+            cell(&one["name"]),
+            cell(&one["filters"]),
+            cell(&one["partitions"]),
+            retention(one),
+            cell(&one["archive"]["url"])
+        ]
     });
     out.table(["STREAM", "FILTERS", "PARTITIONS", "RETENTION", "ARCHIVE"], rows)
 }
@@ -129,7 +135,9 @@ fn print_list(out: &Output, list: Value) -> Result<()> {
 fn print_stream(out: &Output, stream: Value) -> Result<()> {
     let mut keys: Vec<_> = stream["definition"].as_object().into_iter().flatten().collect();
     keys.sort_by_key(|(key, _)| *key != "name");
-    let keys = keys.into_iter().map(|(key, value)| (key.as_str(), cell(value)));
+    let keys = keys.into_iter().map(|(key, value)| {
+        (key.as_str(), if key == "retention" { retention(&stream["definition"]).into() } else { cell(value) })
+    });
     out.fields(keys.chain([("capturing", cell(&stream["capturing"]))]))?;
     let rows = elements(&stream["partitions"]).iter().map(|one| {
         row![
@@ -147,6 +155,18 @@ fn print_stream(out: &Output, stream: Value) -> Result<()> {
         ["PARTITION", "OWNER", "MESSAGES", "SIZE", "ARCHIVED", "ARCHIVE-SIZE", "CONSUMERS", "HEALTH-ISSUE"],
         rows,
     )
+}
+
+/// The limits that are in effect. A definition omits the defaults.
+fn retention(definition: &Value) -> String {
+    let limits = &definition["retention"];
+    let (mut time, mut bytes) = (limits["time"].as_str().map(str::to_owned), limits["bytes"].as_u64());
+    if definition["archive"].is_null() {
+        time = time.or_else(|| Stream::default().kept().time.map(|time| time.to_string()));
+        bytes = bytes.or(definition["hotBytes"].as_u64());
+    }
+    let limits: Vec<_> = time.into_iter().chain(bytes.map(format::bytes)).collect();
+    if limits.is_empty() { "unlimited".to_owned() } else { limits.join(" or ") }
 }
 
 fn cell(value: &Value) -> Cell {

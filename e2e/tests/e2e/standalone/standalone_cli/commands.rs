@@ -149,6 +149,8 @@ async fn streams_and_their_consumers_are_managed() {
     StreamClient::new(site.broker.admin(), "chat").receive(json!({"consumer": "mailer"})).await.unwrap();
     site.expect("pub chat/1 hi", 0, "Published").await;
     site.expect("streams", 0, "chat chat/# 1").await;
+    site.expect("streams", 0, "7d or 10.0 GiB").await;
+    site.expect("streams show chat", 0, "7d or 10.0 GiB").await;
     site.expect("streams show chat", 0, "HEALTH-ISSUE 0 b-0 1").await;
     site.expect("streams consumers chat", 0, "mailer 1 0 0").await;
     site.expect("streams reset-consumer chat mailer --to latest --yes", 0, "Moved").await;
