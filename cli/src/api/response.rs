@@ -32,6 +32,7 @@ pub(super) async fn accept(response: Response<Incoming>, limit: Duration) -> Res
 fn rejected(status: StatusCode, body: &[u8]) -> Error {
     let problem = serde_json::from_slice::<Problem>(body).ok();
     let is_broker = problem.is_some();
+    let is_buffer = problem.as_ref().is_some_and(|problem| problem.title == "bridge buffer");
     let detail =
         problem.map_or_else(|| format!("the server responded with {status}"), |problem| problem.detail);
     let (exit, remedy) = match status.as_u16() {
@@ -42,6 +43,11 @@ fn rejected(status: StatusCode, body: &[u8]) -> Error {
             (Exit::Unreachable, "Repeat the command later. `tidemill status` shows health issues.")
         }
         _ if !is_broker => (Exit::Unreachable, CHECK_URL),
+        404 if is_buffer => (
+            Exit::NotFound,
+            "`tidemill bridges` shows the backlog. To discard it, remove the bridge from the config, and then \
+             delete the buffer with DELETE /v1/streams/NAME.",
+        ),
         404 if !is_unknown_route(&detail) => return Error::new(Exit::NotFound, detail),
         404 | 405 | 501 => (
             Exit::Unsupported,

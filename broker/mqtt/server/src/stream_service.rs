@@ -65,6 +65,9 @@ pub trait StreamService: fmt::Debug + Send + Sync + 'static {
 pub enum StreamError {
     #[error("stream {stream:?} does not exist")]
     Unknown { stream: String },
+    /// Only administrators get this error. For clients, a buffer is unknown.
+    #[error("stream {stream} is the buffer of bridge {bridge}; it has no consumers and cannot be purged")]
+    Buffer { stream: String, bridge: String },
     /// The request is wrong.
     #[error("stream {stream}: {reason}")]
     Invalid { stream: String, reason: String },

@@ -271,6 +271,14 @@ impl Streams {
         Ok(asking)
     }
 
+    fn asking_for_admin(&self, name: &str) -> Result<Asking<'_>, StreamError> {
+        let asking = self.asking(name)?;
+        if let Some(bridge) = asking.stream.made.definition.buffer_of() {
+            return Err(StreamError::Buffer { stream: name.to_owned(), bridge: bridge.to_owned() });
+        }
+        Ok(asking)
+    }
+
     fn asking(&self, name: &str) -> Result<Asking<'_>, StreamError> {
         let (stream, owners) = self
             .open_streams

@@ -94,3 +94,16 @@ async fn the_password_of_an_imported_bridge_is_checked() {
     std::fs::remove_file(folder.path("bridge-hub.password")).unwrap();
     expect("check-config config", 1, "bridge-hub.password").await;
 }
+
+#[tokio::test]
+async fn the_error_for_a_purge_of_a_buffer_identifies_its_bridge() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mqtt = format!("{{url: 'mqtt://{}', clientId: c}}", silent.local_addr().unwrap());
+    let config = format!("bridges: [{{name: hub, mqtt: {mqtt}, out: [{{filter: a, topic: a}}]}}]");
+    let site = Folder::with(&[]).serve(&config).await;
+    site.until_shown("/v1/streams/bridge-hub/consumers", "buffer of bridge hub").await;
+
+    let response = crate::http::request_with(site.admin, "POST", "/v1/streams/bridge-hub/purge", "{}").await;
+
+    assert!(response.status == 404 && response.json()["title"] == "bridge buffer", "{response:?}");
+}

@@ -74,6 +74,7 @@ impl From<StreamError> for Failure {
         let detail = error.to_string();
         let failure = match error {
             StreamError::Unknown { .. } => Self::titled(StatusCode::NOT_FOUND, "no stream", detail),
+            StreamError::Buffer { .. } => Self::titled(StatusCode::NOT_FOUND, "bridge buffer", detail),
             StreamError::Invalid { .. } => Self::invalid(detail),
             StreamError::Conflict { .. } => Self::new(StatusCode::CONFLICT, detail),
             StreamError::TooLarge { .. } => Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail),

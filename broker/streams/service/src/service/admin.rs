@@ -17,7 +17,7 @@ impl Streams {
         limit: usize,
     ) -> Result<Vec<ConsumerStatus>, StreamError> {
         let (asking, request) =
-            (self.asking_for_client(name)?, Request::Consumers { from: from.into(), limit });
+            (self.asking_for_admin(name)?, Request::Consumers { from: from.into(), limit });
         let replies =
             try_join_all(asking.partitions().map(|partition| asking.ask(partition, &request))).await;
         let mut totals = BTreeMap::new();
@@ -42,7 +42,7 @@ impl Streams {
 
     /// Moves a consumer to the position `last`. Returns false if the consumer does not exist.
     pub async fn reset_consumer(&self, name: &str, consumer: &str, last: &str) -> Result<bool, StreamError> {
-        let asking = &self.asking_for_client(name)?;
+        let asking = &self.asking_for_admin(name)?;
         let token = parse_last(last.trim(), asking.stream.made.definition.partitions)
             .map_err(|error| asking.invalid(error))?;
         if self.consumer(name, consumer).await?.is_none() {
@@ -60,7 +60,7 @@ impl Streams {
     pub async fn purge(&self, name: &str) -> Result<(), StreamError> {
         // Nothing is deleted if an owner is unavailable or runs an older release.
         self.consumers(name, "", 0).await?;
-        self.asking_for_client(name)?.ask_all(&Request::Purge).await?;
+        self.asking_for_admin(name)?.ask_all(&Request::Purge).await?;
         tracing::info!(stream = name, "stream was purged");
         Ok(())
     }

@@ -175,9 +175,10 @@ impl Refusal {
 impl From<StreamError> for Refusal {
     fn from(error: StreamError) -> Self {
         match &error {
-            StreamError::Unknown { .. } | StreamError::Invalid { .. } | StreamError::Conflict { .. } => {
-                Self::new(ReasonCode::TOPIC_FILTER_INVALID, error)
-            }
+            StreamError::Unknown { .. }
+            | StreamError::Buffer { .. }
+            | StreamError::Invalid { .. }
+            | StreamError::Conflict { .. } => Self::new(ReasonCode::TOPIC_FILTER_INVALID, error),
             StreamError::TooLarge { .. } | StreamError::TooMany { .. } => {
                 Self::new(ReasonCode::QUOTA_EXCEEDED, error)
             }
