@@ -13,6 +13,9 @@ pub struct CheckKafka {
     /// Set a config key, such as kafka.bootstrapServers=kafka:9092. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Also exit with status 1 if a check is skipped.
+    #[arg(long)]
+    strict: bool,
 }
 
 #[cfg(not(feature = "kafka"))]

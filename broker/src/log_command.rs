@@ -17,6 +17,8 @@ use tidemill_store_embedded::inspect::{
 pub enum Verdict {
     /// Everything fits, or is put right by the next start.
     Fine,
+    /// Nothing is corrupt, but a log has no segments.
+    Incomplete,
     /// Something is damaged; it was named.
     Damaged,
 }
@@ -66,7 +68,15 @@ pub fn check(directory: &Path, output: &mut dyn Write) -> Result<Verdict, LogCom
         Err(error) if error.kind() != ErrorKind::BrokenPipe => return Err(LogCommandError::Output(error)),
         Ok(()) | Err(_) => {}
     }
-    Ok(if report.is_fine() { Verdict::Fine } else { Verdict::Damaged })
+    Ok(verdict(&report))
+}
+
+fn verdict(report: &Report) -> Verdict {
+    match (report.is_fine(), report.empty_logs.is_empty()) {
+        (true, true) => Verdict::Fine,
+        (true, false) => Verdict::Incomplete,
+        (false, _) => Verdict::Damaged,
+    }
 }
 
 fn print_report(directory: &Path, report: &Report, output: &mut dyn Write) -> io::Result<()> {
@@ -98,7 +108,16 @@ fn print_report(directory: &Path, report: &Report, output: &mut dyn Write) -> io
     }
     let Report { segment_bytes, records, copies, .. } = report;
     writeln!(output, "in all: {segment_bytes} bytes of segments, {records} records, {copies} copies")?;
-    writeln!(output, "{}", if report.is_fine() { "fine" } else { "damaged" })?;
+    for log in &report.empty_logs {
+        let log = log.strip_prefix(directory).unwrap_or(log).display();
+        writeln!(output, "{log}: no segments; check that the copy includes the *.segment files")?;
+    }
+    let word = match verdict(report) {
+        Verdict::Fine => "fine",
+        Verdict::Incomplete => "incomplete",
+        Verdict::Damaged => "damaged",
+    };
+    writeln!(output, "{word}")?;
     output.flush()
 }
 

@@ -79,6 +79,9 @@ enum LogCommand {
         /// Data directory.
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
+        /// Also exit with status 1 if a log has no segments.
+        #[arg(long)]
+        strict: bool,
     },
     /// Print one line for each record.
     Dump(Dump),
@@ -206,8 +209,9 @@ fn log_warnings() {
 /// Prints to standard output; what is damaged in a dump goes to standard error.
 fn look_at_log(command: LogCommand) -> ExitCode {
     let (mut output, mut errors) = (std::io::stdout().lock(), std::io::stderr().lock());
+    let is_strict = matches!(command, LogCommand::Check { strict: true, .. });
     let looked = match command {
-        LogCommand::Check { data } => log_command::check(&data, &mut output),
+        LogCommand::Check { data, .. } => log_command::check(&data, &mut output),
         LogCommand::Dump(Dump { data, stream, partition, from, limit, payload }) => {
             let payloads = if payload { Payloads::Shown } else { Payloads::Hidden };
             let options = DumpOptions { partition, from, limit, payloads };
@@ -222,6 +226,7 @@ fn look_at_log(command: LogCommand) -> ExitCode {
     };
     match looked {
         Ok(log_command::Verdict::Fine) => ExitCode::SUCCESS,
+        Ok(log_command::Verdict::Incomplete) => ExitCode::from(u8::from(is_strict)),
         Ok(log_command::Verdict::Damaged) => ExitCode::from(1),
         Err(error) => {
             drop(errors);

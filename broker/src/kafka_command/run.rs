@@ -17,7 +17,7 @@ impl CheckKafka {
     ///
     /// # Errors
     ///
-    /// If the config is invalid or a step fails.
+    /// If the config is invalid or a step fails. With `--strict`, also if a step is skipped.
     pub fn run(self) -> anyhow::Result<()> {
         let environment = Environment::read();
         let overrides = Overrides { settings: self.set, ..Overrides::default() };
@@ -27,7 +27,7 @@ impl CheckKafka {
         )?;
         let topics = Topics::new(topic_prefix(&config, kafka, &environment));
         let store = KafkaSettings::new(kafka, Some("check"), topics, config.maximum_packet_bytes())?;
-        let failures = Cell::new(0);
+        let (failures, skips) = (Cell::new(0), Cell::new(0));
         let check = StoreCheck {
             numbers: store.topic_numbers(),
             // Compression would hide a limit on the record size.
@@ -41,18 +41,25 @@ impl CheckKafka {
             run: RandomState::new().hash_one(std::process::id()) as u32,
             report: &|name, outcome| {
                 failures.set(failures.get() + u32::from(matches!(outcome, Outcome::Fail(_))));
+                skips.set(skips.get() + u32::from(matches!(outcome, Outcome::Skip(_))));
                 // A closed pipe must not prevent the cleanup.
                 let _ = writeln!(std::io::stdout(), "{}", line(name, outcome));
             },
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(check.run());
-        ensure!(
-            failures.get() == 0,
-            "{} of the checks failed; see docs/stores/kafka.md#managed-services",
-            failures.get()
-        );
-        Ok(())
+        conclude(failures.get(), skips.get(), self.strict)
     }
+}
+
+fn conclude(failures: u32, skips: u32, is_strict: bool) -> anyhow::Result<()> {
+    ensure!(failures == 0, "{failures} of the checks failed; see docs/stores/kafka.md#managed-services");
+    if skips > 0 {
+        let summary = "the result is incomplete, because checks were skipped";
+        ensure!(!is_strict, "{summary}; see the SKIP lines");
+        // A closed standard error does not change the exit status.
+        let _ = writeln!(std::io::stderr(), "{summary}; --strict makes this an error");
+    }
+    Ok(())
 }
 
 fn line(name: &str, outcome: Outcome) -> String {
@@ -63,4 +70,15 @@ fn line(name: &str, outcome: Outcome) -> String {
         Outcome::Fail(reason) => ("FAIL", reason),
     };
     format!("{label} {name}: {}", reason.replace(char::is_control, " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::conclude;
+
+    #[test]
+    fn a_skipped_check_is_an_error_only_with_strict() {
+        assert!(conclude(0, 1, false).is_ok() && conclude(0, 0, true).is_ok());
+        assert!(conclude(0, 1, true).is_err() && conclude(1, 0, false).is_err());
+    }
 }

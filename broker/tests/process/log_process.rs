@@ -265,3 +265,17 @@ async fn what_is_dumped_is_what_is_read() {
     assert_eq!(shown, read);
     assert_eq!(shown.len(), 3);
 }
+
+#[tokio::test]
+async fn a_backup_without_segments_is_incomplete() {
+    let data = tempfile::tempdir().unwrap();
+    let strict = ["check", "--data", data.path().to_str().unwrap(), "--strict"];
+    start_ready(data.path()).await.0.end(Signal::KILL).await;
+    assert_eq!(log_command(&strict).await.0, 0);
+
+    std::fs::remove_file(data.path().join("log/00000000000000000001.segment")).unwrap();
+
+    let (code, report, _) = log_command(&strict[..3]).await;
+    assert!(code == 0 && report.ends_with("\nincomplete\n"), "{code}: {report}");
+    assert_eq!(log_command(&strict).await.0, 1);
+}

@@ -18,6 +18,8 @@ pub struct Report {
     /// Of each partition of the cluster's log, as far as it could be read.
     pub partitions: Vec<PartitionReport>,
     pub streams: Vec<StreamReport>,
+    /// The directories of logs without any segment. A broker creates a segment when it first opens a log.
+    pub empty_logs: Vec<PathBuf>,
     /// Bytes of all segments.
     pub segment_bytes: u64,
     /// Records in all segments, copies left out.
@@ -129,6 +131,7 @@ impl LogFiles {
     /// Reads every file of the log; answers where its partitions stand.
     fn check(&self, report: &mut Report) -> Result<Vec<PartitionReport>, InspectError> {
         let listing = self.list()?;
+        report.empty_logs.extend(listing.segments.is_empty().then(|| self.directory.clone()));
         let mut progress = CheckProgress::of(&self.id);
         let stop = clean_stop::read(&self.directory);
         if let Some(stop) =
