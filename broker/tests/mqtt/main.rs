@@ -25,6 +25,7 @@ mod spec_malformed;
 mod spec_properties;
 mod spec_publish;
 mod spec_qos2;
+mod spec_rejectable;
 mod spec_retained;
 mod spec_shared;
 mod spec_subscribe;

@@ -1,6 +1,7 @@
 //! A published message.
 
 pub(crate) mod codec;
+pub mod rejectable;
 
 use crate::packet::{PublishProperties, QoS, Will};
 use crate::topic::TopicName;

@@ -27,7 +27,9 @@ pub fn describe_drop(reason: DropReason) -> &'static str {
         DropReason::Bytes => "the queue had reached sessions.queue.bytes",
         DropReason::Age => "the message was older than sessions.queue.ageSecs",
         DropReason::Expired => "the Message Expiry Interval had passed",
-        DropReason::MaxDeliveries => "the message had reached sessions.maxDeliveries",
+        DropReason::MaxDeliveries => {
+            "the message had reached sessions.maxDeliveries, or the client had repeatedly disconnected on it"
+        }
         DropReason::Lost => "the message was no longer in the message log",
     }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod outages;
+mod rejectable;
 mod routes;
 mod scripted;
 

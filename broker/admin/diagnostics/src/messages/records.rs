@@ -245,7 +245,7 @@ impl DropReason {
             }
             Self::NoSharedMember => "no member of the shared subscription was connected",
             Self::SharedMemberLost => {
-                "the member of the shared subscription disconnected during a QoS 2 delivery"
+                "the member of the shared subscription disconnected during a QoS 2 delivery, or several members disconnected on the message"
             }
             Self::NotAuthorized => "the client was not authorized to receive the message",
             Self::SysTopic => "clients cannot publish to $SYS",

@@ -261,11 +261,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         in_flight: Option<Box<InFlight>>,
         outbox: &mut Outbox,
     ) {
-        let Some(in_flight) = in_flight else { return };
+        let Some(mut in_flight) = in_flight else { return };
         let session = self.sessions.get_mut(client_id).filter(|session| session.id.number == number);
         let Some(session) = session else { return };
         for (key, value) in session.settle_incoming(&in_flight.received) {
             outbox.write(self.partition, key, value);
+        }
+        if let Some(message) = session.take_rejected(&mut in_flight) {
+            self.queues.give_up_rejected_live(session.slot, &message);
         }
         session.in_flight = (!in_flight.is_empty()).then_some(in_flight);
         session.is_restored = false;
@@ -331,7 +334,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         outbox: &mut Outbox,
     ) {
         let found = self.sessions.get(&receiver.id.client_id).filter(|found| found.id.number == session);
-        let Some(slot) = found.map(|found| found.slot) else { return };
+        let Some((slot, version)) = found.map(|found| (found.slot, found.meta().version)) else { return };
+        self.queues.set_version(slot, version);
         outbox.push(Effect::ResetReader { partition: self.partition, slot });
         self.queues.add_receiver(slot, receiver, now_ms);
     }

@@ -1,6 +1,8 @@
 //! The persistent sessions of one partition, indexed by client ID and by expiry time.
 
 use crate::attach::QueueId;
+use crate::message::Message;
+use crate::message::rejectable::REJECTIONS_MAX;
 use crate::queue::partition::QueueSlot;
 use crate::session::exactly_once::ExactlyOnce;
 use crate::session::in_flight::InFlight;
@@ -10,6 +12,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 /// One persistent session.
 #[derive(Debug)]
@@ -26,6 +29,8 @@ pub struct Session {
     /// A crash may have left the client with QoS 2 packet IDs that no broker knows. The client holds them until its
     /// session ends, so no later connection may start at the first ID.
     pub(super) may_have_open_ids: bool,
+    /// The failed deliveries of the first rejectable message in `in_flight`.
+    rejections: u8,
 }
 
 impl Session {
@@ -38,6 +43,7 @@ impl Session {
             exactly_once: None,
             is_restored: false,
             may_have_open_ids: false,
+            rejections: 0,
         }
     }
 
@@ -47,7 +53,30 @@ impl Session {
         meta: SessionMeta,
         exactly_once: Option<Box<ExactlyOnce>>,
     ) -> Self {
-        Self { id, slot, meta, in_flight: None, exactly_once, is_restored: true, may_have_open_ids: true }
+        Self { exactly_once, is_restored: true, may_have_open_ids: true, ..Self::new(id, slot, meta) }
+    }
+
+    /// Counts a failed delivery of the first rejectable message from memory, such as a retained message. At the limit,
+    /// removes that message from the report of the closed connection.
+    pub(super) fn take_rejected(&mut self, report: &mut InFlight) -> Option<Arc<Message>> {
+        let is_v5 = self.meta.version.is_v5();
+        let first = |in_flight: &InFlight| {
+            let mut live = in_flight.outgoing.live.iter().enumerate();
+            live.find_map(|(index, one)| {
+                Some((index, one.sent_as.filter(|_| one.message.is_rejectable(is_v5))?))
+            })
+        };
+        let place = first(report)?;
+        let is_same = self.in_flight.as_deref().and_then(first) == Some(place);
+        self.rejections = if is_same { self.rejections + 1 } else { 1 };
+        if self.rejections < REJECTIONS_MAX {
+            return None;
+        }
+        self.rejections = 0;
+        let message = report.outgoing.live.remove(place.0).message;
+        // Each SUBSCRIBE has added a copy of a retained message.
+        report.outgoing.live.retain(|other| !other.retain || other.message != message);
+        Some(message)
     }
 
     /// What is stored of it.

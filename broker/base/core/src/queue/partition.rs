@@ -55,6 +55,8 @@ struct Queue {
     is_near_limit: bool,
     /// It has dropped messages since it came near its limit.
     is_at_limit: bool,
+    /// False if the receiver is known to use MQTT 3.x.
+    is_v5: bool,
 }
 
 impl Queue {
@@ -69,6 +71,7 @@ impl Queue {
             is_idle_stored: false,
             is_near_limit: false,
             is_at_limit: false,
+            is_v5: true,
         }
     }
 }

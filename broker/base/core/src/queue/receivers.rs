@@ -215,6 +215,10 @@ impl Receivers {
         }
     }
 
+    pub(super) fn is_at(&self, slot: ReceiverSlot, offset: Offset) -> bool {
+        self.get(slot).is_some_and(|receiver| receiver.in_flight.contains_key(&offset))
+    }
+
     /// Whether a receiver has `offset`.
     #[must_use]
     pub fn has(&self, offset: Offset) -> bool {

@@ -51,6 +51,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         let (session, settings, now) = (client.session, client.settings, Instant::now());
         let receive_maximum = connack.properties.receive_maximum.map_or(u16::MAX, NonZeroU16::get);
         let in_flight = settings.in_flight.unwrap_or(BridgeMqtt::IN_FLIGHT).min(receive_maximum);
+        client.outgoing.window.is_v5 = limits.encoder.version().is_v5();
         client.outgoing.window.connected(in_flight, connack.session_present);
 
         let mut requests = Requests::default();

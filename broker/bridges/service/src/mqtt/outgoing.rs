@@ -12,6 +12,7 @@ use crate::sender::Session;
 use futures::future::OptionFuture;
 use futures::stream::{BoxStream, StreamExt};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Instant;
 use tidemill_codec::{EncodeError, PublishParts};
 use tidemill_contract::bridges::BridgeMqtt;
@@ -139,8 +140,8 @@ impl<'a> Outgoing<'a> {
 
     fn reject(&mut self, (sequence, detail): Rejection, reason: Reason) {
         self.window.set_stage(sequence, Stage::Rejected);
-        let done =
-            self.session.context.dead_letter(&self.window.entry(sequence).item.message, reason, detail);
+        let message = Arc::new(self.window.entry(sequence).item.message.with_acceptable_properties());
+        let done = self.session.context.dead_letter(&message, reason, detail);
         self.dead_letters.push_back((sequence, done));
     }
 

@@ -66,6 +66,8 @@ pub(super) type Rejection = (Sequence, String);
 #[derive(Default)]
 pub(super) struct Window {
     on_denied: OnDenied,
+    /// Whether messages are sent with their properties.
+    pub(super) is_v5: bool,
     entries: VecDeque<Entry>,
     bytes: usize,
     first: Sequence,
@@ -194,7 +196,9 @@ impl Window {
             entry.closes = entry.closes.saturating_add(is_suspect.into());
             entry.closes_alone = entry.closes_alone.saturating_add((is_suspect && is_alone).into());
             if is_suspect && entry.closes_alone >= CLOSES_UNTIL_DENIED {
+                let message = Arc::clone(&entry.item.message);
                 let is_final = self.on_denied == OnDenied::DeadLetter
+                    || message.is_rejectable(self.is_v5)
                     || matches!(failure, Failure::Disconnected(response) if response.is_permanent());
                 rejection = self.refuse(sequence, format!("after each attempt, {failure}"), is_final, now);
             } else {

@@ -15,6 +15,7 @@ pub struct Settings {
     pub mqtt: Mqtt,
     pub payload_format: PayloadFormat,
     pub max_expiry_secs: u32,
+    pub(super) dead_letter_topic: String,
     /// The client IDs of the configured bridges. No client may connect with one of them.
     pub(super) reserved_client_ids: Vec<String>,
     /// Set when a newer version exists.
@@ -33,6 +34,7 @@ impl Settings {
                 PayloadFormat::Trusted
             },
             max_expiry_secs: config.sessions.max_expiry_secs,
+            dead_letter_topic: config.sessions.queue.dead_letter_topic.clone(),
             reserved_client_ids: config.bridges.iter().map(Bridge::client_id).collect(),
             is_outdated: AtomicBool::new(false),
         })

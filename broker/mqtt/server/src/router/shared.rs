@@ -10,6 +10,7 @@
 
 mod group;
 mod groups;
+mod rejections;
 
 pub(super) use group::ShareGroup;
 pub(super) use groups::Groups;

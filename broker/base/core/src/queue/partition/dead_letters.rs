@@ -5,21 +5,24 @@ use super::{DeadLetter, PartitionQueues, QueueSlot};
 use crate::message::Message;
 use crate::partition::Offset;
 use crate::queue::limits::{DropReason, QueuePolicy};
+use crate::session::exactly_once::NO_RECORD;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
 /// User property by which a dead letter is recognised. It never becomes another one.
 pub const DEAD_LETTER_REASON: &str = "dead-letter-reason";
 
+/// Whether `message` is a dead letter.
+#[must_use]
+pub fn has_dead_letter_reason(message: &Message) -> bool {
+    let properties = message.properties.as_deref();
+    properties.is_some_and(|one| one.user_properties.iter().any(|(name, _)| name == DEAD_LETTER_REASON))
+}
+
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Whether a dead letter is made of a message that is given up.
     pub(super) fn is_dead_letter(&self, message: &Message) -> bool {
-        let is_one = || {
-            let properties = message.properties.as_deref();
-            properties
-                .is_some_and(|one| one.user_properties.iter().any(|(name, _)| name == DEAD_LETTER_REASON))
-        };
-        self.limits.policy == QueuePolicy::DeadLetter && !is_one()
+        self.limits.policy == QueuePolicy::DeadLetter && !has_dead_letter_reason(message)
     }
 
     /// The next dead letter to publish.
@@ -57,8 +60,28 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Gives up a message that was delivered too often. Returns whether the queue is past it.
     pub(super) fn give_up_open(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
+        self.end_deliveries(slot, read, self.is_dead_letter(read.message))
+    }
+
+    /// As [`Self::give_up_open`], for a message on which receivers disconnect. It becomes a dead letter with every policy.
+    pub(super) fn give_up_rejected(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
+        let message = &Arc::new(read.message.with_acceptable_properties());
+        self.end_deliveries(slot, ReadBehind { message, ..read }, !has_dead_letter_reason(message))
+    }
+
+    /// As [`Self::give_up_rejected`], for a message from memory. A failed dead letter is not retried.
+    pub(crate) fn give_up_rejected_live(&mut self, slot: QueueSlot, message: &Message) {
         let reason = DropReason::MaxDeliveries;
-        if self.is_dead_letter(read.message) {
+        self.drop_message(slot, reason, 1);
+        if !has_dead_letter_reason(message) {
+            let message = Arc::new(message.with_acceptable_properties());
+            self.dead_letters.push_back(DeadLetter { slot, offset: NO_RECORD, reason, message });
+        }
+    }
+
+    fn end_deliveries(&mut self, slot: QueueSlot, read: ReadBehind<'_>, is_letter: bool) -> bool {
+        let reason = DropReason::MaxDeliveries;
+        if is_letter {
             if !self.bury_open(slot, read, reason) {
                 return false;
             }

@@ -202,6 +202,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if !queue.progress.is_redelivery(offset) {
             return true;
         }
+        if queue.progress.count_rejection(offset, message, queue.is_v5) {
+            let is_past = self.give_up_rejected(slot, read);
+            self.hand_out_parked(slot, now_ms);
+            return is_past;
+        }
         if let Some(max) = deliveries_max.filter(|_| !queue.progress.receivers().has(offset)) {
             if !queue.progress.receivers_mut().takes(message) {
                 return false;

@@ -85,6 +85,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             && queue.progress.receivers_mut().takes(&message)
         {
             let read = ReadBehind { from: offset, offset, message: &message };
+            if queue.progress.count_rejection(offset, &message, queue.is_v5) {
+                if self.give_up_rejected(slot, read) {
+                    continue;
+                }
+                return;
+            }
             if let Some(max) = self.limits.deliveries_max
                 && !queue.progress.receivers().has(offset)
                 && queue.progress.count_delivery(offset) >= max

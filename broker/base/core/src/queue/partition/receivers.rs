@@ -2,6 +2,7 @@
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::ReceiverId;
+use crate::packet::Version;
 use crate::partition::Offset;
 use crate::queue::progress::ReceiverStart;
 use crate::shared::strategy::Strategy;
@@ -12,6 +13,13 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn share(&mut self, slot: QueueSlot, strategy: Strategy) {
         if let Some(queue) = self.queue_mut(slot) {
             queue.progress.receivers_mut().share(strategy);
+        }
+    }
+
+    /// Sets the protocol version of the next receiver of a session.
+    pub fn set_version(&mut self, slot: QueueSlot, version: Version) {
+        if let Some(queue) = self.queue_mut(slot) {
+            queue.is_v5 = version.is_v5();
         }
     }
 

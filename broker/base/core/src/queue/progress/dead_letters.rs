@@ -1,6 +1,8 @@
 //! Tracks the delivery counts of unacknowledged messages, and the dead letters that are not durable yet.
 
 use super::{Mode, Progress};
+use crate::message::Message;
+use crate::message::rejectable::REJECTIONS_MAX;
 use crate::partition::Offset;
 use crate::queue::limits::{DropReason, QueuePolicy};
 use std::collections::BTreeMap;
@@ -16,6 +18,8 @@ pub(super) struct DeadLetters {
     publishing: BTreeMap<Offset, DropReason>,
     /// How often an open message was handed out, if more than once.
     hand_outs: BTreeMap<Offset, u16>,
+    /// The failed deliveries of rejectable messages since an earlier message was last acknowledged.
+    rejections: BTreeMap<Offset, u8>,
 }
 
 impl DeadLetters {
@@ -23,10 +27,15 @@ impl DeadLetters {
         self.unread.remove(&offset);
         self.publishing.remove(&offset);
         self.hand_outs.remove(&offset);
+        // The receiver may not have reached the later messages yet.
+        self.rejections.retain(|rejected, _| *rejected < offset);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.unread.is_empty() && self.publishing.is_empty() && self.hand_outs.is_empty()
+        self.unread.is_empty()
+            && self.publishing.is_empty()
+            && self.hand_outs.is_empty()
+            && self.rejections.is_empty()
     }
 
     /// Those being read and those being published: a restart begins with all of them again.
@@ -113,6 +122,22 @@ impl Progress {
         let before = *count;
         *count = before.saturating_add(1);
         before
+    }
+
+    /// Counts a failed delivery if the message is rejectable and is redelivered now. Returns true at the limit.
+    pub fn count_rejection(&mut self, offset: Offset, message: &Message, is_v5: bool) -> bool {
+        if !message.is_rejectable(is_v5) || self.receivers.has(offset) {
+            return false;
+        }
+        let Some(receiver) = self.receivers.choose(self.receivers.key_of(message)) else { return false };
+        let rejections = &mut self.dead_letters.get_or_insert_default().rejections;
+        // A receiver disconnects on the first message that it rejects.
+        if rejections.keys().any(|earlier| self.receivers.is_at(receiver, *earlier)) {
+            return false;
+        }
+        let count = rejections.entry(offset).or_default();
+        *count = count.saturating_add(1);
+        *count >= REJECTIONS_MAX
     }
 
     /// The message to be handed out again at `offset` is dropped instead. Returns whether the cursor changed.

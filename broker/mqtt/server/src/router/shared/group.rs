@@ -4,6 +4,7 @@
 //! if it has QoS 0, or if the backlog is full.
 
 use super::MemberLeaves;
+use super::rejections::Rejections;
 use crate::mailbox::{LiveDelivery, Mailbox, MailboxLimits, Offer, WriteBatch};
 use crate::metrics::{DropReason, Metrics};
 use bytestring::ByteString;
@@ -31,6 +32,7 @@ pub(in crate::router) struct ShareGroup {
     pub(super) has_queue: AtomicBool,
     /// A member has been granted QoS 2.
     pub(super) takes_qos_2: AtomicBool,
+    pub(super) rejections: Mutex<Rejections>,
     metrics: Metrics,
     /// Number of groups of the broker with a backlog.
     backlogs: Arc<AtomicUsize>,
@@ -105,6 +107,7 @@ impl ShareGroup {
             name: target.to_string(),
             has_queue: AtomicBool::new(false),
             takes_qos_2: AtomicBool::new(false),
+            rejections: Mutex::default(),
             target,
             metrics,
             backlogs,
