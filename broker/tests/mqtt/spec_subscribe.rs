@@ -232,3 +232,20 @@ in_both_worlds!(
     wildcards_at_the_first_level_do_not_match_dollar_topics_and_sys_is_not_writable,
     the_clients_receive_maximum_bounds_what_is_in_flight,
 );
+
+#[tokio::test]
+async fn a_subscription_change_without_an_owner_closes_the_connection() {
+    let subscribe = &b"\x82\x07\0\x01\0\0\x01t\x01"[..];
+    let (join, unsubscribe) = (b"\x82\x10\0\x01\0\0\x0a$share/g/t\x01", b"\xa2\x06\0\x01\0\0\x01t");
+    for packet in [subscribe, join, unsubscribe] {
+        let broker = crate::broker::Broker::start().await;
+        let mut persistent = crate::client::connect(Version::V5, "c");
+        persistent.session_expiry_secs = Some(60);
+        let (mut client, _) = Client::connect_with(broker.address(), persistent).await;
+        *broker.owner.refusal.lock() = Some(tidemill_core::attach::OwnerError::Unavailable);
+
+        client.send_raw(packet).await;
+
+        assert_eq!(client.farewell().await, 0x80, "{packet:?}");
+    }
+}

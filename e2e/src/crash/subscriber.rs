@@ -177,7 +177,6 @@ impl Subscriber {
                 let publisher = publisher.context("a SUBACK that was not asked for")?;
                 let Audited { subscriber, qos } = self.audited(publisher);
                 let granted = packet.body.last().copied();
-                // The broker refuses a subscription while it cannot confirm it everywhere; the client then asks again.
                 ensure!(granted == Some(qos), "SUBACK says {granted:?}");
                 self.wanted.retain(|wanted| wanted.publisher != publisher);
                 self.world.auditor.lock().record_subscribed(subscriber, publisher);

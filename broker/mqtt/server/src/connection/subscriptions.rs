@@ -122,8 +122,9 @@ impl Connection {
                 self.join(planned.without(&ready!(refusals.as_mut().poll(context))), batch)
             }
             Stage::Joining(owners, planned) => {
-                let planned = planned.without(&ready!(owners.as_mut().poll(context)));
-                self.subscribe(planned, batch)
+                let failures = ready!(owners.as_mut().poll(context));
+                self.close_if_unavailable(failures.values())
+                    .and_then(|()| self.subscribe(planned.without(&failures), batch))
             }
             Stage::Subscribing(owner, planned, lowered) => {
                 self.subscribed(ready!(owner.as_mut().poll(context)), planned, lowered)
@@ -314,7 +315,7 @@ impl Connection {
         lowered: &Lowered,
     ) -> Option<Stage> {
         let asked = planned.newest();
-        let mut answers = self.answers(answer, asked.len()).into_iter();
+        let mut answers = self.answers(answer, asked.len())?.into_iter();
         let failures: BTreeMap<SubscriptionTarget, Option<ReasonCode>> = asked
             .iter()
             .map(|entry| {
@@ -360,7 +361,7 @@ impl Connection {
         answer: Result<SubscriptionReasons, OwnerError>,
         planned: &Planned<SubscriptionTarget>,
     ) -> Option<Stage> {
-        let reasons = planned.reasons(self.answers(answer, planned.entries.len()));
+        let reasons = planned.reasons(self.answers(answer, planned.entries.len())?);
         for (entry, reason) in planned.entries.iter().zip(&reasons) {
             if let (Ok(target), false) = (entry, reason.is_failure()) {
                 self.unsubscribe(target);
@@ -370,12 +371,32 @@ impl Connection {
         Some(Stage::AccessControl(futures::future::ready(None).boxed(), answer, Vec::new()))
     }
 
-    fn answers(&self, answer: Result<SubscriptionReasons, OwnerError>, count: usize) -> SubscriptionReasons {
-        answer.unwrap_or_else(|error| {
+    fn answers(
+        &self,
+        answer: Result<SubscriptionReasons, OwnerError>,
+        count: usize,
+    ) -> Option<SubscriptionReasons> {
+        let reasons = answer.unwrap_or_else(|error| {
             if error == OwnerError::TakenOver {
                 self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
             }
             vec![error.reason(Answer::SubAck); count]
-        })
+        });
+        self.close_if_unavailable(reasons.iter())?;
+        Some(reasons)
+    }
+
+    /// Closes the connection and returns `None` after a temporary failure at an owner. Clients rarely retry after a
+    /// failure in SUBACK, and the UNSUBACK of MQTT 3.x cannot report one.
+    fn close_if_unavailable<'a>(&self, mut reasons: impl Iterator<Item = &'a ReasonCode>) -> Option<()> {
+        if reasons.all(|reason| *reason != ReasonCode::UNSPECIFIED_ERROR) {
+            return Some(());
+        }
+        if let Some(left_out) = self.services.metrics.access().take_line("subscription") {
+            let client_id = crate::metrics::shortened(&self.registered.request.client_id);
+            tracing::info!(client_id, left_out, "cannot store a subscription change; closing connection");
+        }
+        self.mailbox.close(CloseReason::Broker(ReasonCode::UNSPECIFIED_ERROR));
+        None
     }
 }
