@@ -3,7 +3,8 @@
 use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
 use crate::worlds::cluster::Cluster;
-use tidemill_core::packet::{AckKind, QoS};
+use tidemill_core::packet::{AckKind, Connect, QoS, Version};
+use tidemill_testkit::qos2::PUBREC;
 
 #[derive(Clone, Copy, PartialEq)]
 enum FirstHost {
@@ -106,4 +107,23 @@ async fn a_pubrec_and_a_pubcomp_that_no_owner_has_heard_reach_the_next_one() {
     assert_eq!(payload(&receiver.receive().await), "end");
     let mut resumed = at(&cluster, 1, session(0, "queued")).await;
     assert_eq!(payload(&resumed.receive().await), "end", "no PUBREL comes first");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_delivered_publish_is_acknowledged_with_success() {
+    let cluster = Cluster::start("").await;
+    let mut receiver = subscriber(&cluster, 0, session(0, "queued"), "t").await;
+    let publisher =
+        || Connect { version: Version::V5, session_expiry_secs: Some(60), ..session(0, "publisher") };
+    let mut first = at(&cluster, 2, publisher()).await;
+    cluster.nodes[2].log.die_after_commit();
+    first.publish_exactly_once("t", "once", 1).await;
+    receiver.hold("once").await;
+    receiver.vanish().await;
+    cluster.expire(2, 0).await;
+
+    let mut second = at(&cluster, 1, publisher()).await;
+    second.repeat_exactly_once("t", "once", 1).await;
+
+    assert_eq!(second.receive_ack().await, (PUBREC, 1, 0));
 }

@@ -224,7 +224,11 @@ impl Router {
                 self.append(partition, message, key, unique_id, countdown.as_ref());
             }
         }
-        let reason = if peers + appends == 0 && matches.targets.is_empty() && matches.groups.is_empty() {
+        let reason = if peers + appends == 0
+            && matches.targets.is_empty()
+            && matches.groups.is_empty()
+            && stored.is_none_or(|stored| stored.found.partitions == 0)
+        {
             ReasonCode::NO_MATCHING_SUBSCRIBERS
         } else {
             ReasonCode::SUCCESS
