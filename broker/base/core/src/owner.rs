@@ -388,10 +388,16 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
-    fn keep_in_flight(&mut self, client_id: &str, session: SessionNumber, in_flight: Option<Box<InFlight>>) {
+    fn keep_in_flight(
+        &mut self,
+        client_id: &str,
+        session: SessionNumber,
+        in_flight: Option<Box<InFlight>>,
+        now: Now,
+    ) {
         let partition = self.partition_of(client_id);
         if let Some(queues) = self.queues.served(partition) {
-            queues.keep_in_flight(client_id, session, in_flight, &mut self.outbox);
+            queues.keep_in_flight(client_id, session, in_flight, now.unix_ms, &mut self.outbox);
         }
     }
 }

@@ -324,7 +324,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         else {
             return;
         };
-        self.keep_in_flight(&client_id, session, in_flight);
+        self.keep_in_flight(&client_id, session, in_flight, now);
         self.abandon_publishes(&client_id, None);
         if ended.is_none() || is_attached {
             self.clients.detach(&client_id);

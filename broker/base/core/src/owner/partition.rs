@@ -259,6 +259,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         client_id: &str,
         number: SessionNumber,
         in_flight: Option<Box<InFlight>>,
+        now_ms: u64,
         outbox: &mut Outbox,
     ) {
         let Some(mut in_flight) = in_flight else { return };
@@ -270,8 +271,16 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if let Some(message) = session.take_rejected(&mut in_flight) {
             self.queues.give_up_rejected_live(session.slot, &message);
         }
+        let unreceived = |id: &PacketId| session.exactly_once.as_ref()?.unreceived_offset(*id);
+        let missed: Vec<_> = in_flight.outgoing.released.iter().filter_map(unreceived).collect();
         session.in_flight = (!in_flight.is_empty()).then_some(in_flight);
         session.is_restored = false;
+        if !missed.is_empty() {
+            // Otherwise these messages are sent again, and the PUBRELs of later messages overtake them.
+            let (slot, receiver) = (session.slot, self.queues.receiver(session.slot, 0).cloned());
+            self.queues.handle_done(slot, &missed, receiver.as_ref(), now_ms);
+            self.end_exchanges(slot, &[], &missed, &[], outbox);
+        }
     }
 
     /// The connection of a persistent session ended: the session lives on without it, as long as it may.

@@ -45,7 +45,7 @@ enum Step {
     Given,
     /// The id is stored: PUBLISH may have been sent.
     Stored,
-    /// PUBREC has arrived. The number gives the order.
+    /// PUBREC has arrived. The number gives the order. Restored exchanges have 0, and are ordered by offset.
     Released(u64),
 }
 
@@ -66,7 +66,7 @@ impl ExactlyOnce {
 
     /// Restores a stored outgoing exchange.
     pub fn restore_outgoing(&mut self, packet_id: PacketId, offset: Offset, is_released: bool) {
-        let step = if is_released { Step::Released(self.next_release()) } else { Step::Stored };
+        let step = if is_released { Step::Released(0) } else { Step::Stored };
         self.outgoing.insert(packet_id, Outgoing { offset, step });
         if !is_released {
             self.by_offset.insert(offset, packet_id);
@@ -183,6 +183,12 @@ impl ExactlyOnce {
         self.incoming.get(&packet_id).copied()
     }
 
+    /// The offset of the delivery with this packet ID, if it waits for PUBREC.
+    #[must_use]
+    pub fn unreceived_offset(&self, packet_id: PacketId) -> Option<Offset> {
+        self.outgoing.get(&packet_id).filter(|one| one.step == Step::Stored).map(|one| one.offset)
+    }
+
     /// Whether the delivery with this packet id waits for PUBCOMP.
     #[must_use]
     pub fn is_released(&self, packet_id: PacketId) -> bool {
@@ -193,7 +199,7 @@ impl ExactlyOnce {
     #[must_use]
     pub fn released(&self) -> Vec<PacketId> {
         let order = |(packet_id, one): (&PacketId, &Outgoing)| match one.step {
-            Step::Released(order) => Some((order, *packet_id)),
+            Step::Released(order) => Some(((order, one.offset, *packet_id), *packet_id)),
             Step::Given | Step::Stored => None,
         };
         self.outgoing.iter().filter_map(order).collect::<BTreeMap<_, _>>().into_values().collect()
@@ -333,6 +339,15 @@ mod tests {
         assert_eq!(outgoing.released, [id(0x8002), id(0x8001)]);
         assert_eq!(kept.give_id(6).unwrap(), GivenId { packet_id: id(0x8003), is_stored: false });
         assert!(kept.complete(id(0x8001)), "PUBCOMP frees it");
+    }
+
+    #[test]
+    fn restored_exchanges_are_released_in_the_order_of_their_messages() {
+        let mut kept = ExactlyOnce::default();
+        kept.restore_outgoing(id(0x8000), 8, true);
+        kept.restore_outgoing(id(0xFFFF), 7, true);
+
+        assert_eq!(kept.released(), [id(0xFFFF), id(0x8000)]);
     }
 
     proptest! {

@@ -3,12 +3,14 @@
 use super::values::{message, options, request, subscription, within};
 use super::world::{Client, World};
 use std::sync::Arc;
-use tidemill_core::attach::{ConnectionEpoch, OwnerError};
+use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};
 use tidemill_core::partition::{PartitionGroup, QueueKind};
+use tidemill_core::session::delivery::Source;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::in_flight::{InFlight, SentFromQueue};
+use tidemill_core::session::outbound::Outbound;
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::SessionOut;
 use tidemill_store::Capabilities;
@@ -226,4 +228,29 @@ async fn an_offset_that_only_an_exchange_names_is_known_too() {
 
     let after = world.publish_text("a", "after").await;
     assert!(after[0].1 > offset, "{after:?} comes after {offset}");
+}
+
+#[tokio::test]
+async fn a_reconnect_keeps_the_order_of_pubrels_if_the_report_of_a_pubrec_was_lost() {
+    let world = World::new().await;
+    let client = subscriber(&world, "c").await;
+    for payload in ["1", "2"] {
+        world.publish(exactly_once("t", payload)).await;
+    }
+    let deliveries = world.deliveries(&client, 2).await;
+    let mut host = Outbound::resume(std::num::NonZeroU16::MAX, granted(&client).outgoing);
+    for one in &deliveries {
+        host.admit(one.qos, one.packet_id, Source::Queue(one.offset), || unreachable!("it is sent at once"));
+        host.handle_pubrec(one.packet_id.unwrap(), false).unwrap();
+    }
+    world.step(&client, vec![deliveries[1].offset], Vec::new());
+
+    let in_flight = Some(Box::new(InFlight { outgoing: host.take_in_flight(), ..InFlight::default() }));
+    world.report(Detach { in_flight, ..Detach::unbegun(client.id.clone(), client.grant.connection) });
+
+    let outgoing = granted(&world.attach(request("c")).await.unwrap()).outgoing;
+    assert_eq!(
+        (outgoing.released, outgoing.queue),
+        (vec![id(OWNER_IDS_FROM), id(OWNER_IDS_FROM + 1)], vec![])
+    );
 }

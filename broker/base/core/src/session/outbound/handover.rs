@@ -39,15 +39,15 @@ impl Outbound {
 
     /// At the end of the connection: takes everything that the next connection of a persistent session needs.
     pub fn take_in_flight(&mut self) -> OutgoingInFlight {
-        let released = self.released();
+        let mut released = self.released();
+        // The reports of these PUBRECs may be lost. The owner stores them before it accepts the next connection.
+        released.extend(self.offsets.iter().flat_map(|offsets| &offsets.unreleased).map(|(id, _)| *id));
         let (mut queue, mut kept) = (Vec::new(), Vec::new());
         for (packet_id, exchange) in self.in_use.take().into_entries() {
             let (qos, held) = match exchange {
                 Exchange::AtLeastOnce(held) => (QoS::AtLeastOnce, held),
                 Exchange::ExactlyOnce(held) => (QoS::ExactlyOnce, held),
-                // The owner has it.
-                Exchange::Received(_) => continue,
-                Exchange::Reserved | Exchange::Released(_) => continue,
+                Exchange::Received(_) | Exchange::Reserved | Exchange::Released(_) => continue,
             };
             match held {
                 Held::Queue(offset) => queue.push(SentFromQueue { offset, packet_id, qos }),
