@@ -70,3 +70,36 @@ async fn every_step_of_an_exchange_goes_on_where_it_stood_when_the_broker_was_ki
         broker.end(Signal::KILL).await;
     }
 }
+
+#[tokio::test]
+async fn incomplete_exchanges_do_not_discard_a_new_message_after_a_restore() {
+    let data = tempfile::tempdir().unwrap();
+    let (broker, address) = Process::start(data.path()).await;
+    let mut subscriber = attach(address, Version::V5, "subscriber", false).await;
+    subscriber.subscribe(&[("t", QoS::ExactlyOnce)]).await;
+    subscriber.leave().await;
+    let mut publisher = attach(address, Version::V5, "publisher", false).await;
+    for (payload, id) in [("1", 1), ("2", 2)] {
+        publisher.publish_exactly_once("t", payload, id).await;
+        publisher.expect_ack(PUBREC, id).await;
+    }
+    broker.end(Signal::KILL).await;
+    // A broker cannot distinguish this start from the restore of a snapshot.
+    let (broker, address) = Process::start(data.path()).await;
+
+    // The publisher has completed exchange 1 since the backup. It retries exchange 2 without the DUP flag.
+    let mut publisher = attach(address, Version::V5, "publisher", true).await;
+    for (payload, id) in [("2", 2), ("new", 1), ("end", 3)] {
+        publisher.complete_exactly_once("t", payload, id).await;
+    }
+
+    let mut subscriber = attach(address, Version::V5, "subscriber", true).await;
+    for payload in ["1", "2", "new", "end"] {
+        assert_ne!(
+            subscriber.hold(payload).await,
+            Some(OWNER_IDS_FROM),
+            "the subscriber can still hold this ID"
+        );
+    }
+    broker.end(Signal::KILL).await;
+}

@@ -81,8 +81,11 @@ impl Session {
         &mut self,
         partition: Partition,
         offset: Offset,
+        id_shift: u16,
     ) -> Option<(GivenId, Option<(StateKey, Bytes)>)> {
-        let given = self.exactly_once.get_or_insert_default().give_id(offset)?;
+        let exactly_once = self.exactly_once.get_or_insert_default();
+        exactly_once.shift = if self.may_have_open_ids { id_shift } else { 0 };
+        let given = exactly_once.give_id(offset)?;
         let unstored = !given.is_stored;
         let write =
             unstored.then(|| (self.out_key(given.packet_id), self.out_value(partition, offset, false)));

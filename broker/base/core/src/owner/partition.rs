@@ -48,6 +48,9 @@ pub struct OwnedPartition<S> {
     availability: Availability,
     /// The log has lost everything from here on, and nobody has accepted that yet.
     lost_from: Option<Offset>,
+    /// Where the QoS 2 packet IDs of loaded sessions start. After a restore, a client can hold IDs that are not stored. The
+    /// value is random, because a restore also repeats epochs.
+    id_shift: u16,
 }
 
 /// What a client is granted.
@@ -84,6 +87,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         let head = stored.processed.max(stored.trim_floor);
         Self {
             partition,
+            id_shift: 0x400 + (hasher.hash_one(partition) % 0x7800) as u16,
             queues: PartitionQueues::new(head, hasher.clone()).with_limits(limits),
             sessions: Sessions::new(hasher),
             fences: Fences::default(),

@@ -28,6 +28,8 @@ pub struct ExactlyOnce {
     by_offset: BTreeMap<Offset, PacketId>,
     /// Where to look for a free packet id, above [`OWNER_IDS_FROM`].
     next: u16,
+    /// Added to `next`.
+    pub(crate) shift: u16,
     /// Counts releases: PUBREL is sent again in their order.
     releases: u64,
     incoming: BTreeMap<PacketId, IncomingPublish>,
@@ -93,7 +95,7 @@ impl ExactlyOnce {
 
     fn free_id(&mut self) -> Option<PacketId> {
         for _ in OWNER_IDS_FROM..=u16::MAX {
-            let packet_id = PacketId::new(OWNER_IDS_FROM | self.next)?;
+            let packet_id = PacketId::new(OWNER_IDS_FROM | self.next.wrapping_add(self.shift))?;
             self.next = (self.next + 1) & !OWNER_IDS_FROM;
             if !self.outgoing.contains_key(&packet_id) {
                 return Some(packet_id);

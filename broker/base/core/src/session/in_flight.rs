@@ -9,6 +9,16 @@ use crate::record::halves;
 use crate::retained::Position;
 use crate::topic::TopicFilter;
 use std::collections::BTreeMap;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// The bits of a unique ID that can hold a hash of the message. The counter of a broker does not reach them.
+const CONTENT_BITS: u128 = 0xFFFF << 48;
+
+/// The hash to add to the unique ID of a stored publish. It is never 0, which means that the ID has no hash.
+#[must_use]
+pub fn content_bits(topic: &str, payload: &[u8]) -> u128 {
+    (u128::from(xxh3_64_with_seed(payload, xxh3_64(topic.as_bytes()))) & CONTENT_BITS).max(1 << 48)
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct InFlight {
@@ -113,6 +123,12 @@ impl IncomingPublish {
         let partitions = self.found.partitions | more.partitions;
         let found = Found { partitions, is_retained: self.found.is_retained || more.is_retained };
         Self { stage: PublishStage::Searched, found, ..self }
+    }
+
+    /// Whether this publish is known to have another topic or payload.
+    #[must_use]
+    pub fn differs_from(&self, topic: &str, payload: &[u8]) -> bool {
+        ![0, content_bits(topic, payload)].contains(&(self.unique_id & CONTENT_BITS))
     }
 
     /// The broker that made the last attempt.

@@ -17,9 +17,9 @@ use std::time::Duration;
 use tidemill_cluster_api::OwnerSideExt;
 use tidemill_core::attach::{ExactlyOnceRequest, OwnerError};
 use tidemill_core::message::Message;
-use tidemill_core::packet::{Ack, AckKind, Answer, PacketId, QoS, ReasonCode};
+use tidemill_core::packet::{Ack, AckKind, Answer, PacketId, PublishPacket, QoS, ReasonCode};
 use tidemill_core::session::ack_window::Ticket;
-use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::session::in_flight::{IncomingPublish, content_bits};
 use tokio::time::{Sleep, sleep};
 
 /// Pause before an owner that cannot store is asked again. It is asked until the connection ends; until it has stored,
@@ -38,6 +38,8 @@ pub(super) struct ExactlyOnceWork(Option<Box<Work>>);
 struct Work {
     /// Packet ids that the owner has stored, or is asked to store.
     stored: BTreeSet<PacketId>,
+    /// The publishes of previous connections that the client has neither retried nor released.
+    inherited: BTreeMap<PacketId, IncomingPublish>,
     /// Those of `stored` whose publishes are not in the log, as far as the owner knows or is being told.
     unsettled: BTreeSet<PacketId>,
     /// When `unsettled` is checked again.
@@ -108,7 +110,8 @@ impl ExactlyOnceWork {
             return Self(None);
         }
         // None of them can be reported as settled before the client has repeated it.
-        Self(Some(Box::new(Work { stored: incoming.keys().copied().collect(), ..Work::default() })))
+        let stored = incoming.keys().copied().collect();
+        Self(Some(Box::new(Work { stored, inherited: incoming.clone(), ..Work::default() })))
     }
 
     fn is_idle(&self) -> bool {
@@ -130,13 +133,30 @@ impl Connection {
                 || self.services.router.has_sink(&message.topic, &mut self.cache))
     }
 
+    /// Frees the packet ID of an exchange that the client has completed, but that a restored store still contains. The DUP
+    /// flag alone is not sufficient, because some clients retry without it.
+    #[inline]
+    pub(super) fn free_stale_packet_id(&mut self, publish: &PublishPacket) {
+        if let Some(work) = &mut self.exactly_once.0
+            && let Some(packet_id) = publish.packet_id
+            && let Some(stored) = work.inherited.remove(&packet_id)
+            && !publish.dup
+            && let Ok(topic) = self.inbound.resolve_topic(publish)
+            && stored.differs_from(topic.as_str(), &publish.payload)
+        {
+            self.mailbox.free_packet_id(packet_id);
+        }
+    }
+
     /// Publishes `message` once its packet id is stored.
     pub(super) fn publish_stored(&mut self, packet_id: PacketId, ticket: Ticket, message: Arc<Message>) {
         self.hold(packet_id, ticket, message, false);
     }
 
     fn hold(&mut self, packet_id: PacketId, ticket: Ticket, message: Arc<Message>, is_repeat: bool) {
-        let publish = IncomingPublish::new(self.services.router.unique_id(), message.publish_time_ms);
+        let unique_id =
+            self.services.router.unique_id() | content_bits(message.topic.as_str(), &message.payload);
+        let publish = IncomingPublish::new(unique_id, message.publish_time_ms);
         let work = self.exactly_once.0.get_or_insert_default();
         work.stored.insert(packet_id);
         work.unsettled.insert(packet_id);
@@ -175,6 +195,7 @@ impl Connection {
         if !work.stored.contains(&packet_id) {
             return false;
         }
+        work.inherited.remove(&packet_id);
         let under_way = work.under_way.iter().flat_map(|(_, steps)| &steps.releases);
         let is_repeated = under_way.chain(&work.waiting.releases).any(|release| *release == packet_id);
         if !is_repeated && self.mailbox.is_releasable(packet_id) {

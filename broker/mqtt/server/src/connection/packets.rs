@@ -66,6 +66,7 @@ impl Connection {
             return ControlFlow::Continue(());
         }
         batch.count_received(publish.qos, publish.payload.len());
+        self.free_stale_packet_id(&publish);
         let packet_id = publish.packet_id;
         let opened = packet_id.map(|id| self.mailbox.open_ticket(id, publish.qos, batch));
         // A repeated PUBLISH sets a topic alias like any other.

@@ -218,6 +218,11 @@ impl Mailbox {
         }
     }
 
+    /// Ends an incoming QoS 2 exchange without a PUBCOMP.
+    pub(crate) fn free_packet_id(&self, packet_id: PacketId) {
+        self.inner.lock().window.release(packet_id);
+    }
+
     /// Whether PUBREL may complete a publish: see [`AckWindow::is_releasable`](tidemill_core::session::ack_window::AckWindow::is_releasable).
     #[must_use]
     pub fn is_releasable(&self, packet_id: PacketId) -> bool {

@@ -29,9 +29,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
                 ready.entry(to).or_default().push(delivery(hand_out, None));
                 continue;
             }
-            let partition = self.partition;
+            let (partition, id_shift) = (self.partition, self.id_shift);
             let session = self.session_of_mut(hand_out.slot);
-            let Some((given, to_store)) = session.and_then(|one| one.give_id(partition, hand_out.offset))
+            let Some((given, to_store)) =
+                session.and_then(|one| one.give_id(partition, hand_out.offset, id_shift))
             else {
                 continue;
             };
