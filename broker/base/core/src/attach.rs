@@ -112,6 +112,17 @@ pub struct AttachGrant {
     /// What a resumed session has in flight, as far as the owner knows. Other open deliveries are sent as new ones,
     /// with packet ids from 1.
     pub in_flight: Option<Box<InFlight>>,
+    /// The owner has not loaded the state, so the host must report this [`CleanStart`] to later owners.
+    pub is_unstored: bool,
+}
+
+/// A clean start whose deletion of the previous session may not be stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CleanStart {
+    pub client_id: ByteString,
+    pub user: Option<ByteString>,
+    /// A session with a later connection is not affected.
+    pub connection: ConnectionEpoch,
 }
 
 /// A subscription as the owner stores it.
@@ -184,6 +195,7 @@ pub struct HostAttachments {
     /// it knows of none.
     pub granted: Option<ConnectionEpoch>,
     pub members: HostMembers,
+    pub clean_starts: Vec<CleanStart>,
 }
 
 /// Reports that a connection has ended.

@@ -18,6 +18,7 @@
 
 pub mod attach;
 pub mod deliver;
+pub mod discards;
 pub mod effect;
 pub mod numbering;
 pub mod partition;
@@ -31,7 +32,6 @@ pub mod subscribe;
 pub mod wills;
 
 mod clients;
-mod discards;
 mod exchanges;
 mod groups;
 mod host_counts;

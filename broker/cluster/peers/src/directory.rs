@@ -4,6 +4,7 @@
 //! local implementations, everything else over peer links. A request is retried until its timeout if its link
 //! closed or its target was not the owner. Owners treat a retry like a new request.
 
+mod clean_starts;
 mod ends;
 mod incoming;
 mod owners;
@@ -136,6 +137,11 @@ impl OwnerSide for Directory {
             let reply = inner.ask(group, &request).await?;
             if let OwnerReply::Attached(grant) = &reply {
                 inner.note_granted(group, grant.connection);
+                if grant.is_unstored
+                    && let (OwnerRequest::Attach(attach), Some(ends)) = (&request, inner.ends.get(&group))
+                {
+                    ends.clean_starts.add(attach, grant.connection);
+                }
             }
             Ok(reply)
         })

@@ -22,3 +22,20 @@ async fn a_clean_start_at_another_broker_discards_the_session_of_a_removed_user(
 
     assert_eq!(connack().await, [0, 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_ended_during_a_store_outage_stays_ended_after_a_failover() {
+    let cluster = Cluster::start("").await;
+    at(&cluster, 2, session(0, "pump")).await.leave().await;
+    cluster.nodes[1].log.make_unreadable();
+    cluster.give(0, 1).await;
+    at(&cluster, 2, clean(0, "pump")).await.leave().await;
+
+    // The second failover must not end the new session.
+    for session_present in [0, 1] {
+        cluster.give(0, 0).await;
+        let (client, connack) = Client::connect_with(cluster.address(2), session(0, "pump")).await;
+        assert_eq!(connack.body, [session_present, 0]);
+        client.leave().await;
+    }
+}

@@ -2,6 +2,7 @@
 //! closed before the new one is granted. The grant is sent after the session is stored.
 
 use super::clients::Attached;
+use super::discards::AFTER_ALL_STORED;
 use super::effect::{AfterCommit, Effect, Ticket};
 use super::partition::Granted;
 use super::wills::WillPublished;
@@ -246,8 +247,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 queues.open_session(request, &mut self.numbering, now.unix_ms, &mut self.outbox)
             }
             None if request.lifetime == SessionLifetime::Clean && request.clean_start => {
-                self.discards.remember(request);
-                Granted::new_session(&mut self.numbering, false)
+                self.discards.remember(client_id, request.user.as_deref(), AFTER_ALL_STORED);
+                let mut granted = Granted::new_session(&mut self.numbering, false);
+                granted.grant.is_unstored = true;
+                granted
             }
             None => {
                 self.outbox.answer(ticket, Err(OwnerError::Unavailable));

@@ -1,34 +1,49 @@
 //! Ensures that a session cannot be resumed after a clean connection has replaced it.
 
-use super::Owner;
-use crate::attach::AttachRequest;
+use super::{Owner, Queues};
+use crate::attach::{CleanStart, ConnectionEpoch};
+use crate::member::OwnerEpoch;
 use bytestring::ByteString;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
-/// Bytes of client ids and user names that are remembered while the state is loading. Beyond that, a stored session is
-/// discarded only if its clean connection is still open when the state arrives.
+/// Bytes of clean starts that are remembered. Beyond that, a stored session is discarded only if its clean connection is
+/// still open when the state arrives.
 const REMEMBERED_BYTES_MAX: usize = 1 << 20;
 
-/// The client id and the user of each clean connection that was granted while the state was loading.
+/// The latest clean start of each client ID and user that was granted while the state was loading. The owner and the host
+/// both keep them.
 #[derive(Debug, Default)]
-pub(super) struct Discards {
-    clients: BTreeSet<(ByteString, Option<ByteString>)>,
+pub struct Discards {
+    clients: BTreeMap<(ByteString, Option<ByteString>), ConnectionEpoch>,
     bytes: usize,
 }
 
 impl Discards {
-    pub(super) fn remember(&mut self, request: &AttachRequest) {
-        let bytes = request.client_id.len() + request.user.as_ref().map_or(0, |user| user.len());
+    pub fn remember(&mut self, client_id: &str, user: Option<&str>, connection: ConnectionEpoch) {
+        let bytes = client_id.len() + user.map_or(0, str::len);
         // Copies, because the originals may keep the buffer of their CONNECT in memory.
-        let copy = |text: &ByteString| ByteString::from(text.to_string());
-        if self.bytes + bytes <= REMEMBERED_BYTES_MAX
-            && self.clients.insert((copy(&request.client_id), request.user.as_ref().map(copy)))
-        {
+        let key = (ByteString::from(client_id), user.map(ByteString::from));
+        if let Some(known) = self.clients.get_mut(&key) {
+            *known = connection.max(*known);
+        } else if self.bytes + bytes <= REMEMBERED_BYTES_MAX {
+            self.clients.insert(key, connection);
             self.bytes += bytes.max(size_of::<ByteString>());
         }
     }
+
+    pub fn iter(&self) -> impl Iterator<Item = CleanStart> + '_ {
+        self.clients.iter().map(|((client_id, user), connection)| CleanStart {
+            client_id: client_id.clone(),
+            user: user.clone(),
+            connection: *connection,
+        })
+    }
 }
+
+/// The owner's own clean starts end every stored session, even if the store has a higher epoch than the Lease.
+pub(super) const AFTER_ALL_STORED: ConnectionEpoch =
+    ConnectionEpoch { owner: OwnerEpoch(u32::MAX), counter: u32::MAX };
 
 impl<S: BuildHasher + Clone> Owner<S> {
     /// A clean connection has ended the stored session, also if it was let in before the state was there, or by an owner
@@ -47,11 +62,22 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Discards the stored sessions of clients that started clean while the state was loading, and may have left since.
     pub(super) fn discard_remembered_sessions(&mut self) {
-        for (client_id, user) in std::mem::take(&mut self.discards).clients {
+        let discards = std::mem::take(&mut self.discards);
+        self.handle_clean_starts(discards.iter());
+    }
+
+    /// Discards the sessions that these clean starts have ended, or remembers them until the state is loaded.
+    pub(super) fn handle_clean_starts(&mut self, starts: impl IntoIterator<Item = CleanStart>) {
+        for CleanStart { client_id, user, connection } in starts {
+            if matches!(self.queues, Queues::Loading) {
+                self.discards.remember(&client_id, user.as_deref(), connection);
+            }
             let partition = self.partition_of(&client_id);
             let Some(queues) = self.queues.served(partition) else { continue };
-            let stored = queues.sessions.get(&client_id).map(|stored| &stored.meta().user);
-            if stored.is_some_and(|owner| owner.is_none() || *owner == user) {
+            let stored = queues.sessions.get(&client_id).map(|stored| stored.meta());
+            if stored.is_some_and(|meta| {
+                meta.connection < connection && (meta.user.is_none() || meta.user == user)
+            }) {
                 queues.delete_session(&client_id, &mut self.outbox);
             }
         }

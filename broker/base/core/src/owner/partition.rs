@@ -71,6 +71,7 @@ impl Granted {
             subscriptions: Vec::new(),
             discarded: Vec::new(),
             in_flight: None,
+            is_unstored: false,
         };
         Self { grant: Box::new(grant), is_persistent }
     }
@@ -183,6 +184,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             subscriptions: Vec::new(),
             discarded: Vec::new(),
             in_flight: None,
+            is_unstored: false,
         });
         if let Some(session) = self.sessions.get(client_id) {
             let slot = session.slot;

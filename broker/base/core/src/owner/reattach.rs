@@ -104,6 +104,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             self.restart_unlisted_members(host, &attachments.members, now);
         }
         self.handle_host_members(host, attachments.members, now);
+        self.handle_clean_starts(attachments.clean_starts);
         let attached = attachments.attached;
         // A later report also lists connections that this owner has granted. Hosts report after each raise, so a raise
         // for those connections would repeat for as long as clients connect.

@@ -2,6 +2,7 @@
 //! owner, and the next owner would then publish the will of a client that has said DISCONNECT.
 
 use super::Inner;
+use super::clean_starts::CleanStarts;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub(super) struct Ends {
     /// The last one of each client: an attach has ended those before.
     kept: Mutex<BTreeMap<ByteString, Detach>>,
     added: Notify,
+    pub(super) clean_starts: CleanStarts,
 }
 
 impl Ends {

@@ -35,6 +35,7 @@ impl Directory {
         for group in self.inner.partitioning.groups() {
             tasks.spawn(Arc::clone(&self.inner).keep_group_attached(group));
             tasks.spawn(Arc::clone(&self.inner).repeat_ends(group));
+            tasks.spawn(Arc::clone(&self.inner).forget_stored_clean_starts(group));
         }
         tokio::select! {
             () = stop.cancelled() => {}
@@ -70,6 +71,9 @@ impl Inner {
             let target = self.told_now(group);
             if target.is_some() && target != told {
                 if let Some(unlisted) = self.reattach(group).await {
+                    if let Some(ends) = self.ends.get(&group) {
+                        *ends.clean_starts.reported_to.lock() = target.as_ref().map(|told| told.owner.epoch);
+                    }
                     (told, attaching) = (target, unlisted);
                     backoff.reset();
                     stray_checks.reset();
@@ -114,6 +118,7 @@ impl Inner {
             attaching: [attaching.clone(), ended].concat(),
             granted,
             members: members.clone(),
+            clean_starts: self.ends.get(&group).map(|ends| ends.clean_starts.list()).unwrap_or_default(),
         };
         let request = OwnerRequest::Reattach { host: self.view().own.clone(), attachments };
         let results = match self.ask_once(target, group, &request).await {

@@ -3,7 +3,7 @@
 pub mod convert;
 
 pub use super::generated::{
-    Attachment, Client, Connection, Detach, Ends, Grant, Reattach, ReattachOutcome, Reattached,
+    Attachment, CleanStart, Client, Connection, Detach, Ends, Grant, Reattach, ReattachOutcome, Reattached,
     TakeOverRequest,
 };
 

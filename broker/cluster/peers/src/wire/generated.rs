@@ -553,6 +553,9 @@ pub struct Grant {
     /// The stream subscriptions of the replaced session.
     #[prost(message, repeated, tag = "6")]
     pub discarded: ::prost::alloc::vec::Vec<Subscription>,
+    /// The owner has not loaded the state. The host reports this clean start in Reattach.
+    #[prost(bool, tag = "7")]
+    pub is_unstored: bool,
 }
 /// A connection has closed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -612,6 +615,18 @@ pub struct Reattach {
     /// Unlisted members up to this version have left.
     #[prost(uint64, tag = "6")]
     pub members_version: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub clean_starts: ::prost::alloc::vec::Vec<CleanStart>,
+}
+/// A clean start whose deletion of the previous session may not be stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CleanStart {
+    #[prost(string, tag = "1")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub connection: ::core::option::Option<Connection>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reattached {

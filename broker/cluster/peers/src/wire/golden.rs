@@ -98,6 +98,7 @@ fn requests() -> Vec<(OwnerRequest, &'static str)> {
         attaching: vec!["d".into()],
         granted: Some(CONNECTION),
         members: core::group::HostMembers { listed: vec![group_member()], version: 9 },
+        clean_starts: Vec::new(),
     };
     let subscriptions = vec![subscription()];
     let targets = vec![subscription().target];

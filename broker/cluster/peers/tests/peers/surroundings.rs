@@ -189,6 +189,7 @@ impl Surroundings {
             subscriptions: self.stored.lock().clone(),
             discarded: Vec::new(),
             in_flight: None,
+            is_unstored: false,
         };
         let answer = self.refuses.lock().map_or(Ok(OwnerReply::Attached(Box::new(grant))), Err);
         let mut answers = self.answers_attaches.subscribe();

@@ -250,6 +250,7 @@ async fn connections_whose_end_was_lost_end_with_the_next_word_of_their_host_and
     let listed = &clients[2];
     let word = HostAttachments {
         members: HostMembers::default(),
+        clean_starts: Vec::new(),
         attached: vec![attachment(request("attached"), listed.grant.session, listed.grant.connection)],
         attaching: vec!["attaching".into()],
         granted: Some(listed.grant.connection),

@@ -1,6 +1,6 @@
 //! Converts these values from and to core types.
 
-use super::{Attachment, Client, Detach, Grant, Reattach, ReattachOutcome, Reattached};
+use super::{Attachment, CleanStart, Client, Detach, Grant, Reattach, ReattachOutcome, Reattached};
 use crate::wire::call::Refusal;
 use crate::wire::in_flight::InFlight;
 use crate::wire::subscribe::Subscription;
@@ -143,6 +143,7 @@ impl From<&core::AttachGrant> for Grant {
             subscriptions: grant.subscriptions.iter().map(Subscription::from).collect(),
             discarded: grant.discarded.iter().map(Subscription::from).collect(),
             in_flight: grant.in_flight.as_deref().map(InFlight::from),
+            is_unstored: grant.is_unstored,
         }
     }
 }
@@ -159,6 +160,29 @@ impl TryFrom<Grant> for core::AttachGrant {
             subscriptions: subscriptions.collect::<Result<_, WireError>>()?,
             discarded: grant.discarded.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             in_flight: in_flight(grant.in_flight)?,
+            is_unstored: grant.is_unstored,
+        })
+    }
+}
+
+impl From<&core::CleanStart> for CleanStart {
+    fn from(start: &core::CleanStart) -> Self {
+        Self {
+            client_id: start.client_id.to_string(),
+            user: start.user.as_ref().map(ToString::to_string),
+            connection: Some(start.connection.into()),
+        }
+    }
+}
+
+impl TryFrom<CleanStart> for core::CleanStart {
+    type Error = WireError;
+
+    fn try_from(start: CleanStart) -> Result<Self, WireError> {
+        Ok(Self {
+            client_id: start.client_id.into(),
+            user: start.user.map(Into::into),
+            connection: required(start.connection, "connection")?.into(),
         })
     }
 }
@@ -167,7 +191,7 @@ impl Reattach {
     /// Lists the connections of `host`.
     #[must_use]
     pub fn new(host: &Member, attachments: &HostAttachments) -> Self {
-        let HostAttachments { attached, attaching, granted, members } = attachments;
+        let HostAttachments { attached, attaching, granted, members, clean_starts } = attachments;
         Self {
             host: Some(host.into()),
             attachments: attached.iter().map(Into::into).collect(),
@@ -175,6 +199,7 @@ impl Reattach {
             granted: granted.map(Into::into),
             members: members.listed.iter().map(Into::into).collect(),
             members_version: members.version,
+            clean_starts: clean_starts.iter().map(Into::into).collect(),
         }
     }
 
@@ -190,6 +215,7 @@ impl Reattach {
             attached: attached.collect::<Result<_, WireError>>()?,
             attaching: self.attaching.into_iter().map(Into::into).collect(),
             granted: self.granted.map(Into::into),
+            clean_starts: self.clean_starts.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             members: HostMembers {
                 listed: self.members.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
                 version: self.members_version,

@@ -98,6 +98,7 @@ pub(super) fn grant() -> core::AttachGrant {
         subscriptions: vec![subscription()],
         discarded: Vec::new(),
         in_flight: None,
+        is_unstored: false,
     }
 }
 

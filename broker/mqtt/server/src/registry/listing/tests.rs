@@ -44,6 +44,7 @@ fn registry_with(clients: u32) -> Arc<Registry> {
             subscriptions: Vec::new(),
             discarded: Vec::new(),
             in_flight: None,
+            is_unstored: false,
         };
         let origin =
             Origin { entrance: Arc::clone(&listener), address: counter.to_be_bytes().into(), port: 1 };
