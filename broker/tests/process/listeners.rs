@@ -14,6 +14,7 @@ mod input_files;
 mod large_messages;
 mod limits;
 mod live_settings;
+mod lost_segments;
 mod rights;
 mod services;
 mod session_ownership;

@@ -301,7 +301,9 @@ impl Group {
                 self.handle_truncation_checked(partition, below, symptom, found, read);
             }
             Job::ConnectionsClosed { partition } => self.rewind(partition),
-            Job::LossAccepted { partition, bounds } => self.handle_loss_accepted(partition, bounds),
+            Job::LossAccepted { partition, bounds, skipped } => {
+                self.handle_loss_accepted(partition, bounds, skipped)
+            }
             Job::Searched { client_id, found } => self.owner.handle_searched(&client_id, &found, self.now()),
             Job::WillPublished { of, outcome } => self.owner.handle_will_published(&of, outcome, self.now()),
             Job::RoutesSet => self.handle_routes_set(),

@@ -68,7 +68,7 @@ pub(super) enum Job {
     /// The connections of a rejected partition are closed, so it can be rewound.
     ConnectionsClosed { partition: Partition },
     /// The log of a refused partition is ready to be served again.
-    LossAccepted { partition: Partition, bounds: Bounds },
+    LossAccepted { partition: Partition, bounds: Bounds, skipped: std::ops::Range<Offset> },
     /// Attempts of a client are fenced, and were found in these places.
     Searched { client_id: ByteString, found: AttemptLocations },
     /// The attempt of a will has ended.

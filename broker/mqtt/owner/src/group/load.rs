@@ -214,6 +214,7 @@ async fn open(
     let mut stored = parse(parts, entries).await?;
     prepared.iter().for_each(|(partition, prepared)| stored.add_prepared(*partition, prepared));
     of_other_log.into_iter().for_each(|partition| stored.mark_truncated(partition, 0));
+    let found_logs = logs.clone();
     reconcile_log_ends(parts, &mut stored, &stored_ms, &mut logs).await?;
     let mut lost = Vec::new();
     for (partition, log) in &logs {
@@ -225,6 +226,15 @@ async fn open(
     let mut loaded = build(parts, stored, prepared, logs, lease_epoch).await?;
     lost.iter().for_each(|partition| loaded.refuse(*partition, STATE_LOST));
     log_ends.retain(|partition, _| loaded.partitions.get(partition).is_some_and(|owned| !owned.is_refused()));
+    if parts.log.local_recovery().is_some() {
+        for (partition, end) in &log_ends {
+            if let (Some(owned), Some(found)) =
+                (loaded.partitions.get_mut(partition), found_logs.get(partition))
+            {
+                owned.queues.handle_skipped(found.end, *end);
+            }
+        }
+    }
     if parts.state.index().is_some() {
         loaded.partitions.values_mut().for_each(|owned| owned.queues.keep_index(parts.index_block_offsets));
     }

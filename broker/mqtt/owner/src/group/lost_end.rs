@@ -10,6 +10,7 @@ use super::origins::Origins;
 use super::partition_run::{Refusal, served_one};
 use super::truncation::{Symptom, TruncationSearchError, find_truncation};
 use crate::refused::{Acceptance, RefusedPartition};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::OwnerError;
@@ -157,14 +158,21 @@ impl Group {
         let parts = Arc::clone(&self.parts);
         self.jobs.push(async move {
             let mut backoff = Backoff::up_to(RETRY);
+            let mut old_end = None;
             loop {
                 // If a shared log was truncated in the meantime, the reader at the head detects it.
-                let bounds = match reconcile(&*parts.log, partition, until, Loss::Accepted).await {
-                    Ok(_) => parts.log.bounds(partition).await,
-                    Err(error) => Err(error),
-                };
+                let bounds = async {
+                    old_end.get_or_insert(parts.log.bounds(partition).await?.end);
+                    reconcile(&*parts.log, partition, until, Loss::Accepted).await?;
+                    parts.log.bounds(partition).await
+                }
+                .await;
                 match bounds {
-                    Ok(bounds) => return Job::LossAccepted { partition, bounds },
+                    Ok(bounds) => {
+                        let skipped =
+                            old_end.filter(|_| parts.log.local_recovery().is_some()).unwrap_or(until)..until;
+                        return Job::LossAccepted { partition, bounds, skipped };
+                    }
                     Err(error) => {
                         warn!(partition = partition.0, %error, "cannot resume the partition yet");
                     }
@@ -175,9 +183,15 @@ impl Group {
     }
 
     /// The log of a refused partition is ready: serves it again.
-    pub(super) fn handle_loss_accepted(&mut self, partition: Partition, bounds: Bounds) {
+    pub(super) fn handle_loss_accepted(
+        &mut self,
+        partition: Partition,
+        bounds: Bounds,
+        skipped: Range<Offset>,
+    ) {
         if let Some(owned) = self.owner.partitions().find(|owned| owned.number() == partition) {
             owned.queues.handle_log_start(bounds.start);
+            owned.queues.handle_skipped(skipped.start, skipped.end);
         }
         self.serve_again(partition, bounds.end);
     }

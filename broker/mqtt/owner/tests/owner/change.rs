@@ -414,3 +414,26 @@ async fn an_owner_whose_membership_is_over_answers_and_delivers_nothing() {
     assert!(world.hosts.delivered(&client.id, client.grant.connection).is_empty());
     assert_eq!(world.attach(request("d")).await.err(), Some(OwnerError::Unavailable));
 }
+
+#[tokio::test]
+async fn the_backlog_in_skipped_offsets_is_counted_as_lost() {
+    for kept in [0, 4] {
+        let world = World::new().await;
+        world.detach(&world.subscriber("c", "a").await).await;
+        let mut records = Vec::new();
+        for _ in 0..10 {
+            records.extend(world.publish_text("a", "old").await);
+        }
+        world.until(|| world.metrics.records_read.get() == 10).await;
+        world.stop().await;
+        world.log.set_capabilities(Capabilities::EXCLUSIVE);
+        world.log.lose_from(records[kept].0, records[kept].1);
+
+        world.start(5).await;
+        let client = world.attach(request("c")).await.unwrap();
+        world.publish_text("a", "new").await;
+
+        assert_eq!(payloads(&world.deliveries(&client, kept + 1).await)[kept], "new");
+        assert_eq!(world.metrics.records_lost.get(), 10 - kept as u64);
+    }
+}

@@ -26,6 +26,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
     }
 
+    /// The log has lost the offsets `from..to`, and does not reuse them. Counts the backlog that each queue had there.
+    /// Unacknowledged messages are counted at their redelivery.
+    pub fn handle_skipped(&mut self, from: Offset, to: Offset) {
+        for slot in self.queues.range().take_while(|_| from < to) {
+            let Some(queue) = self.queue_mut(slot) else { continue };
+            let waiting = queue.progress.lose_skipped(from, to);
+            self.note_lost(slot, &[], waiting);
+            self.note_lag(slot);
+        }
+    }
+
     /// A queue loses what it would read below the start of the log.
     pub(super) fn lose_below_start(&mut self, slot: QueueSlot) {
         let start = self.log_start;

@@ -65,4 +65,13 @@ impl Progress {
             || offset < self.cursor.head()
             || self.backlog.get_or_insert_with(|| Box::new(Backlog::new(offset))).skip(offset)
     }
+
+    /// The log skips the lost offsets `from..to`. Returns how many messages waited there. A queue that still needs earlier
+    /// records passes the gap when it reads them.
+    pub fn lose_skipped(&mut self, from: Offset, to: Offset) -> u64 {
+        if self.cursor.head() >= from {
+            return self.lose_waiting(to);
+        }
+        self.counted().map_or(0, |backlog| backlog.waiting_between(from, to))
+    }
 }
