@@ -55,7 +55,7 @@ impl Group {
             pass.visit_lagging(&mut served);
             // There may be more to give.
             self.has_more |= has_continued || pass.left < TURN_RECORDS_MAX;
-            served.tell(&self.parts.metrics);
+            served.tell(&self.parts);
         }
     }
 

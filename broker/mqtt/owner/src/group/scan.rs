@@ -2,7 +2,9 @@
 
 use super::Group;
 use super::partition_run::{ServedPartition, served};
-use crate::metrics::{OwnerMetrics, TOP};
+use crate::metrics::TOP;
+use crate::parts::OwnerParts;
+use tidemill_runtime::health::{Affected, HealthIssue};
 use tokio::time::Instant;
 use tracing::{error, warn};
 
@@ -10,10 +12,13 @@ use tracing::{error, warn};
 const LOSSES_LOGGED_MAX: usize = 10;
 /// Queues of one partition whose drops are reported in one tick.
 const DROP_REPORTS_MAX: usize = 256;
+const STOPPED: &str = "a queue has stopped at a corrupt or deleted record; restore the store, or delete the session \
+                       (docs/recovery.md#stopped-queues)";
 
 impl ServedPartition<'_> {
     /// Reports to metrics and log lines what happened to messages since the last call.
-    pub(super) fn tell(&mut self, metrics: &OwnerMetrics) {
+    pub(super) fn tell(&mut self, parts: &OwnerParts) {
+        let metrics = &parts.metrics;
         metrics.records_lost.inc_by(self.owned.queues.take_lost());
         let losses = self.owned.queues.take_losses();
         for (queue, messages) in losses.iter().take(LOSSES_LOGGED_MAX) {
@@ -35,6 +40,11 @@ impl ServedPartition<'_> {
         if stopped != self.run.stopped {
             metrics.queues_stopped.add(stopped - self.run.stopped);
             self.run.stopped = stopped;
+            let affected = Affected::Partition(self.run.partition);
+            match stopped {
+                0 => parts.troubles.end(affected),
+                _ => parts.troubles.report(HealthIssue::new(affected, STOPPED)),
+            }
         }
         for (queue, waiting) in self.owned.queues.take_near_limit() {
             warn!(

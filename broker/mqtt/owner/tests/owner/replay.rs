@@ -243,6 +243,7 @@ async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_s
 
     assert_eq!(payloads(&world.deliveries(&client, 3).await), ["0", "1", "2"]);
     world.until(|| world.metrics.queues_stopped.get() == 1).await;
+    world.until(|| world.troubles.all().iter().any(|issue| issue.reason.contains("deleted record"))).await;
     world.publish_text("b", "live").await;
     world.publish_text("a", "behind the damage").await;
     assert_eq!(payloads(&world.deliveries(&client, 4).await)[3], "live");
@@ -252,4 +253,5 @@ async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_s
     let anew = world.attach(AttachRequest { clean_start: true, ..request("hurt") }).await.unwrap();
     assert!(!anew.grant.session_present);
     world.until(|| world.metrics.queues_stopped.get() == 0).await;
+    world.until(|| world.troubles.all().is_empty()).await;
 }

@@ -26,6 +26,7 @@ use tidemill_owner::metrics::OwnerMetrics;
 use tidemill_owner::parts::{OwnerParts, QueueRules};
 use tidemill_owner::service::OwnerService;
 use tidemill_runtime::format::FormatGate;
+use tidemill_runtime::health::HealthIssues;
 use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::state::{State, StateEntry};
 use tidemill_store::{AppendError, Log, Sequence};
@@ -45,6 +46,7 @@ pub(crate) struct World {
     pub(crate) validity: Arc<Validity>,
     pub(crate) metrics: OwnerMetrics,
     pub(crate) dead: Arc<DeadLetterTopic>,
+    pub(crate) troubles: Arc<HealthIssues>,
     rules: QueueRules,
     index_block: Offset,
     pub(crate) owner: Arc<OwnerService>,
@@ -115,6 +117,7 @@ impl World {
         let validity = Arc::new(Validity::always());
         let dead = Arc::new(DeadLetterTopic::default());
         let metrics = OwnerMetrics::register(&prometheus::Registry::new()).unwrap();
+        let troubles = Arc::<HealthIssues>::default();
         static WORLDS: AtomicU64 = AtomicU64::new(100);
         let member = host(WORLDS.fetch_add(1, Ordering::Relaxed));
         let owner = OwnerService::new(OwnerParts {
@@ -135,7 +138,7 @@ impl World {
             surroundings: around.clone(),
             validity: validity.clone(),
             metrics: metrics.clone(),
-            troubles: Arc::default(),
+            troubles: troubles.clone(),
         });
         let (commands, commands_there) = mpsc::channel(4);
         let task = tokio::spawn(owner.clone().run(commands_there));
@@ -148,6 +151,7 @@ impl World {
             validity,
             metrics,
             dead,
+            troubles,
             rules,
             index_block,
             owner,
