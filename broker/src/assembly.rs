@@ -14,6 +14,7 @@ mod drain;
 mod gap_closer;
 mod health;
 mod homes;
+mod kafka_loss;
 mod live_settings;
 pub mod membership;
 mod membership_health;
@@ -60,6 +61,7 @@ use database::Database;
 use futures::future::BoxFuture;
 use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
+use kafka_loss::KafkaLoss;
 use membership::{Joined, MembershipError};
 use queues::RouterDeadLetters;
 use std::sync::Arc;
@@ -292,13 +294,13 @@ fn wire(
             );
         }
     }
-    let view = coordination.view();
-    let surroundings = Arc::new(BrokerContext::new(Arc::clone(&coordination), data_path.clone(), &node));
+    let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
+    let surroundings = BrokerContext::new(&coordination, data_path, &node, loss.clone());
     let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
         homes,
-        member: view.borrow().own.clone(),
+        member: data_path.own.clone(),
         partitioning: data_path.partitioning,
         trim_interval: TRIM_INTERVAL,
         queues: data_path.config.queue_rules(),
@@ -310,7 +312,7 @@ fn wire(
         hosts: Arc::new(node.directory().clone()),
         route_exchange: Arc::new(node.exchange().clone()),
         dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
-        surroundings,
+        surroundings: Arc::new(surroundings),
         validity: coordination.validity(),
         format,
         metrics: OwnerMetrics::register(registry)?,
@@ -330,7 +332,7 @@ fn wire(
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     let awaited = database.clone().filter(|_| has_peers);
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
-    let survey = Survey::new(&data_path.into(), &owner, &node, view);
+    let survey = Survey::new(&data_path.into(), &owner, &node, coordination.view());
     tasks.spawn(Arc::clone(&survey).answer_peers());
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
@@ -338,7 +340,7 @@ fn wire(
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
-        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, database),
+        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, (database, loss)),
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
@@ -355,12 +357,12 @@ fn cluster_sources(
     owner: Arc<OwnerService>,
     survey: &Arc<Survey>,
     troubles: watch::Receiver<Vec<HealthIssue>>,
-    database: Option<Database>,
+    (database, loss): (Option<Database>, Option<Arc<KafkaLoss>>),
 ) -> ClusterSources {
     let links = Arc::clone(node.links());
     ClusterSources {
         view: coordination.view(),
-        store: database.as_ref().map(|database| database.store.status()),
+        store: loss.map(|loss| loss.status.subscribe()).or_else(|| Some(database.as_ref()?.store.status())),
         waiting_for: waiting_for(coordination, node, Arc::clone(&data_path.streams), database),
         is_reachable: Arc::new(move |member| links.to(member).is_some()),
         troubles: Arc::new(move || troubles.borrow().clone()),

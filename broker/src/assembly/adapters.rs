@@ -1,6 +1,7 @@
 //! Connects the owner and the cluster, which do not know router and registry, to them.
 
 use super::gap_closer::GapCloser;
+use super::kafka_loss::KafkaLoss;
 use super::membership_health::Fencings;
 use crate::assembly::DataPath;
 use bytestring::ByteString;
@@ -175,13 +176,20 @@ pub(super) struct BrokerContext {
     links: Arc<LinkTable>,
     pub(super) fencings: Arc<Fencings>,
     requests: Arc<Requests>,
+    kafka_loss: Option<Arc<KafkaLoss>>,
 }
 
 impl BrokerContext {
-    pub(super) fn new(coordination: Arc<dyn Coordination>, data_path: DataPath, node: &ClusterNode) -> Self {
+    pub(super) fn new(
+        coordination: &Arc<dyn Coordination>,
+        data_path: &DataPath,
+        node: &ClusterNode,
+        kafka_loss: Option<Arc<KafkaLoss>>,
+    ) -> Self {
         Self {
-            coordination,
-            data_path,
+            kafka_loss,
+            coordination: Arc::clone(coordination),
+            data_path: data_path.clone(),
             links: Arc::clone(node.links()),
             fencings: Arc::default(),
             requests: Arc::clone(node.requests()),
@@ -287,6 +295,12 @@ impl OwnerContext for BrokerContext {
 
     fn may_get_retained(&self, filter: &TopicFilter) -> bool {
         self.data_path.router.may_get_retained(filter)
+    }
+
+    fn data_lost(&self, reason: &str) {
+        if let Some(loss) = &self.kafka_loss {
+            loss.report(reason);
+        }
     }
 
     fn fenced(&self, group: PartitionGroup) {

@@ -69,7 +69,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, OwnerSide, Validity};
-use tidemill_contract::admin::store::StoreStatus;
+use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::admin::trouble::HealthIssue;
 use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
@@ -378,8 +378,23 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
         connections: state.parts.metrics.connections(),
         troubles: (state.parts.cluster.troubles)(),
         storage_format: Some(state.parts.format.status()),
-        store: state.parts.cluster.store.as_ref().map(|status| status.borrow().clone()),
+        store: store_status(&state.parts.cluster),
     })
+}
+
+/// Kafka has a status only after a data loss. It has no probe, so its state follows the health issues.
+fn store_status(cluster: &ClusterSources) -> Option<StoreStatus> {
+    use tidemill_contract::admin::trouble::Affected;
+    let mut status = cluster.store.as_ref()?.borrow().clone();
+    if status.kind == "kafka" {
+        status.last_loss.as_ref()?;
+        if let Some(issue) =
+            (cluster.troubles)().into_iter().find(|issue| issue.affected == Affected::Storage)
+        {
+            (status.state, status.reason) = (StoreState::Unreachable, Some(issue.reason));
+        }
+    }
+    Some(status)
 }
 
 async fn not_found(request: axum::extract::Request) -> Response {

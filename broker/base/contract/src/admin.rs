@@ -50,7 +50,7 @@ pub struct BrokerStatus {
     /// The storage format of this broker. Absent if the broker supports only format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
-    /// The status of Valkey, PostgreSQL or HBase. Absent with Kafka and with the embedded log.
+    /// The status of Valkey, PostgreSQL or HBase. Absent with the embedded log, and with Kafka until it loses data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<store::StoreStatus>,
 }

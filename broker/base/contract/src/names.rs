@@ -45,7 +45,7 @@ pub const ANNOTATION_SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 /// storage format, such as `1/2/2`. A broker that supports only format 1 does not write it.
 pub const ANNOTATION_STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and its
-/// [`StoreStatus`](crate::admin::store::StoreStatus) as JSON. It is empty with Kafka.
+/// [`StoreStatus`](crate::admin::store::StoreStatus) as JSON. With Kafka, it is empty until a data loss.
 pub const ANNOTATION_STORE: &str = "tidemill.dev/store-status";
 
 /// Environment variable with the member id if the config file has none. In a pod it is the name of the pod.

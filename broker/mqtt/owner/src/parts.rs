@@ -73,6 +73,8 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn queue_deleted(&self, _queue: &QueueId, _end: QueueEnd, _remainder: Remainder) {}
     /// Reports that a persistent session was deleted at the end of its Session Expiry Interval.
     fn session_expired(&self, _client_id: &str) {}
+    /// Reports that the store has lost acknowledged data. The broker can exit right after this call.
+    fn data_lost(&self, _reason: &str) {}
     /// Reports that another owner has opened the group; this one has stopped serving it.
     fn fenced(&self, group: PartitionGroup);
 

@@ -1,4 +1,4 @@
-//! One request accepts the data loss on all brokers.
+//! Reporting and accepting a data loss in a cluster.
 
 use super::{Cluster, until_counted};
 use crate::{http, worlds};
@@ -47,4 +47,20 @@ async fn the_response_names_a_partition_group_for_which_the_loss_was_not_accepte
     assert_eq!(answer.status, 503);
     assert!(answer.body.contains("partition groups 1: broker-1"), "{answer:?}");
     worlds::until(|| rejected(&cluster, 0) == 0).await;
+}
+
+async fn expect_last_loss(cluster: &Cluster, node: usize, reason: &str) {
+    until_counted(cluster, node, "tidemill_store_last_loss_timestamp_seconds").await;
+    let status = http::request(cluster.nodes[node].running.admin_address(), "GET", "/v1/status").await;
+    assert_eq!(status.json()["store"]["lastLoss"]["reason"], reason);
+}
+
+#[tokio::test]
+async fn a_rollback_of_the_state_is_reported_as_the_last_loss() {
+    let cluster = Cluster::start("").await;
+
+    cluster.nodes[0].log.report_lost_state();
+    cluster.give(0, 1).await;
+
+    expect_last_loss(&cluster, 0, "the state topic lost committed records").await;
 }

@@ -84,12 +84,14 @@ pub(super) fn build_store(facts: &Facts<'_>) -> StoreStatus {
         guarantee: config.guarantee().to_owned(),
         ..facts.old.and_then(|old| old.store.clone()).unwrap_or_default()
     };
+    let is_new = |loss: &StoreLoss| old.last_loss.as_ref().is_none_or(|known| known.time.0 < loss.time.0);
     // The recorded ID stays until no broker reports it. Otherwise two IDs could alternate.
     let in_use = reports(facts).into_values().filter(|report| report.id.is_some());
     let Some(report) = in_use.max_by_key(|report| (report.id == old.id, report.generation)) else {
-        return old;
+        // Kafka has no ID, and each broker reports only the loss that it has detected.
+        let latest = reports(facts).into_values().filter_map(reported_loss).max_by_key(|loss| loss.time.0);
+        return StoreStatus { last_loss: latest.filter(is_new).or(old.last_loss), ..old };
     };
-    let is_new = |loss: &StoreLoss| old.last_loss.as_ref().is_none_or(|known| known.time.0 < loss.time.0);
     let new_loss = reported_loss(report).filter(is_new).or_else(|| inferred_loss(&old, report, facts.now));
     StoreStatus {
         id: report.id.clone(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreStatus {
-    /// The config section: `valkey`, `postgres` or `hbase`.
+    /// The config section: `kafka`, `valkey`, `postgres` or `hbase`.
     pub kind: String,
     /// The result of the last probe.
     pub state: StoreState,

@@ -60,6 +60,7 @@ impl Group {
                 if self.owner.mark_truncated(partition, from)
                     && let Some(run) = self.runs.get_mut(&partition)
                 {
+                    self.parts.surroundings.data_lost(&truncation_reason(from));
                     run.note_refused(&truncation_reason(from), &self.parts);
                 }
             }

@@ -197,3 +197,17 @@ fn on_kafka_the_condition_follows_the_connection_and_the_topics() {
     assert_eq!(history.state(condition::STORE_READY), ("False", "Refused"));
     assert_eq!(history.reasons(), ["KafkaUnavailable", "TopicLost"]);
 }
+
+#[test]
+fn a_loss_without_a_store_id_is_published_once() {
+    let mut history = History::on_postgres();
+    let loss = json!({"time": "2026-01-01T00:00:00Z", "member": "demo-1", "reason": "rolled back"});
+    history.report_store(&[0, 1, 2], &json!({"kind": "kafka", "id": null}));
+
+    for loss in [&loss, &loss, &Value::Null] {
+        history.report_store(&[1], &json!({"kind": "kafka", "id": null, "lastLoss": loss}));
+    }
+
+    assert_eq!(history.store().last_loss.unwrap().reason, "rolled back");
+    assert_eq!(history.reasons(), ["StoreDataLost"]);
+}
