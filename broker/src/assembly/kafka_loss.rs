@@ -62,7 +62,12 @@ impl KafkaLoss {
         if let Ok((secs, reason)) = serde_json::from_slice::<(u32, String)>(&saved) {
             loss.publish(secs.into(), &reason);
         }
-        Ok(Some(Arc::new(loss)))
+        let loss = Arc::new(loss);
+        let reporter = Arc::clone(&loss);
+        data_path
+            .registry
+            .on_rollback(move || reporter.report("the message log reused the offsets of delivered records"));
+        Ok(Some(loss))
     }
 
     pub(super) fn report(&self, reason: &str) {

@@ -58,6 +58,12 @@ impl Message {
         }
     }
 
+    /// Distinguishes this message from one that gets its offset after a rollback of the log.
+    #[must_use]
+    pub fn stamp(&self) -> u32 {
+        self.publish_time_ms as u32
+    }
+
     /// Bytes of topic, payload and the texts of its properties.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -53,6 +53,7 @@ pub struct Registry {
     /// Numbers the changes of members of shared subscriptions.
     members_version: AtomicU64,
     started_ms: u64,
+    on_rollback: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// A client id whose attach is under way. Dropping it without [`Attaching::complete`] leaves no trace.
@@ -86,6 +87,7 @@ impl Registry {
             owner: OnceLock::new(),
             members_version: AtomicU64::new(0),
             started_ms: unix_ms(),
+            on_rollback: OnceLock::new(),
         }
     }
 
@@ -264,7 +266,29 @@ impl Registry {
         let mut batch = WriteBatch::begin(&self.metrics);
         let done = registered.mailbox.deliver_queue(&deliver.deliveries, &mut batch);
         batch.finish_with_round();
-        registered.acked(done)
+        if done.is_none() {
+            self.report_rollback(deliver.partition);
+        }
+        registered.acked(done?)
+    }
+
+    /// Sets the function to call when a connection receives two different messages with one offset.
+    pub fn on_rollback(&self, report: impl Fn() + Send + Sync + 'static) {
+        self.on_rollback.get_or_init(|| Box::new(report));
+    }
+
+    #[cold]
+    fn report_rollback(&self, partition: Partition) {
+        if let Some(left_out) = self.metrics.access().take_line("rollback") {
+            tracing::error!(
+                partition = partition.0,
+                left_out,
+                "message log lost delivered records; closing connections"
+            );
+        }
+        if let Some(report) = self.on_rollback.get() {
+            report();
+        }
     }
 
     fn report(&self, group: PartitionGroup, acked: impl IntoIterator<Item = Acked>) {

@@ -1,9 +1,12 @@
 //! Reporting and accepting a data loss in a cluster.
 
-use super::{Cluster, until_counted};
+use super::{Cluster, at, clean, message, publish, session, subscriber, until_counted};
 use crate::{http, worlds};
-use tidemill_core::partition::Partition;
+use tidemill_core::packet::QoS;
+use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
+use tidemill_runtime::clock::unix_ms;
 use tidemill_store::Log;
+use tidemill_store::state::{CommitOutcome, State, StateWrite};
 
 const REJECTED: &str = "tidemill_owner_refused_partitions";
 
@@ -63,4 +66,40 @@ async fn a_rollback_of_the_state_is_reported_as_the_last_loss() {
     cluster.give(0, 1).await;
 
     expect_last_loss(&cluster, 0, "the state topic lost committed records").await;
+}
+
+#[tokio::test]
+async fn a_connection_receives_a_message_that_reuses_an_offset_after_a_rollback() {
+    let shared = format!("$share/{}/t", super::name_in(0, QueueKind::SharedGroup, "g"));
+    for (filter, is_acknowledged) in [("t", true), ("t", false), (shared.as_str(), false)] {
+        let cluster = Cluster::start("").await;
+        let log = &*cluster.nodes[0].log;
+        let open_state = async || {
+            cluster.take(0).await;
+            State::open(log, PartitionGroup(0), vec![Partition(0)]).await.unwrap()
+        };
+        let mut client = subscriber(&cluster, 2, session(0, "c"), filter).await;
+        let mut publisher = at(&cluster, 1, clean(1, "publisher")).await;
+        let backup = open_state().await.entries.into_iter();
+        let backup: Vec<_> = backup
+            .map(|one| StateWrite { partition: one.partition, key: one.key, value: Some(one.value) })
+            .collect();
+        cluster.give(0, 0).await;
+        publish(&mut publisher, message("old", QoS::AtLeastOnce, false)).await;
+        let (id, old_ms) = (client.hold("old").await.unwrap(), unix_ms());
+        if is_acknowledged {
+            client.puback(id).await;
+            client.ping_once().await;
+        }
+
+        assert_eq!(open_state().await.writer.commit(backup.into()).await, CommitOutcome::Committed);
+        log.lose_from(Partition(0), 0);
+        worlds::until(|| unix_ms() > old_ms + 10).await;
+        publish(&mut publisher, message("new", QoS::AtLeastOnce, false)).await;
+        cluster.give(0, 1).await;
+
+        assert_eq!(client.receive_or_end().await, None);
+        at(&cluster, 2, session(0, "c")).await.hear("new").await;
+        expect_last_loss(&cluster, 2, "the message log reused the offsets of delivered records").await;
+    }
 }

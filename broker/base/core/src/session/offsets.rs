@@ -4,21 +4,22 @@ use super::in_flight::SentFromQueue;
 use crate::packet::PacketId;
 use crate::partition::Offset;
 use crate::shared::ShareId;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Acknowledged offsets that are remembered, to report them to a new owner. Older ones may be delivered again after a change of
 /// owner.
 pub const DONE_OFFSETS_MAX: usize = 1_024;
 
-/// The state of each offset. An offset is in at most one of the three sets.
+/// The state of each offset. An offset is in at most one of the three maps. The numbers are the
+/// [stamps](crate::message::Message::stamp) of the messages.
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     /// Delivered to this connection and not acknowledged, including those that wait for the receive maximum.
-    in_flight: BTreeSet<Offset>,
+    in_flight: BTreeMap<Offset, u32>,
     /// Sent on a former connection; the owner will deliver them again.
     expected: BTreeMap<Offset, SentFromQueue>,
     /// Acknowledged by the client.
-    done: BTreeSet<Offset>,
+    done: BTreeMap<Offset, u32>,
     /// `done` in the order of acknowledgement, to forget the oldest.
     done_order: VecDeque<Offset>,
     /// Deliveries from queues of groups that were acknowledged and are not reported yet.
@@ -29,12 +30,18 @@ pub(super) struct Offsets {
 
 impl Offsets {
     pub(super) fn is_done(&self, offset: Offset) -> bool {
-        self.done.contains(&offset)
+        self.done.contains_key(&offset)
     }
 
     /// Marks an offset as in flight; false if it is already.
-    pub(super) fn begin(&mut self, offset: Offset) -> bool {
-        self.in_flight.insert(offset)
+    pub(super) fn begin(&mut self, offset: Offset, stamp: u32) -> bool {
+        let count = self.in_flight.len();
+        self.in_flight.entry(offset).or_insert(stamp);
+        self.in_flight.len() > count
+    }
+
+    pub(super) fn stamp(&self, offset: Offset) -> Option<u32> {
+        self.done.get(&offset).or_else(|| self.in_flight.get(&offset)).copied()
     }
 
     pub(super) fn expect_again(&mut self, sent: SentFromQueue) {
@@ -47,8 +54,8 @@ impl Offsets {
     }
 
     pub(super) fn finish(&mut self, offset: Offset) {
-        self.in_flight.remove(&offset);
-        if self.done.insert(offset) {
+        let stamp = self.in_flight.remove(&offset).unwrap_or_default();
+        if self.done.insert(offset, stamp).is_none() {
             self.done_order.push_back(offset);
         }
         if self.done_order.len() > DONE_OFFSETS_MAX
@@ -59,11 +66,11 @@ impl Offsets {
     }
 
     pub(super) fn in_flight(&self) -> impl Iterator<Item = Offset> + '_ {
-        self.in_flight.iter().copied()
+        self.in_flight.keys().copied()
     }
 
     pub(super) fn done(&self) -> impl Iterator<Item = Offset> + '_ {
-        self.done.iter().copied()
+        self.done.keys().copied()
     }
 
     /// Messages of a former connection that the owner has not delivered again.

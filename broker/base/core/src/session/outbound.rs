@@ -111,6 +111,19 @@ impl Outbound {
         source: Source,
         delivery: impl FnOnce() -> OutgoingDelivery,
     ) -> Admission {
+        self.admit_stamped(qos, assigned, source, 0, delivery)
+    }
+
+    /// As [`Self::admit`], and keeps the [stamp](Message::stamp) of a message from the queue.
+    #[inline]
+    pub fn admit_stamped(
+        &mut self,
+        qos: QoS,
+        assigned: Option<PacketId>,
+        source: Source,
+        stamp: u32,
+        delivery: impl FnOnce() -> OutgoingDelivery,
+    ) -> Admission {
         if qos == QoS::AtMostOnce {
             return Admission::Send(Sending { qos, packet_id: None, dup: false });
         }
@@ -120,7 +133,7 @@ impl Outbound {
             if offsets.is_done(offset) {
                 return Admission::Done;
             }
-            if !offsets.begin(offset) {
+            if !offsets.begin(offset, stamp) {
                 return Admission::InFlight;
             }
             sent = offsets.take_expected(offset);

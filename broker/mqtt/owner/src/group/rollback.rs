@@ -3,6 +3,7 @@
 //! The remaining data is consistent, but new messages reuse offsets that hosts remember as delivered. A host forgets these
 //! offsets only when the connection closes. An owner that detects the loss closes the connections before it stops. That
 //! owner can fail first, so the next owner also compares the offsets of the hosts with the end of the message log.
+//! If the log has already grown beyond them, each host detects that a known offset has another message.
 
 use super::Group;
 use super::job::Job;

@@ -174,16 +174,16 @@ impl Mailbox {
     /// again, because it does not know what is here already.
     ///
     /// Returns messages to report to the owner, because the client has acknowledged them before, they have expired, or they are
-    /// larger than it accepts.
+    /// larger than it accepts. Returns `None` and closes the connection if the log has reused an offset.
     pub fn deliver_queue(
         self: &Arc<Self>,
         deliveries: &[Delivery],
         batch: &mut WriteBatch,
-    ) -> DeliveriesDone {
+    ) -> Option<DeliveriesDone> {
         let mut done = DeliveriesDone::default();
         let mut inner = self.inner.lock();
         if !inner.takes_deliveries() {
-            return done;
+            return Some(done);
         }
         for delivery in deliveries {
             inner.unreported.add(delivery.message.queue_bytes());
@@ -201,7 +201,13 @@ impl Mailbox {
                 sent_as: None,
                 is_repeated: false,
             };
-            match inner.outbound.admit(delivery.qos, delivery.packet_id, source, kept) {
+            let stamp = delivery.message.stamp();
+            match inner.outbound.admit_stamped(delivery.qos, delivery.packet_id, source, stamp, kept) {
+                Admission::InFlight | Admission::Done if inner.outbound.is_reused(delivery.offset, stamp) => {
+                    inner.closing = Some(CloseReason::Broker(ReasonCode::UNSPECIFIED_ERROR));
+                    super::wake(inner);
+                    return None;
+                }
                 Admission::Send(sending) if !inner.may_receive(&delivery.message, sending.qos) => {
                     withhold(&mut inner, &self.context, &delivery.message, sending, &mut done)
                 }
@@ -229,7 +235,7 @@ impl Mailbox {
         }
         self.mark_dirty(&mut inner, batch);
         self.note_load(&inner);
-        done
+        Some(done)
     }
 
     /// Delivers a retained message if it can be sent now. Returns false if not: the connection's task is woken when the client has

@@ -2,15 +2,15 @@
 //! the client has room for it, bounded by the member's window.
 
 use super::{Registered, Registry};
-use crate::mailbox::{LiveDelivery, WriteBatch};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::mailbox::{CloseReason, LiveDelivery, WriteBatch};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::attach::group::{GroupLeave, GroupMember, HostMembers, partition_of, queue_of};
 use tidemill_core::attach::{
     Acked, Deliver, DeliveriesDone, Delivery, OwnerNotice, QueueId, StoredSubscription,
 };
-use tidemill_core::packet::{QoS, SubscriptionOptions};
+use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::shared::ShareId;
 use tidemill_core::shared::strategy::Strategy;
@@ -74,8 +74,8 @@ struct Membership {
     stage: Stage,
     version: u64,
     waiting: VecDeque<Delivery>,
-    /// What waits, too.
-    in_flight: BTreeSet<Offset>,
+    /// The stamp of each message, including those that wait.
+    in_flight: BTreeMap<Offset, u32>,
     done: VecDeque<Offset>,
     /// As last reported.
     other_load: Option<u16>,
@@ -104,7 +104,7 @@ impl Registry {
                 stage: Stage::Joining,
                 version: 0,
                 waiting: VecDeque::new(),
-                in_flight: BTreeSet::new(),
+                in_flight: BTreeMap::new(),
                 done: VecDeque::new(),
                 other_load: None,
             }
@@ -193,9 +193,16 @@ impl Registry {
                 if let Some(deliveries) = deliveries.take_if(|_| one.queue == queue)
                     && one.stage != Stage::Leaving
                 {
-                    one.waiting.extend(
-                        deliveries.into_iter().filter(|delivery| one.in_flight.insert(delivery.offset)),
-                    );
+                    for delivery in deliveries {
+                        match one.in_flight.insert(delivery.offset, delivery.message.stamp()) {
+                            None => one.waiting.push_back(delivery),
+                            Some(stamp) if stamp == delivery.message.stamp() => {}
+                            Some(_) => {
+                                client.mailbox.close(CloseReason::Broker(ReasonCode::UNSPECIFIED_ERROR));
+                                self.report_rollback(partition);
+                            }
+                        }
+                    }
                 }
             });
         }
@@ -259,7 +266,7 @@ impl Registry {
         self.visit_members(group, |client, one| match listed.remove(&one.version) {
             Some(member) => {
                 let finished =
-                    member.in_flight.iter().copied().filter(|offset| !one.in_flight.contains(offset));
+                    member.in_flight.iter().copied().filter(|offset| !one.in_flight.contains_key(offset));
                 self.tell_finished(client, one, finished.collect());
             }
             None => self.tell(group, OwnerNotice::Member(Box::new(self.describe(client, one)))),
@@ -299,7 +306,7 @@ impl Registry {
             window: if one.stage == Stage::Leaving { 0 } else { window },
             strategy: one.terms.strategy,
             keeps_secs: one.terms.keeps_with(client.request.lifetime.expiry_secs()),
-            in_flight: one.in_flight.iter().copied().collect(),
+            in_flight: one.in_flight.keys().copied().collect(),
             done: one.done.iter().copied().collect(),
         }
     }
@@ -379,7 +386,7 @@ impl Membership {
     }
 
     fn finish(&mut self, offsets: &[Offset]) {
-        self.done.extend(offsets.iter().filter(|offset| self.in_flight.remove(offset)));
+        self.done.extend(offsets.iter().filter(|offset| self.in_flight.remove(offset).is_some()));
         self.done.drain(..self.done.len().saturating_sub(DONE_MAX));
     }
 }

@@ -39,4 +39,10 @@ impl Outbound {
     pub fn take_done_of_groups(&mut self) -> Vec<(ShareId, Offset)> {
         self.offsets.as_mut().map(|offsets| std::mem::take(&mut offsets.of_groups)).unwrap_or_default()
     }
+
+    /// Whether this connection has received a message with the same offset and another stamp.
+    #[must_use]
+    pub fn is_reused(&self, offset: Offset, stamp: u32) -> bool {
+        self.offsets.as_ref().and_then(|offsets| offsets.stamp(offset)).is_some_and(|known| known != stamp)
+    }
 }
