@@ -424,6 +424,14 @@ mod tests {
     }
 
     #[test]
+    fn a_flag_accepts_units() {
+        let config = apply_setting(&Config::default(), "sessions.queue={bytes: 1Ki}").unwrap();
+        let sessions = apply_setting(&config, "sessions.maxExpirySecs=2m").unwrap().sessions;
+
+        assert_eq!((sessions.queue.bytes, sessions.max_expiry_secs), (1_024, 120));
+    }
+
+    #[test]
     fn a_setting_that_is_no_key_is_refused() {
         for (setting, told) in [
             ("limits.nothing=1", "unknown field 'limits.nothing'"),

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::config::Config;
 use tidemill_contract::input_file;
 use tidemill_contract::tls_error::readable;
+use tidemill_contract::yaml::parse_config;
 use tidemill_operator::admin::{Readiness, listen, router};
 use tidemill_operator::api_client;
 use tidemill_operator::clients::aws_identity::IdentityGrant;
@@ -274,7 +274,9 @@ fn termination() -> anyhow::Result<impl Future<Output = ()>> {
 async fn make_leases(file: &Path, members: &[String], history: History) -> anyhow::Result<()> {
     let bytes = input_file::read_once(file, input_file::LARGE)
         .with_context(|| format!("cannot read {}", file.display()))?;
-    let config: Config = serde_saphyr::from_slice(&bytes)
+    let config = tidemill_access::text::decode(&bytes)
+        .map_err(anyhow::Error::msg)
+        .and_then(|text| parse_config(&text).map_err(anyhow::Error::msg))
         .with_context(|| format!("invalid config file {}", file.display()))?;
     config.check().with_context(|| format!("invalid config file {}", file.display()))?;
     let leases = leases_of(&config, members, history)?;

@@ -3,6 +3,9 @@
 //! The public functions are not generic, so the deserializers are compiled once, in this crate. They are large, and the
 //! profile `quick` does not optimize this crate.
 
+mod scalars;
+mod units;
+
 use crate::config::Config;
 use crate::rules::RulesFile;
 use crate::streams::Catalog;
@@ -32,7 +35,7 @@ impl std::fmt::Display for Fault {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_config(text: &str) -> Result<Config, Fault> {
-    let mut config: Config = parse(text).map_err(|fault| {
+    let mut config: Config = parse(&units::convert(text)?).map_err(|fault| {
         let renamed = OTHER_STORE_NAMES.iter().find_map(|(name, section)| {
             let unknown = format!("unknown field '{name}'");
             fault.message.starts_with(&unknown).then(|| format!("{unknown}; use the section {section}"))
@@ -68,7 +71,7 @@ pub fn parse_rules(text: &str) -> Result<RulesFile, Fault> {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_catalog(text: &str) -> Result<Catalog, Fault> {
-    parse(text)
+    parse(&units::convert(text)?)
 }
 
 /// Parses the value of one config key. A text that is not valid YAML is a string.
