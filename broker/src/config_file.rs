@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protocol};
 use tidemill_contract::network::socket_address;
-use tidemill_contract::yaml::{parse_config, parse_value};
+use tidemill_contract::yaml::{check_value, parse_config, parse_value};
 use tidemill_contract::{input_file, names};
 use tidemill_runtime::platform::host_name;
 
@@ -312,6 +312,7 @@ fn parse_listen(url: &str, earlier: &[Listener]) -> Option<Listener> {
 fn apply_setting(config: &Config, setting: &str) -> Result<Config, ConfigFileError> {
     let wrong = |message: String| ConfigFileError::Setting { setting: without_secret(setting), message };
     let (key, text) = setting.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".to_owned()))?;
+    check_value(key, text).map_err(|fault| wrong(fault.message))?;
     let value = parse_value(text);
     // The names of these settings have dots themselves.
     if let Some(name) = key.strip_prefix(KAFKA_CLIENT) {
@@ -439,6 +440,9 @@ mod tests {
             ("limits..x=1", "the key has an empty level"),
             ("limits.connections=many", "limits.connections: expected an integer"),
             ("auth.anonymous='true'", "auth.anonymous: expected true or false"),
+            ("admin.tokenFile=", "admin.tokenFile: a key that restricts access must not be blank"),
+            ("listeners.0.tls.caFile= ", "listeners.0.tls.caFile: a key that restricts"),
+            ("auth={mosquitto: {aclFile: }}", "auth.mosquitto.aclFile: a key that restricts"),
             ("member.x=1", "cannot set key 'x'"),
         ] {
             let overrides = Overrides { settings: vec![setting.into()], ..Overrides::default() };

@@ -3,6 +3,7 @@
 //! The public functions are not generic, so the deserializers are compiled once, in this crate. They are large, and the
 //! profile `quick` does not optimize this crate.
 
+mod blank;
 mod scalars;
 mod units;
 
@@ -42,6 +43,7 @@ pub fn parse_config(text: &str) -> Result<Config, Fault> {
         });
         Fault { message: renamed.unwrap_or(fault.message), place: fault.place }
     })?;
+    blank::check("", text)?;
     config
         .auth
         .restore_spelling(text)
@@ -78,6 +80,16 @@ pub fn parse_catalog(text: &str) -> Result<Catalog, Fault> {
 #[must_use]
 pub fn parse_value(text: &str) -> Value {
     serde_saphyr::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
+}
+
+/// Checks the text of one config key, because [`parse_value`] returns null for a blank value.
+///
+/// # Errors
+///
+/// [`Fault`] if a key that restricts access is blank.
+pub fn check_value(key: &str, text: &str) -> Result<(), Fault> {
+    // Without the marker, an empty text has no document.
+    blank::check(key, &format!("---\n{text}"))
 }
 
 /// JSON is valid YAML, so this also reads JSON.

@@ -96,7 +96,8 @@ impl RuleSet {
         for (rule, number) in file.rules.iter().zip(1..) {
             let name = rule.name.as_ref().map(|name| format!(" ({name})"));
             let place = format!("rule {number}{}", name.unwrap_or_default());
-            let compiled = Rule::compile_with(rule, format!("{source}, {place}"), &mut regexes);
+            let compiled = check_names(rule)
+                .and_then(|()| Rule::compile_with(rule, format!("{source}, {place}"), &mut regexes));
             set.push(&rule.users, compiled.map_err(|reason| RuleError { place, reason })?);
         }
         for sentence in &file.expect {
@@ -175,6 +176,19 @@ impl Rule {
         let topics = rule.topics.iter().map(|text| Pattern::parse(text)).collect::<Result<_, _>>()?;
         Ok(Self { origin, permission, cases: cases(rule, actions)?, users: Vec::new(), who, topics })
     }
+}
+
+/// An empty name disables a `deny` rule, and an empty expression extends an `allow` rule to all clients.
+fn check_names(rule: &rules::Rule) -> Result<(), String> {
+    let conditions = [
+        ("users", rule.users.as_slice()),
+        ("userRegex", rule.user_regex.as_slice()),
+        ("clientIds", rule.client_ids.as_slice()),
+        ("clientIdRegex", rule.client_id_regex.as_slice()),
+        ("listeners", rule.listeners.as_slice()),
+    ];
+    let blank = conditions.iter().find(|(_, names)| names.iter().any(String::is_empty));
+    blank.map_or(Ok(()), |(key, _)| Err(format!("{key} has an empty value; set a value, or remove the rule")))
 }
 
 fn cases(rule: &rules::Rule, actions: &[Action]) -> Result<Cases, String> {

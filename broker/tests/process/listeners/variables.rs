@@ -39,6 +39,7 @@ fn errors_identify_the_variable_without_its_value() {
             "X",
             "UNSET is unset or empty; set it, or write ${env:UNSET:-DEFAULT}, line 2",
         ),
+        ("admin:\n  tokenFile: ${env:UNSET:-}", "X", "admin.tokenFile: a key that restricts access"),
         ("member: ${env:X", "X", "expected ${env:NAME}"),
         ("${env:X}: 1", "X", "not allowed in a key"),
         ("coordination: ${env:X}", "X", "unknown value '${env:X}'"),

@@ -4,6 +4,7 @@ use crate::{client, may, policy};
 use tidemill_access::client::Grant;
 use tidemill_access::hash::{HashError, PasswordHash};
 use tidemill_access::policy::{Act, Policy};
+use tidemill_access::rules::RuleSet;
 use tidemill_access::{expectation, mosquitto, password_file, text, warnings};
 
 const PASSWORDS: &str = include_str!("passwords.txt");
@@ -283,4 +284,12 @@ fn an_empty_rule_file_is_reported_with_the_remedy() {
         );
     }
     assert_eq!(tidemill_contract::yaml::parse_rules("rules: []").unwrap().rules, []);
+}
+
+#[test]
+fn an_empty_name_or_expression_is_rejected() {
+    for key in ["users", "userRegex", "clientIds", "clientIdRegex", "listeners"] {
+        let file = serde_saphyr::from_str(&format!("rules: [{{deny: all, {key}: ''}}]")).unwrap();
+        assert!(RuleSet::compile(&file, "f").unwrap_err().reason.starts_with(key));
+    }
 }

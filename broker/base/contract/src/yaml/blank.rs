@@ -1,0 +1,84 @@
+//! Rejects blank values of the keys that restrict access. A template with an unset variable produces such a value, and
+//! YAML reads it as null, which would disable the restriction.
+
+use super::Fault;
+use super::scalars::{Scalar, visit};
+use super::units::Unit;
+
+/// Every key of these sections restricts access, except for sizes, durations and [`EXEMPT`].
+const SECTIONS: [&str; 4] = ["acl", "admin", "auth", "listeners"];
+/// These keys restrict nothing, or `Config::check` requires them.
+const EXEMPT: [&str; 10] = [
+    "address",
+    "body",
+    "certificateFile",
+    "connections",
+    "headers",
+    "keyFile",
+    "library",
+    "name",
+    "order",
+    "ticketKeyFile",
+];
+/// These keys protect a connection in any section.
+const KEYS: [&str; 3] = ["caFile", "sasl", "tls"];
+/// An empty string is a valid claim, and the DN of the LDAP root.
+const MAY_BE_EMPTY: [&str; 2] = ["baseDn", "claims"];
+
+pub(super) fn check(root: &str, yaml: &str) -> Result<(), Fault> {
+    visit(root, yaml, |scalar| {
+        let is_blank =
+            scalar.text.is_none_or(|text| text.trim().is_empty() && !MAY_BE_EMPTY.contains(&scalar.key()));
+        if is_blank && restricts_access(scalar) {
+            return Err(
+                "a key that restricts access must not be blank; set a value, or remove the key".to_owned()
+            );
+        }
+        Ok(())
+    })
+}
+
+fn restricts_access(scalar: &Scalar<'_>) -> bool {
+    let (section, key) = (scalar.keys().next().unwrap_or_default(), scalar.key());
+    KEYS.contains(&key)
+        || SECTIONS.contains(&section) && !EXEMPT.contains(&key) && Unit::of_key(key).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::yaml::parse_config;
+
+    const LISTENER: &str = "listeners:\n- name: a\n  protocol: wss\n  address: b\n";
+
+    #[test]
+    fn a_blank_restriction_is_rejected_and_null_is_accepted() {
+        for (yaml, key) in [
+            ("  tls:\n    caFile: @\n    keyFile: k", "listeners[0].tls.caFile"),
+            ("  tls: {crlFile: @}", "listeners[0].tls.crlFile"),
+            ("  anonymous: @ # ~", "listeners[0].anonymous"),
+            ("  trustedProxies: @", "listeners[0].trustedProxies"),
+            ("  allowedOrigins: @", "listeners[0].allowedOrigins"),
+            ("auth:\n  mosquitto:\n    aclFile: @\r\n", "auth.mosquitto.aclFile"),
+            ("auth: {http: {rights: @}}", "auth.http.rights"),
+            ("auth: {jwt: {claims: @}}", "auth.jwt.claims"),
+            ("auth: {ldap: {filter: @, url: u}}", "auth.ldap.filter"),
+            ("acl: @", "acl"),
+            ("acl: {<<: {otherwise: @}}", "acl.otherwise"),
+            ("member: &a @\nadmin: {tokenFile: *a}", "admin.tokenFile"),
+            ("kafka: {bootstrapServers: k, tls: @}", "kafka.tls"),
+        ] {
+            let with = |value| parse_config(&format!("{LISTENER}{}", yaml.replace('@', value)));
+            for blank in ["", "''", "\" \""] {
+                let fault = with(blank).expect_err(yaml);
+                assert!(fault.message.starts_with(&format!("{key}: ")), "{yaml}: {fault}");
+            }
+            assert_eq!(with("null").expect(yaml), with("~").expect(yaml));
+        }
+    }
+
+    #[test]
+    fn other_keys_can_be_blank() {
+        parse_config("member:\nlimits:\nauth: {http: {cacheSecs: , login: {url: u, body: {tls: ''}}}}")
+            .unwrap();
+    }
+}
