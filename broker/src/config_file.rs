@@ -203,6 +203,11 @@ fn build(
     for setting in &overrides.settings {
         config = apply_setting(&config, setting)?;
     }
+    if environment.uses_variables {
+        // A setting can replace `auth` or its password files.
+        first_user::add_to(&mut config.auth).map_err(ConfigFileError::Variable)?;
+        first_user::check_blank(&config).map_err(ConfigFileError::Variable)?;
+    }
     features::check(&config)?;
     config.check()?;
     #[cfg(feature = "kafka")]
@@ -262,10 +267,7 @@ fn apply_variables(config: &mut Config) -> Result<(), String> {
         config.listeners = parse_listeners(urls.split(',').flat_map(str::split_whitespace))
             .map_err(|_| "TIDEMILL_LISTEN: expected URLs with IP addresses, such as mqtt://0.0.0.0:1883,ws://0.0.0.0:8083")?;
     }
-    if let Some(file) = first_user::password_file()? {
-        config.auth.password_files.insert(0, file);
-    }
-    Ok(())
+    first_user::add_to(&mut config.auth)
 }
 
 /// The error is the first invalid URL.

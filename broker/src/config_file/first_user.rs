@@ -7,15 +7,31 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use tidemill_access::{hash, password_file, text};
+use tidemill_contract::config::{Auth, Config};
 use tidemill_contract::input_file;
 use tidemill_runtime::platform::memory_file;
 
 /// It is created once, so that a reloaded config has the same path.
 static FILE: LazyLock<Result<Option<(File, PathBuf)>, String>> = LazyLock::new(create);
 
-/// `None` if the variables are not set.
-pub(super) fn password_file() -> Result<Option<PathBuf>, String> {
-    Ok(FILE.as_ref()?.as_ref().map(|(_, path)| path.clone()))
+/// Adds the password file, unless the variables are unset or `auth` has the file.
+pub(super) fn add_to(auth: &mut Auth) -> Result<(), String> {
+    if let Some((_, path)) = FILE.as_ref()?
+        && !auth.password_files.contains(path)
+    {
+        auth.password_files.insert(0, path.clone());
+    }
+    Ok(())
+}
+
+/// Fails if a listener accepts anonymous clients only because `TIDEMILL_USER` is empty.
+pub(super) fn check_blank(Config { auth, listeners, .. }: &Config) -> Result<(), String> {
+    let is_open = !auth.anonymous
+        && listeners.0.iter().any(|one| one.anonymous.is_none() && auth.admits_anonymous(one));
+    if is_open && std::env::var_os("TIDEMILL_USER").is_some_and(|user| user.is_empty()) {
+        return Err("TIDEMILL_USER is empty, so clients would need no password; set a username, or unset the variable".to_owned());
+    }
+    Ok(())
 }
 
 fn create() -> Result<Option<(File, PathBuf)>, String> {

@@ -56,12 +56,22 @@ impl Folder {
     }
 
     pub(crate) async fn serve_with_env(self, yaml: &str, variables: &[(&str, &str)]) -> Site {
+        self.serve_with_flags(yaml, variables, &[]).await
+    }
+
+    pub(crate) async fn serve_with_flags(
+        self,
+        yaml: &str,
+        variables: &[(&str, &str)],
+        flags: &[&str],
+    ) -> Site {
         let unless = |key, text| if yaml.contains(key) { "" } else { text };
         let (listeners, admin) =
             (unless("listeners:", PLAIN), unless("admin:", "admin: {address: '127.0.0.1:0'}\n"));
         let embedded = unless("embedded:", "embedded: {partitions: 1}\n");
         self.write("config", &format!("{listeners}{admin}{embedded}{yaml}"));
-        let mut child = self.command("--config config").envs(variables.iter().copied()).spawn().unwrap();
+        let mut child =
+            self.command("--config config").args(flags).envs(variables.iter().copied()).spawn().unwrap();
         let (mut lines, (writer, mut log)) =
             (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(String::new()));
         tokio::spawn(async move {

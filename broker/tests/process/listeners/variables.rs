@@ -65,3 +65,21 @@ fn errors_identify_the_variable_without_its_value() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_flag_that_replaces_auth_keeps_the_first_user() {
+    let variables = [("TIDEMILL_USER", "anna"), ("TIDEMILL_PASSWORD", PASSWORD)];
+    let site = Folder::with(&[]).serve_with_flags("", &variables, &["--set", "auth={anonymous: true}"]).await;
+
+    assert_eq!([site.answer(user("anna")).await, site.answer(login("anna", "wrong")).await], [0, 0x86]);
+}
+
+#[test]
+fn an_empty_first_user_needs_explicit_anonymous_access() {
+    for (yaml, is_valid) in [("", false), ("auth: {anonymous: true}", true)] {
+        let folder = Folder::with(&[("config", yaml)]);
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_tidemill-broker"));
+        command.arg("check-config").arg(folder.path("config")).env("TIDEMILL_USER", "");
+        assert_eq!(command.output().unwrap().status.success(), is_valid);
+    }
+}
