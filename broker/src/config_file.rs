@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Config, ConfigError, Listener, Listeners, Protocol};
 use tidemill_contract::network::socket_address;
 use tidemill_contract::yaml::{check_value, parse_config, parse_value};
-use tidemill_contract::{input_file, names};
+use tidemill_contract::{input_file, names, warnings};
 use tidemill_runtime::platform::host_name;
 
 /// Most levels of a `--set` key.
@@ -207,6 +207,9 @@ fn build(
         // A setting can replace `auth` or its password files.
         first_user::add_to(&mut config.auth).map_err(ConfigFileError::Variable)?;
         first_user::check_blank(&config).map_err(ConfigFileError::Variable)?;
+    }
+    for warning in warnings::of_config("", &config) {
+        tracing::warn!(warning, "suspicious config value");
     }
     features::check(&config)?;
     config.check()?;

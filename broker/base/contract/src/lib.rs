@@ -17,5 +17,6 @@ pub mod span;
 pub mod streams;
 pub mod tls_error;
 pub mod topics;
+pub mod warnings;
 pub mod watches;
 pub mod yaml;

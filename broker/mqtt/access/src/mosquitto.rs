@@ -1,7 +1,7 @@
 //! mosquitto's `acl_file`. Every SUBSCRIBE is granted, and each message is judged: by the user's own lines, then by the
 //! patterns, `deny` first in both. What no line allows is refused.
 
-use crate::rules::{Cases, Pattern, Rule, RuleSet, Who};
+use crate::rules::{Cases, Pattern, Rule, RuleSet, Syntax, Who};
 use crate::template::Template;
 use crate::text::{LineError, entries};
 use tidemill_contract::config::Permission;
@@ -47,6 +47,7 @@ pub fn parse(text: &str, source: &str) -> Result<RuleSet, LineError> {
         &[],
         Rule::general(format!("{source}, because no line allows it"), Permission::Deny, Cases::ALL),
     );
+    set.syntax = Syntax::Mosquitto;
     set.index();
     Ok(set)
 }

@@ -17,7 +17,7 @@ const LARGE_PER_FILE_MAX: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct NameRegex {
-    text: String,
+    pub(crate) text: String,
     prefix: String,
     suffix: String,
     middle: Arc<Regex>,

@@ -23,6 +23,15 @@ pub struct RuleSet {
     general: Vec<usize>,
     index: OnceLock<Arc<Index>>,
     pub(crate) expectations: Vec<Expectation>,
+    pub(crate) syntax: Syntax,
+}
+
+/// The syntax of an ACL file, which determines the remedy in a warning.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Syntax {
+    #[default]
+    Yaml,
+    Mosquitto,
 }
 
 /// A rule or a test cannot be used, and with it the others.

@@ -4,11 +4,12 @@ use crate::client::Client;
 use crate::expectation::{ANONYMOUS, Expectation};
 use crate::index::topics::{Entry, Query, TopicTree};
 use crate::policy::Policy;
-use crate::rules::{Cases, Rule, RuleSet};
+use crate::rules::{Cases, Rule, RuleSet, Syntax};
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use tidemill_contract::config::Permission;
 use tidemill_contract::streams::Stream;
+use tidemill_contract::warnings::typographic_quotes;
 use tidemill_core::filter::covers;
 use tidemill_core::session::streams::{STREAM_PREFIX, stream_of};
 
@@ -20,10 +21,9 @@ const CLIENT_IDS_MAX: usize = 8;
 /// Names and topics that look like a list, a glob or a placeholder, and `may not` tests that prove less than they say.
 #[must_use]
 pub fn of_rules(policy: &Policy) -> Vec<String> {
-    let rules = policy
-        .files
-        .iter()
-        .flat_map(|file| user_warnings(file).chain(file.rules.iter().flat_map(|rule| rule_warnings(rule))));
+    let rules = policy.files.iter().flat_map(|file| {
+        user_warnings(file).chain(file.rules.iter().flat_map(|rule| rule_warnings(rule, file.syntax)))
+    });
     let tests = policy.files.iter().flat_map(|file| &file.expectations).filter(|test| !test.may);
     let by_topic = LazyCell::new(|| client_id_grants(policy));
     let tests = tests.filter_map(|test| {
@@ -103,23 +103,44 @@ fn user_warnings(file: &RuleSet) -> impl Iterator<Item = String> {
         file.by_user.iter().flat_map(move |(user, all)| all.iter().map(move |at| (user, &file.rules[*at])));
     rules.filter_map(|(user, rule)| {
         let mistake = if user == ANONYMOUS && rule.permission == Permission::Deny {
-            "is treated as a username; for clients without a username, use anonymous: true"
+            match file.syntax {
+                Syntax::Yaml => {
+                    "is treated as a username; for clients without a username, use anonymous: true"
+                }
+                Syntax::Mosquitto => {
+                    "is treated as a username; put the topics of anonymous clients before the first user line"
+                }
+            }
         } else {
-            name_mistake(user, rule.permission)?
+            name_mistake(user, rule.permission, file.syntax)?
         };
         Some(format!("{}: the user {user:?} {mistake}", rule.origin))
     })
 }
 
-fn rule_warnings(rule: &Rule) -> impl Iterator<Item = String> {
+fn rule_warnings(rule: &Rule, syntax: Syntax) -> impl Iterator<Item = String> {
     let ids = rule.who.client_ids.iter();
-    let ids =
-        ids.filter_map(|id| Some(format!("the client ID {id:?} {}", name_mistake(id, rule.permission)?)));
-    let topics = rule.topics.iter().filter_map(|pattern| {
-        let mistake = topic_mistake(&pattern.filter.fill(|_| Some("x"))?)?;
-        Some(format!("the topic {:?} {mistake}", pattern.filter.fill(|name| Some(format!("${{{name}}}")))?))
+    let ids = ids.filter_map(move |id| {
+        Some(format!("the client ID {id:?} {}", name_mistake(id, rule.permission, syntax)?))
     });
-    ids.chain(topics).map(|warning| format!("{}: {warning}", rule.origin))
+    let topics = rule.topics.iter().filter_map(move |pattern| {
+        let mistake = topic_mistake(&pattern.filter.fill(|_| Some("x"))?, syntax)?;
+        let spell = |name: &str| match syntax {
+            Syntax::Yaml => format!("${{{name}}}"),
+            Syntax::Mosquitto => format!("%{name:.1}"),
+        };
+        Some(format!("the topic {:?} {mistake}", pattern.filter.fill(|name| Some(spell(name)))?))
+    });
+    let regexes = rule.who.user_regex.iter().chain(&rule.who.client_id_regex);
+    let regexes = regexes.filter_map(|regex| {
+        Some(format!("the expression {:?} {}", regex.text, typographic_quotes(&regex.text)?))
+    });
+    let listeners = rule
+        .who
+        .listeners
+        .iter()
+        .filter_map(|name| Some(format!("the listener {name:?} {}", typographic_quotes(name)?)));
+    ids.chain(regexes).chain(listeners).chain(topics).map(|warning| format!("{}: {warning}", rule.origin))
 }
 
 /// The `allow` rules that list client IDs and no users.
@@ -130,11 +151,15 @@ fn client_id_grants(policy: &Policy) -> TopicTree {
 }
 
 fn test_warning(test: &Expectation, policy: &Policy, client_id_grants: &TopicTree) -> Option<String> {
-    if let Some(mistake) = test.client.user.as_deref().and_then(|user| name_mistake(user, Permission::Allow))
+    if let Some(mistake) = typographic_quotes(&test.sentence) {
+        return Some(mistake.to_owned());
+    }
+    if let Some(mistake) =
+        test.client.user.as_deref().and_then(|user| name_mistake(user, Permission::Allow, Syntax::Yaml))
     {
         return Some(format!("has a user that {mistake}"));
     }
-    if let Some(mistake) = topic_mistake(&test.topic) {
+    if let Some(mistake) = topic_mistake(&test.topic, Syntax::Yaml) {
         return Some(format!("has a topic that {mistake}"));
     }
     if test.topic.contains(' ') {
@@ -168,25 +193,51 @@ fn test_warning(test: &Expectation, policy: &Policy, client_id_grants: &TopicTre
     })
 }
 
-fn name_mistake(name: &str, permission: Permission) -> Option<&'static str> {
+fn name_mistake(name: &str, permission: Permission, syntax: Syntax) -> Option<&'static str> {
     // The subject of a certificate contains commas.
     let is_list = name.contains([',', ';', '|']) || permission == Permission::Deny && name.contains(' ');
-    if is_list && !name.contains('=') {
-        Some("looks like a list but is one name; write a list as [a, b]")
+    if let Some(mistake) = typographic_quotes(name) {
+        Some(mistake)
+    } else if is_list && !name.contains('=') {
+        Some(match syntax {
+            Syntax::Yaml => "looks like a list but is one name; write a list as [a, b]",
+            Syntax::Mosquitto => {
+                "looks like a list but is one name; write a user line and its topics for each name"
+            }
+        })
     } else if name.contains(['*', '?', '^']) || name.ends_with(['#', '+']) {
-        Some("looks like a pattern but is compared literally; use userRegex or clientIdRegex")
+        Some(match syntax {
+            Syntax::Yaml => "looks like a pattern but is compared literally; use userRegex or clientIdRegex",
+            Syntax::Mosquitto => {
+                "looks like a pattern but is compared literally; a pattern line applies to all users"
+            }
+        })
     } else {
         looks_like_placeholder(name).then_some("looks like a placeholder but is compared literally")
     }
 }
 
-fn topic_mistake(filter: &str) -> Option<&'static str> {
+fn topic_mistake(filter: &str, syntax: Syntax) -> Option<&'static str> {
     let has_start =
         stream_of(filter).is_some() && filter.split('/').nth(2).is_some_and(|level| level.starts_with('@'));
-    if filter.contains([',', ';', '|']) || filter.split(' ').filter(|word| word.contains('/')).count() > 1 {
-        Some("looks like a list but is one filter; write a list as [a, b]")
+    if let Some(mistake) = typographic_quotes(filter) {
+        Some(mistake)
+    } else if filter.contains([',', ';', '|'])
+        || filter.split(' ').filter(|word| word.contains('/')).count() > 1
+    {
+        Some(match syntax {
+            Syntax::Yaml => "looks like a list but is one filter; write a list as [a, b]",
+            Syntax::Mosquitto => "looks like a list but is one filter; write one line for each filter",
+        })
     } else if looks_like_placeholder(filter) {
-        Some("looks like a placeholder but is compared literally; rules support ${username} and ${clientid}")
+        Some(match syntax {
+            Syntax::Yaml => {
+                "looks like a placeholder but is compared literally; rules support ${username} and ${clientid}"
+            }
+            Syntax::Mosquitto => {
+                "looks like a placeholder but is compared literally; use a pattern line with %u or %c"
+            }
+        })
     } else if filter.contains(['*', '?']) || filter.ends_with(['/', '>']) {
         Some("looks like a glob or a prefix but is compared literally; the wildcards are + and #")
     } else if filter.trim_matches([' ', '\t', '"', '\'']) != filter {

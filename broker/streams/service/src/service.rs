@@ -138,7 +138,9 @@ impl Streams {
 
     /// Makes or changes a stream; true if it is new.
     pub async fn define(&self, stream: Stream) -> Result<bool, StreamError> {
-        self.change(stream.name.clone(), Some(stream)).await
+        self.change(stream.name.clone(), Some(stream.clone()))
+            .await
+            .inspect(|_| catalog_file::warn_about(&stream))
     }
 
     /// Deletes a stream with its messages and its archive.

@@ -272,3 +272,14 @@ async fn a_stream_that_is_created_later_and_exposes_a_denied_topic_is_logged() {
     assert_eq!(created.status, 201);
     site.line_with("denies topics that stream 'late' captures").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn check_config_warns_about_typographic_quotes_and_globs() {
+    let config = format!("{CONFIG}\nstreams: [{{name: s, filters: [a/+, a/*, “b”]}}]");
+    let folder = Folder::with(&[("config", &config), ("users", &users(&["“bob”"])), ("rules", OPEN)]);
+
+    let (status, output) = folder.run("check-config config", "").await;
+
+    assert_eq!((status, output.matches("suspicious config value").count()), (0, 3), "{output}");
+    assert!(output.contains("streams[0].filters[1] looks like a glob"), "{output}");
+}

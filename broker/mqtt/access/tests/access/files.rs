@@ -144,6 +144,11 @@ fn names_and_topics_that_look_like_lists_globs_or_placeholders_get_a_warning() {
         |keys: &str| warnings::of_rules(&policy(&format!("rules: [{{deny: all, {keys}}}]"))).concat();
     for (keys, told) in [
         ("users: 'anna, bob'", "a list"),
+        ("users: “bob”", "typographic quotes"),
+        ("clientIds: ‘c’", "typographic quotes"),
+        ("userRegex: „^bob“", "typographic quotes"),
+        ("listeners: «lan»", "typographic quotes"),
+        ("topics: “a/b”", "typographic quotes"),
         ("users: anna bob", "a list"),
         ("clientIds: 'a;b'", "a list"),
         ("users: 'guest-*'", "a pattern"),
@@ -165,6 +170,7 @@ fn names_and_topics_that_look_like_lists_globs_or_placeholders_get_a_warning() {
     let files = vec![mosquitto::parse("user anna\ntopic deny sec/%u\npattern deny x/%u", "f").unwrap()];
     let of_mosquitto = warnings::of_rules(&Policy { files, ..Policy::default() });
     assert!(matches!(&of_mosquitto[..], [one] if one.contains("line 2")), "{of_mosquitto:?}");
+    assert!(of_mosquitto[0].ends_with("use a pattern line with %u or %c"));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tidemill_access::hash::PasswordHash;
 use tidemill_access::password_file;
+use tidemill_contract::warnings::typographic_quotes;
 use tidemill_runtime::background::Background;
 use tokio::sync::Mutex;
 
@@ -49,6 +50,12 @@ impl Passwords {
                     ));
                 }
                 let hashes = password_file::parse(&text).map_err(|error| FileError::new(&path, error))?;
+                if let Some((user, mistake)) =
+                    hashes.keys().find_map(|user| Some((user, typographic_quotes(user)?)))
+                {
+                    let warning = format!("{}: the user {user:?} {mistake}", path.display());
+                    tracing::warn!(warning, "suspicious config value");
+                }
                 Ok(users_of(hashes, former))
             })
         };

@@ -208,7 +208,16 @@ fn definitions(catalog: &Catalog) -> Vec<Stream> {
 }
 
 fn read(path: &Path) -> Result<Catalog, FileError> {
-    tidemill_contract::yaml::parse_catalog(&read_text(path)?).map_err(|fault| FileError::new(path, fault))
+    let catalog = tidemill_contract::yaml::parse_catalog(&read_text(path)?)
+        .map_err(|fault| FileError::new(path, fault))?;
+    catalog.streams.iter().for_each(|made| warn_about(&made.definition));
+    Ok(catalog)
+}
+
+pub(super) fn warn_about(stream: &Stream) {
+    for warning in tidemill_contract::warnings::of_config(&format!("streams[{}]", stream.name), stream) {
+        tracing::warn!(warning, "suspicious config value");
+    }
 }
 
 impl Own {
