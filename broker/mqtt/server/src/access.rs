@@ -155,6 +155,15 @@ impl LoginError {
     }
 }
 
+/// The effect of a response of the authorization service that has no decision, such as 401 or 404.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Inconclusive {
+    /// For a new action.
+    Denies,
+    /// For a check whose denial would discard or withhold acknowledged messages. The service counts as unavailable.
+    Fails,
+}
+
 /// A source has let a client in.
 struct Login {
     source: &'static str,
@@ -378,8 +387,24 @@ impl AccessControl {
     ///
     /// [`LoginError::Unavailable`].
     pub async fn ask(&self, client: &Client, request: Request<'_>) -> Result<bool, LoginError> {
+        self.ask_with(client, request, Inconclusive::Denies).await
+    }
+
+    pub(crate) async fn ask_with(
+        &self,
+        client: &Client,
+        request: Request<'_>,
+        inconclusive: Inconclusive,
+    ) -> Result<bool, LoginError> {
         let Some(service) = &self.rights else { return Ok(false) };
-        match Box::pin(service.ask(client, request, &self.metrics)).await {
+        let answer = Box::pin(service.ask(client, request, &self.metrics)).await;
+        let answer = answer.and_then(|answer| match (answer.inconclusive_status(), inconclusive) {
+            (Some(status), Inconclusive::Fails) => Err(LoginError::Unavailable(format!(
+                "auth.http.rights returned HTTP status {status} and no result; to deny, it must return 403"
+            ))),
+            (Some(_), Inconclusive::Denies) | (None, _) => Ok(answer),
+        });
+        match answer {
             Ok(Answer::Allow(_)) => Ok(true),
             Ok(Answer::Deny | Answer::NoResult(_)) => Ok(false),
             Ok(Answer::Ignore) => Ok(self.policy.get().otherwise == Some(Permission::Allow)),

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tidemill_core::packet::Connect;
+use tidemill_core::packet::{Connect, Version};
 
 const HANGS: u16 = 599;
 
@@ -219,7 +219,7 @@ async fn a_dead_letter_needs_the_answer_of_the_service_about_its_original_topic(
     assert_eq!(service.requests.lock()[0], "/?q=subscribe+t%2Fsecret None ");
 
     eve.ping().await;
-    service.says(500, Value::Null);
+    service.says(404, Value::Null);
     root.put("t/last").await;
     assert_eq!([clean.farewell().await, eve.farewell().await], [0x89; 2]);
     service.says(204, Value::Null);
@@ -257,4 +257,32 @@ async fn a_public_key_is_rejected_as_an_hmac_secret() {
     let (status, output) = folder.run("check-config config", "").await;
 
     assert!(status != 0 && output.contains("auth.jwt.keysFile"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_an_explicit_denial_discards_acknowledged_messages() {
+    let service = Service::start().await;
+    let site =
+        Folder::with(&[]).serve(&format!("auth: {{http: {{rights: {{url: '{}'}}}}}}", service.url)).await;
+    service.says(204, Value::Null);
+    let mut anna = site.enter(lasting(user("anna"))).await;
+    anna.ask_for("t").await;
+    anna.vanish().await;
+    site.enter(user("bert")).await.put("t").await;
+
+    for status in [401, 404, 200] {
+        service.says(status, json!({}));
+        assert_eq!(site.answer(lasting(user("anna"))).await, 0x88);
+        site.until_shown("/v1/status", &format!("HTTP status {status} and no result")).await;
+        let mut old = site.enter(Connect { version: Version::V3_1_1, ..user("old") }).await;
+        old.publish("t", b"x", Some(1)).await;
+        assert_eq!(old.receive_or_end().await, None);
+    }
+
+    service.says(204, Value::Null);
+    assert_eq!(site.enter(lasting(user("anna"))).await.receive().await.message().0, "t");
+    service.says(403, Value::Null);
+    let _anna = site.enter(lasting(user("anna"))).await;
+    site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 1).await;
+    site.until_counted("troubles{affected=\"access\"}", 0).await;
 }

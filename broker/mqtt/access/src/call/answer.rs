@@ -17,6 +17,18 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// The status of a response that may come from a proxy or a misconfigured service. A 403 is an explicit denial.
+    #[must_use]
+    pub fn inconclusive_status(&self) -> Option<u16> {
+        if let Self::NoResult(status) = *self
+            && status != 403
+        {
+            Some(status)
+        } else {
+            None
+        }
+    }
+
     /// Reads JSON or a form.
     ///
     /// # Errors

@@ -142,10 +142,12 @@ impl Service {
             }
             Answer::parse(status, &content_type, &body).map_err(|error| error.to_string())
         });
-        self.reloads.complain(
-            self.key,
-            answer.as_ref().err().map(|reason| format!("the last request failed: {reason}")),
-        );
+        let failure = match &answer {
+            // A login service can return 401 or 404 for an unknown user.
+            Ok(answer) => answer.inconclusive_status().filter(|_| self.key != LOGIN).map(no_result),
+            Err(reason) => Some(reason.clone()),
+        };
+        self.reloads.complain(self.key, failure.map(|reason| format!("the last request failed: {reason}")));
         answer.map_err(|reason| LoginError::Unavailable(format!("{}: {reason}", self.key)))
     }
 }

@@ -1,7 +1,7 @@
 //! Asks the client's guard about its publishes and subscriptions, and the service where the guard cannot tell.
 
 use super::{Connection, Services};
-use crate::access::{AccessControl, Decision, Guard, LoginEnd, LoginError};
+use crate::access::{AccessControl, Decision, Guard, Inconclusive, LoginEnd, LoginError};
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tidemill_access::policy::{Act, Request};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
-use tidemill_core::packet::{PublishPacket, ReasonCode};
+use tidemill_core::packet::{PublishPacket, QoS, ReasonCode};
 use tidemill_core::topic::SubscriptionTarget;
 
 /// The subscriptions that a client does not get, and why.
@@ -49,7 +49,7 @@ impl Connection {
         let gate = Arc::clone(&self.services.gate);
         Some(Box::pin(async move {
             let question = Guard::origin_question(&message, qos).expect("only a dead letter needs an answer");
-            gate.ask(&client, question).await
+            gate.ask_with(&client, question, Inconclusive::Fails).await
         }))
     }
 
@@ -86,10 +86,13 @@ impl Connection {
         let request = Request { act: Act::Publish, topic: topic.as_str(), qos, retain };
         let client =
             self.mailbox.with_guard(|guard| guard.must_ask(request).then(|| guard.client().clone()))??;
+        // MQTT 3.x has no negative acknowledgment.
+        let hides_denial = qos != QoS::AtMostOnce && !self.registered.request.version.is_v5();
+        let inconclusive = if hides_denial { Inconclusive::Fails } else { Inconclusive::Denies };
         let (gate, mailbox) = (Arc::clone(&self.services.gate), Arc::clone(&self.mailbox));
         Some(Box::pin(async move {
             let request = Request { act: Act::Publish, topic: topic.as_str(), qos, retain };
-            match gate.ask(&client, request).await {
+            match gate.ask_with(&client, request, inconclusive).await {
                 Ok(is_allowed) => {
                     mailbox.with_guard(|guard| guard.note_answer(request, is_allowed)).unwrap_or_default()
                 }
@@ -107,7 +110,7 @@ impl Connection {
         let judging = async move {
             let unknown =
                 |_| wanted.iter().map(|one| (one.target.clone(), ReasonCode::UNSPECIFIED_ERROR)).collect();
-            refusals(&gate, &mailbox, &wanted).await.unwrap_or_else(unknown)
+            refusals(&gate, &mailbox, &wanted, Inconclusive::Denies).await.unwrap_or_else(unknown)
         };
         judging.boxed()
     }
@@ -122,7 +125,7 @@ pub(super) async fn judge_resumed(
 ) -> Result<(), LoginError> {
     let streams: Vec<_> =
         stored.extract_if(.., |one| services.names_stream(one.target.filter().as_str())).collect();
-    let lost = refusals(&services.gate, mailbox, stored).await?;
+    let lost = refusals(&services.gate, mailbox, stored, Inconclusive::Fails).await?;
     stored.extend(streams);
     let is_left_out = |one: &mut StoredSubscription| {
         matches!(one.target, SubscriptionTarget::Shared(_)) && lost.contains_key(&one.target)
@@ -136,13 +139,14 @@ async fn refusals(
     gate: &AccessControl,
     mailbox: &Mailbox,
     wanted: &[StoredSubscription],
+    inconclusive: Inconclusive,
 ) -> Result<Refusals, LoginError> {
     let mut refusals = Refusals::new();
     let Some(client) = mailbox.with_guard(|guard| guard.client().clone()) else { return Ok(refusals) };
     for subscription in wanted {
         let mut decision = mailbox.with_guard(|guard| guard.decide_subscription(subscription));
         if decision == Some(Decision::Ask) {
-            let is_allowed = gate.ask(&client, Guard::subscribing(subscription)).await?;
+            let is_allowed = gate.ask_with(&client, Guard::subscribing(subscription), inconclusive).await?;
             decision = mailbox.with_guard(|guard| guard.note_subscription(subscription, is_allowed));
         }
         if decision != Some(Decision::Allow) {

@@ -6,6 +6,7 @@ mod source;
 
 use super::Services;
 use super::authorization::Refusals;
+use crate::access::Inconclusive;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::registry::Registered;
 use bytestring::ByteString;
@@ -178,7 +179,7 @@ impl Feeds {
             });
             let opening = async move {
                 let source = source?;
-                source.check_right(entry.options.qos).await?;
+                source.check_right(entry.options.qos, Inconclusive::Denies).await?;
                 // An expired session of this client id may have left its consumer.
                 if is_new {
                     source.forget_session().await?;

@@ -1,6 +1,7 @@
 //! One subscription to a stream: takes, sends and acknowledges, with one call of each kind under way.
 
 use super::source::{Flags, PAUSE, Refusal, SESSION_LEASE_MS, Source};
+use crate::access::Inconclusive;
 use crate::connection::SETTLE_WAIT;
 use crate::mailbox::{LiveDelivery, Pushed, WriteBatch};
 use crate::stream_service::{Delivered, Received, StreamError};
@@ -370,7 +371,7 @@ impl Right {
             let source = Arc::clone(source);
             self.judging = Some(Box::pin(async move {
                 loop {
-                    match source.check_right(qos).await {
+                    match source.check_right(qos, Inconclusive::Fails).await {
                         Err(refusal) if refusal.reason != ReasonCode::NOT_AUTHORIZED => sleep(PAUSE).await,
                         outcome => return outcome,
                     }

@@ -1,6 +1,6 @@
 //! What a feed asks of its stream and of the guard.
 
-use crate::access::Decision;
+use crate::access::{Decision, Inconclusive};
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
 use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError, WAIT_MAX};
@@ -63,7 +63,7 @@ pub(super) struct Refusal {
 
 impl Source {
     /// Any other refusal than 0x87 says that the service for rights does not answer.
-    pub(super) async fn check_right(&self, qos: QoS) -> Result<(), Refusal> {
+    pub(super) async fn check_right(&self, qos: QoS, inconclusive: Inconclusive) -> Result<(), Refusal> {
         let topic = &subscribed_topic(&self.target);
         let request = Request { act: Act::Subscribe, topic, qos, retain: false };
         let question = Request { topic: &stream_topic(&self.target.stream, None), ..request };
@@ -83,7 +83,8 @@ impl Source {
             };
             let away =
                 |_| Refusal::new(ReasonCode::UNSPECIFIED_ERROR, "the authorization service is unavailable");
-            let is_allowed = self.services.gate.ask(&client, question).await.map_err(away)?;
+            let is_allowed =
+                self.services.gate.ask_with(&client, question, inconclusive).await.map_err(away)?;
             self.mailbox.with_guard(|guard| guard.note_answer(question, is_allowed));
         }
     }
