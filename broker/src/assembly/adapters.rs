@@ -260,8 +260,8 @@ impl OwnerContext for BrokerContext {
         self.data_path.gate.may_replace_session(conflict)
     }
 
-    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
-        self.data_path.gate.allows_will(client_id, will)
+    fn allows_will(&self, client_id: &ByteString, session_user: Option<&str>, will: &Will) -> bool {
+        self.data_path.gate.allows_will(client_id, session_user, will)
     }
 
     fn publish_will(

@@ -7,6 +7,7 @@ mod broker;
 mod standalone;
 mod worlds;
 
+mod access;
 mod admin_bans;
 mod admin_clients;
 mod admin_drops;

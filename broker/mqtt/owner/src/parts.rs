@@ -47,7 +47,7 @@ pub trait OwnerContext: Send + Sync + 'static {
     /// Whether an attach may discard the session of another user. Logs the decision.
     fn may_replace_session(&self, conflict: &Conflict) -> bool;
     /// Whether the client still has the right to publish its will.
-    fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool;
+    fn allows_will(&self, client_id: &ByteString, session_user: Option<&str>, will: &Will) -> bool;
     /// Publishes a will as a client would. Nothing depends on whether the future is polled.
     fn publish_will(
         &self,

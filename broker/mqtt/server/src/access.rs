@@ -10,6 +10,7 @@ pub mod rule_files;
 mod service;
 mod tokens;
 pub(crate) mod web;
+mod wills;
 
 pub use guard::{Decision, Guard};
 
@@ -411,26 +412,6 @@ impl AccessControl {
             Err(_) if self.mode == AclMode::Report => Ok(false),
             Err(error) => Err(error),
         }
-    }
-
-    /// Whether the rules of this moment let a will through.
-    #[must_use]
-    pub fn allows_will(&self, client_id: &ByteString, will: &Will) -> bool {
-        let Some(author) = will.author.as_deref().cloned() else { return true };
-        let address = author.address.parse().ok();
-        let client = Client {
-            alias: None,
-            user: author.user,
-            client_id: client_id.clone(),
-            address,
-            listener: author.listener,
-            peer: None,
-        };
-        let rights = self.policy.get().rights_of(&client, &Grant::default());
-        let verdict = rights.decide(publishing(will));
-        verdict.is_allowed
-            || verdict.rule.is_none() && self.asks_rights()
-            || self.refuse(&client, publishing(will), verdict.rule) == Decision::Allow
     }
 
     /// Counts and names a request that `rule`, or none, has denied.

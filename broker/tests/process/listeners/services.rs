@@ -2,7 +2,7 @@
 
 mod compatibility;
 
-use super::site::{Folder, lasting, login, user};
+use super::site::{Folder, lasting, login, user, users};
 use crate::client::{Received, will};
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -285,4 +285,33 @@ async fn only_an_explicit_denial_discards_acknowledged_messages() {
     let _anna = site.enter(lasting(user("anna"))).await;
     site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 1).await;
     site.until_counted("troubles{affected=\"access\"}", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_delayed_will_is_discarded_after_its_user_or_its_rule_was_removed() {
+    let service = Service::start().await;
+    service.says(204, Value::Null);
+    let config = format!(
+        "auth: {{passwordFiles: users, http: {{rights: {{url: '{}'}}}}}}\nacl: {{files: rules}}",
+        service.url
+    );
+    let names = ["removed", "rule", "service", "root"];
+    let files = [("users", &*users(&names)), ("rules", "rules: [{allow: all, topics: rule}]")];
+    let site = Folder::with(&files).serve(&config).await;
+    for name in &names[..3] {
+        site.enter(Connect { will: will(name, 500), ..lasting(user(name)) }).await.vanish().await;
+    }
+    let folder = site.stop().await;
+    folder.write("users", &users(&names[1..]));
+    folder.write("rules", "rules: []");
+    let site = folder.serve(&config).await;
+    let mut root = site.enter(user("root")).await;
+    root.ask_for("#").await;
+
+    // A clean start ends the delay.
+    site.enter(Connect { client_id: "removed".into(), ..user("root") }).await;
+    site.enter(user("rule")).await;
+    site.enter(user("service")).await;
+
+    assert_eq!(root.next_topic().await, "service");
 }

@@ -149,7 +149,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// A session belongs to its user, connected or not. One of nobody goes to the first user who comes for it, so that
     /// sessions survive when authentication is turned on.
-    fn user_of(&mut self, client_id: &str, now_ms: u64) -> Option<ByteString> {
+    pub fn user_of(&mut self, client_id: &str, now_ms: u64) -> Option<ByteString> {
         if let Some(attached) = self.clients.attached(client_id) {
             return attached.user.clone();
         }

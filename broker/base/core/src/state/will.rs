@@ -3,7 +3,8 @@
 //!
 //! - Will value: version, the seconds that the session outlives its connection, the will.
 //! - Will: flags (bits 0-1 QoS, 2 retain, 3 properties, 4 author, 5 author's user), topic, payload, delay, properties,
-//!   and the author's address, listener and user.
+//!   and the author's address, listener and user. An address in the form `x:x:x:x:x:x:d.d.d.d` means that an ACL rule has
+//!   allowed the will, although an authorization service was configured.
 //! - Deadline value: version, flags (bit 0: the broker caused the disconnect), milliseconds since the Unix epoch.
 
 use super::{STATE_VERSION, flag, read_flags, read_version_1};

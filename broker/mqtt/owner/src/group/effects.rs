@@ -162,7 +162,9 @@ impl Group {
         }
         let DueWill { of, will, attempt } = due;
         let surroundings = &self.parts.surroundings;
-        let published = if surroundings.allows_will(&of.client_id, &will) {
+        // The time 0 includes a session that has just expired.
+        let user = self.owner.user_of(&of.client_id, 0);
+        let published = if surroundings.allows_will(&of.client_id, user.as_deref(), &will) {
             surroundings
                 .publish_will(Message::of_will(will, of.client_id.clone(), surroundings.now_ms()), attempt)
         } else {

@@ -268,7 +268,12 @@ impl OwnerContext for Around {
         false
     }
 
-    fn allows_will(&self, _client_id: &bytestring::ByteString, _will: &tidemill_core::packet::Will) -> bool {
+    fn allows_will(
+        &self,
+        _client_id: &bytestring::ByteString,
+        _user: Option<&str>,
+        _will: &tidemill_core::packet::Will,
+    ) -> bool {
         true
     }
 

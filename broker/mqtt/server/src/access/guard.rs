@@ -1,5 +1,6 @@
 //! The rights of one connection. It follows changes of the rules with the next message.
 
+use super::wills::long_form;
 use super::{AccessControl, LoginEnd, Withdrawal, publishing};
 use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet};
@@ -273,22 +274,25 @@ impl Guard {
             && self.gate.refuse(&self.client, publishing(will), None) == Decision::Deny
     }
 
-    /// Who must still have the right when the will is sent; `None` if no file has a say in that.
+    /// The client that the owner checks when it publishes the will. `None` if the owner would deny it by mistake, because a
+    /// stored will has neither the alias nor the rules of the login.
     #[must_use]
     pub fn author_of(&self, will: &Will) -> Option<Box<WillAuthor>> {
-        // A stored will has no alias, so the owner would deny a will that only the alias permits.
-        if self.client.alias.is_some() && self.rights.decide(publishing(will)).is_allowed {
-            let stored = Client { alias: None, ..self.client.clone() };
-            if !self.gate.policy.get().rights_of(&stored, &self.grant).decide(publishing(will)).is_allowed {
-                return None;
-            }
-        }
+        let (policy, request) = (self.gate.policy.get(), publishing(will));
+        let stored = Client { alias: None, ..self.client.clone() };
+        let rights = policy.rights_of(&stored, &Grant::default());
+        let verdict = rights.decide(request);
+        let needs_alias =
+            self.client.alias.is_some() && self.rights.decide(request).is_allowed && !verdict.is_allowed;
         let of_login = Policy::default().rights_of(&self.client, &self.grant);
-        let is_settled =
-            self.gate.policy.get().files.is_empty() || of_login.decide(publishing(will)).rule.is_some();
-        let Client { user, address, listener, .. } = self.client.clone();
-        let address = address.map(|address| address.to_string().into()).unwrap_or_default();
-        (!is_settled).then(|| Box::new(WillAuthor { user, address, listener }))
+        if needs_alias || of_login.decide(request).rule.is_some() && !policy.is_open() {
+            return None;
+        }
+        let needs_rule = self.gate.asks_rights() && verdict.rule.is_some();
+        let address =
+            stored.address.map(|address| if needs_rule { long_form(address) } else { address.to_string() });
+        let Client { user, listener, .. } = stored;
+        Some(Box::new(WillAuthor { user, address: address.unwrap_or_default().into(), listener }))
     }
 
     /// Whether it has judged a stream, and files have changed since the last [`Self::check_end`].

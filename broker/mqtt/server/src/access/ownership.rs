@@ -34,7 +34,7 @@ impl AccessControl {
     }
 
     /// Only password files list their users. With any other source, the user may still exist.
-    fn is_removed(&self, user: &str) -> bool {
+    pub(super) fn is_removed(&self, user: &str) -> bool {
         let lacks_user =
             |source: &Source| matches!(source, Source::Passwords(files) if !files.contains(user));
         !self.has_certificate_users && !self.sources.is_empty() && self.sources.iter().all(lacks_user)

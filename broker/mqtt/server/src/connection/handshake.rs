@@ -23,7 +23,8 @@ use tidemill_cluster_api::OwnerSideExt;
 use tidemill_codec::{Codec, DecodeError, DecodeLimits};
 use tidemill_core::attach::{AttachGrant, AttachRequest, Detach, OwnerNotice, SessionLifetime};
 use tidemill_core::packet::{
-    Answer, ConnAck, ConnAckProperties, Connect, Packet, PacketId, ReasonCode, Will, reason_string,
+    Answer, ConnAck, ConnAckProperties, Connect, Packet, PacketId, ReasonCode, Will, WillAuthor,
+    reason_string,
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
@@ -193,6 +194,11 @@ impl Handshake<'_> {
             && let Some(will) = connect.will.take()
         {
             connect.will = judge_will(&self.services.gate, guard, will).await?;
+        } else if let Some(will) = connect.will.as_mut().filter(|will| will.delay_secs > 0) {
+            // The address can be banned during the delay.
+            let (address, listener) =
+                (self.origin.address.to_string().into(), self.origin.entrance.name.clone());
+            will.author = Some(Box::new(WillAuthor { user: None, address, listener }));
         }
         self.mailbox.set_guard(guard);
         attach(self.services, self.mailbox, self.origin, codec, connect, client_id).await
