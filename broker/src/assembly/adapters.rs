@@ -24,6 +24,7 @@ use tidemill_core::owner::effect::QueueEnd;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::queue::denials::OfflineAcl;
 use tidemill_core::queue::limits::DropReason;
 use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::routes::LiveRoute;
@@ -262,6 +263,10 @@ impl OwnerContext for BrokerContext {
 
     fn allows_will(&self, client_id: &ByteString, session_user: Option<&str>, will: &Will) -> bool {
         self.data_path.gate.allows_will(client_id, session_user, will)
+    }
+
+    fn offline_acl(&self) -> Option<Arc<dyn OfflineAcl>> {
+        self.data_path.gate.offline_acl()
     }
 
     fn publish_will(

@@ -1,11 +1,11 @@
 //! The access checks of a session's owner, on one broker and on three.
 
 use crate::client::{Client, connect, will};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_both_worlds, until};
 use serde_json::json;
 use tidemill_core::packet::{Connect, Version};
 
-in_both_worlds!(a_ban_discards_a_delayed_will);
+in_both_worlds!(a_ban_discards_a_delayed_will, denied_messages_do_not_fill_an_offline_queue);
 
 fn persistent(client_id: &str) -> Connect {
     Connect { clean_start: false, session_expiry_secs: Some(600), ..connect(Version::V5, client_id) }
@@ -35,5 +35,32 @@ async fn a_ban_discards_a_delayed_will() {
         let events = format!("/v1/events?client={client_id}");
         world.get_until(&events, |page| page.to_string().contains("the client is banned")).await;
         assert_eq!(world.request("GET", &format!("/v1/retained/{client_id}"), None).await.0, 404);
+    }
+}
+
+async fn denied_messages_do_not_fill_an_offline_queue() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let rules = "rules: [{allow: receive, topics: t/local, addresses: 127.0.0.1}, \
+                 {deny: receive, topics: t/open, addresses: 10.0.0.0/8}, \
+                 {deny: receive, topics: [t/secret, t/local]}, {allow: all}]";
+    std::fs::write(&file, rules).unwrap();
+    for (policy, expected) in [("dropOldest", ["t/local", "t/last"]), ("dropNewest", ["t/open", "t/local"])] {
+        let queue = format!("sessions: {{queue: {{messages: 2, policy: {policy}}}}}");
+        let world = World::start_with(&format!("acl: {{files: '{}'}}\n{queue}", file.path().display())).await;
+        let (mut device, _) = Client::connect_with(world.address(), persistent("device")).await;
+        device.ask_for("t/#").await;
+        device.vanish().await;
+        world.get_until("/v1/sessions/device", |session| session["connected"] == false).await;
+        let mut publisher = Client::connect(world.address(), Version::V5, "publisher").await;
+        let denied = || world.counted("tidemill_messages_dropped_total{reason=\"not_authorized\"}");
+
+        for topic in ["t/secret", "t/open", "t/secret", "t/local", "t/secret", "t/last", "t/secret"] {
+            publisher.put(topic).await;
+        }
+        until(|| denied() == 4).await;
+
+        let (mut device, _) = Client::connect_with(world.address(), persistent("device")).await;
+        assert_eq!([device.next_topic().await, device.next_topic().await], expected);
+        assert_eq!(denied(), 4);
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod backlog;
 pub mod dead_letter;
+pub mod denials;
 pub mod limits;
 pub mod pace;
 pub mod partition;

@@ -83,6 +83,27 @@ pub struct Rights {
     otherwise: Permission,
 }
 
+/// The rules of a client whose address and listener are unknown.
+#[derive(Debug)]
+pub struct OfflineRights {
+    /// The rules without a condition on the address or the listener.
+    certain: Rights,
+    /// Also the rules with such a condition.
+    possible: Rights,
+}
+
+impl OfflineRights {
+    /// The verdict for a topic name, if it is a denial for every address and listener.
+    #[must_use]
+    pub fn denial(&self, request: Request<'_>) -> Option<Verdict<'_>> {
+        let verdict = Some(self.certain.decide(request)).filter(|verdict| !verdict.is_allowed)?;
+        let matches = |_, scope: Scope<'_>| scope.includes(request.topic);
+        let grant =
+            self.possible.first(request, Permission::Allow, Relation::Covers, verdict.position, matches);
+        grant.is_none().then_some(verdict)
+    }
+}
+
 /// The sections of one rule set that apply to the client, and the values of their placeholders.
 #[derive(Debug)]
 struct Bound {
@@ -104,6 +125,28 @@ impl Policy {
 
     #[must_use]
     pub fn rights_of(&self, client: &Client, grant: &Grant) -> Rights {
+        self.bind(client, grant, |set, client| set.index().sections_of(client).cloned().collect())
+    }
+
+    /// `client` must have no address and no listener.
+    #[must_use]
+    pub fn offline_rights_of(&self, client: &Client) -> OfflineRights {
+        let mut certain = self.rights_of(client, &Grant::default());
+        if self.has_service {
+            certain.otherwise = Permission::Allow;
+        }
+        let possible = self.bind(client, &Grant::default(), |set, client| {
+            set.index().possible_sections_of(client).cloned().collect()
+        });
+        OfflineRights { certain, possible }
+    }
+
+    fn bind(
+        &self,
+        client: &Client,
+        grant: &Grant,
+        select: impl Fn(&RuleSet, &Client) -> Box<[Arc<Section>]>,
+    ) -> Rights {
         let claimed =
             Client { user: client.user.clone().or_else(|| grant.claimed_user.clone()), ..client.clone() };
         let sets = grant
@@ -113,7 +156,7 @@ impl Policy {
             .chain(self.files.iter().map(|set| (set, client)));
         let (mut bound, mut offset) = (Vec::new(), 0);
         for (set, client) in sets {
-            let sections: Box<[_]> = set.index().sections_of(client).cloned().collect();
+            let sections = select(set, client);
             if !sections.is_empty() {
                 let (user, client_id) = (client.user.clone(), client.client_id.clone());
                 bound.push(Bound { sections, offset, user, client_id, slashes: client.slashes() });
@@ -169,11 +212,7 @@ impl Rights {
         let position = |found: Option<(usize, &Rule)>| found.map_or(usize::MAX, |(position, _)| position);
         let mut found = None;
         for &permission in &[Permission::Allow, Permission::Deny] {
-            let decides = |_, scope: Scope<'_>| match scope {
-                Scope::All => true,
-                Scope::Exactly(filter) => filter == request.topic,
-                Scope::Filter(filter) => filter == request.topic || covers(filter, request.topic),
-            };
+            let decides = |_, scope: Scope<'_>| scope.includes(request.topic);
             found = self.first(request, permission, Relation::Covers, position(found), decides).or(found);
         }
         if request.topic.as_bytes().iter().any(|byte| matches!(byte, b'+' | b'#')) {
@@ -227,6 +266,16 @@ enum Scope<'a> {
     /// `eq FILTER`.
     Exactly(&'a str),
     Filter(&'a str),
+}
+
+impl Scope<'_> {
+    fn includes(self, topic: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Exactly(filter) => filter == topic,
+            Self::Filter(filter) => filter == topic || covers(filter, topic),
+        }
+    }
 }
 
 impl Bound {

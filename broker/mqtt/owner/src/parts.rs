@@ -18,6 +18,7 @@ use tidemill_core::owner::effect::QueueEnd;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
+use tidemill_core::queue::denials::OfflineAcl;
 use tidemill_core::queue::limits::{DropReason, QueueLimits};
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::partition::inspect::Remainder;
@@ -48,6 +49,10 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn may_replace_session(&self, conflict: &Conflict) -> bool;
     /// Whether the client still has the right to publish its will.
     fn allows_will(&self, client_id: &ByteString, session_user: Option<&str>, will: &Will) -> bool;
+    /// `None` if offline sessions queue every matching message.
+    fn offline_acl(&self) -> Option<Arc<dyn OfflineAcl>> {
+        None
+    }
     /// Publishes a will as a client would. Nothing depends on whether the future is polled.
     fn publish_will(
         &self,

@@ -4,6 +4,7 @@ pub mod bans;
 mod guard;
 mod issuer;
 mod ldap;
+mod offline;
 mod ownership;
 mod passwords;
 pub mod rule_files;
@@ -42,6 +43,8 @@ pub struct AccessControl {
     bans: Arc<Bans>,
     /// A listener takes usernames from client certificates.
     has_certificate_users: bool,
+    /// The ACL files also apply to offline sessions.
+    checks_offline: bool,
     policy: Current<Policy>,
     /// It is asked where no rule applies.
     rights: Option<Service>,
@@ -239,6 +242,7 @@ impl AccessControl {
             sources,
             bans: Arc::default(),
             has_certificate_users: ownership::has_certificate_users(config),
+            checks_offline: offline::is_decidable(config),
             policy: reloads
                 .watch("acl", rule_files::paths(config), move |former| rule_files::load(&own, former))?,
             rights: Service::of_rights(auth, reloads)?,

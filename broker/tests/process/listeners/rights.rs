@@ -198,11 +198,11 @@ async fn in_report_mode_everything_passes_and_is_counted_and_named() {
 async fn a_denied_message_does_not_come_back_as_a_dead_letter() {
     let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 1, policy: deadLetter}}}}");
     let (site, mut root) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
-    let mut away = site.enter(lasting(user("anna"))).await;
+    let mut away = site.enter(lasting(user("bert"))).await;
     away.ask_for("t/#").await;
     away.vanish().await;
     let mut spy = site.enter(Connect { client_id: "spy".into(), ..user("anna") }).await;
-    spy.ask_for("$dead/anna").await;
+    spy.ask_for("$dead/bert").await;
 
     for topic in ["t/secret", "t/secret", "t/open", "t/open"] {
         root.put(topic).await;
@@ -282,4 +282,23 @@ async fn check_config_warns_about_typographic_quotes_and_globs() {
 
     assert_eq!((status, output.matches("suspicious config value").count()), (0, 3), "{output}");
     assert!(output.contains("streams[0].filters[1] looks like a glob"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_offline_queue_follows_the_rules_of_its_user_after_a_restart_and_a_reload() {
+    let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 2}}}}");
+    let (site, _) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
+    site.enter(lasting(user("anna"))).await.ask_for("t/#").await;
+    let site = site.stop().await.serve(&config).await;
+    let mut root = site.enter(user("root")).await;
+    for topic in ["t/open", "t/secret", "t/secret"] {
+        root.put(topic).await;
+    }
+    site.until_counted("messages_dropped_total{reason=\"not_authorized\"}", 2).await;
+
+    site.replace("rules", OPEN).await;
+    root.put("t/secret").await;
+
+    let mut anna = site.enter(lasting(user("anna"))).await;
+    assert_eq!([anna.next_topic().await, anna.next_topic().await], ["t/open", "t/secret"]);
 }

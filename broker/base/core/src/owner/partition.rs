@@ -14,8 +14,10 @@ use super::retained_due::RetainedDues;
 use super::sessions::{Session, Sessions};
 use crate::attach::{AttachGrant, AttachRequest, ConnectionEpoch, QueueId, SessionLifetime, SessionNumber};
 use crate::fence::Fences;
+use crate::message::Message;
 use crate::packet::PacketId;
 use crate::partition::{Offset, Partition, QueueKind};
+use crate::queue::denials::OfflineAcl;
 use crate::queue::limits::QueueLimits;
 use crate::queue::partition::{PartitionQueues, QueueSlot};
 use crate::queue::progress::ReceiverStart;
@@ -28,6 +30,7 @@ use crate::topic::TopicFilter;
 use bytestring::ByteString;
 use refusal::Availability;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 /// One partition of the group.
 #[derive(Debug)]
@@ -37,6 +40,8 @@ pub struct OwnedPartition<S> {
     pub queues: PartitionQueues<S>,
     /// The shell shows them each record before the queues.
     pub fences: Fences,
+    /// Set by the shell if the broker can check offline sessions.
+    pub acl: Option<Arc<dyn OfflineAcl>>,
     pub(super) sessions: Sessions<S>,
     pub(super) retained_dues: RetainedDues,
     /// The routes of the queues, if a preparation has computed them. Taken when the partition is first served.
@@ -92,6 +97,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             queues: PartitionQueues::new(head, hasher.clone()).with_limits(limits),
             sessions: Sessions::new(hasher),
             fences: Fences::default(),
+            acl: None,
             retained_dues: RetainedDues::default(),
             prepared_routes: None,
             stored,
@@ -123,6 +129,15 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     #[must_use]
     pub fn next_expiry_ms(&self) -> Option<u64> {
         self.sessions.next_deadline_ms()
+    }
+
+    /// [`PartitionQueues::handle_record`] with the ACL for offline sessions.
+    pub fn handle_record(&mut self, offset: Offset, message: &Arc<Message>, now_ms: u64) -> usize {
+        let Some(acl) = &self.acl else { return self.queues.handle_record(offset, message, now_ms) };
+        let filter = |client_id: &ByteString| {
+            Arc::clone(acl).filter(client_id, self.sessions.get(client_id)?.meta().user.as_ref())
+        };
+        self.queues.handle_filtered(offset, message, Some(&filter), now_ms)
     }
 
     /// Discards, resumes or creates the session, as the client asked.

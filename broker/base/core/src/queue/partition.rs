@@ -23,6 +23,7 @@ pub mod waiting;
 use self::inspect::DropHistory;
 use self::queue_index::Index;
 use self::slots::Slots;
+use super::denials::Denials;
 use super::limits::{DropReason, Drops, QueueLimits};
 use super::progress::Progress;
 use super::receivers::ReceiverSlot;
@@ -45,6 +46,7 @@ pub type QueueSlot = u32;
 struct Queue {
     id: QueueId,
     subscriptions: Subscriptions,
+    denials: Option<Box<Denials>>,
     progress: Progress,
     drops: DropHistory,
     redelivered: u64,
@@ -64,6 +66,7 @@ impl Queue {
         Self {
             id,
             subscriptions: Subscriptions::default(),
+            denials: None,
             progress,
             drops: DropHistory::default(),
             redelivered: 0,

@@ -184,7 +184,7 @@ impl ServedPartition<'_> {
             }
             return Ok(0);
         }
-        let matches = self.owned.queues.handle_record(offset, &record.message, now_ms);
+        let matches = self.owned.handle_record(offset, &record.message, now_ms);
         self.run.recent.push(offset, record.message);
         Ok(matches)
     }

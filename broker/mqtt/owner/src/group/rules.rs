@@ -27,6 +27,11 @@ impl Group {
             self.owner.set_subscriptions_max(current.subscriptions_max);
         }
         // Unconditional, because the rules may have changed while a partition was loading.
-        self.owner.partitions().for_each(|owned| owned.queues.set_limits(current.limits));
+        for owned in self.owner.partitions() {
+            owned.queues.set_limits(current.limits);
+            if owned.acl.is_none() {
+                owned.acl = self.parts.surroundings.offline_acl();
+            }
+        }
     }
 }

@@ -5,6 +5,7 @@ use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::partition::{Offset, QueueKind};
+use crate::queue::denials::Denials;
 use crate::queue::limits::{DropReason, Drops, QueueLimits, QueuePolicy};
 use crate::queue::progress::{Disposition, Progress};
 use crate::queue::subscription::Subscriptions;
@@ -77,6 +78,7 @@ pub enum Place {
 pub struct QueueSnapshot {
     id: QueueId,
     subscriptions: Subscriptions,
+    denials: Option<Box<Denials>>,
     progress: Progress,
     /// The queue contains no record at or after this offset.
     pub head: Offset,
@@ -105,6 +107,7 @@ impl QueueSnapshot {
             return self.progress.is_open(offset).then_some(Place::Open);
         }
         let is_wanted = self.subscriptions.interest(&self.id.name, offset, message).is_some()
+            && !self.denials.as_ref().is_some_and(|denials| denials.contains(offset, message))
             && (self.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
         let disposition = self.progress.disposition(offset, message, is_wanted, &self.limits, now_ms);
         let is_given_up = self.progress.is_next_given_up();
@@ -132,6 +135,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         Some(QueueSnapshot {
             id: queue.id.clone(),
             subscriptions: queue.subscriptions.clone(),
+            denials: queue.denials.clone(),
             progress: queue.progress.clone(),
             head: self.head,
             limits: self.limits,

@@ -6,6 +6,7 @@ use crate::message::Message;
 use crate::partition::Offset;
 use crate::partition::QueueKind;
 use crate::queue::backlog::CountedMessage;
+use crate::queue::denials::{Denials, FilterSource};
 use crate::queue::limits::DropReason;
 use crate::queue::progress::{Disposition, Mode, Verdict};
 use crate::queue::receivers::Sent;
@@ -45,6 +46,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Offers a record at the head of the partition to all queues. Records must come in offset order; one below the
     /// head was offered before and is ignored. Returns the number of matching subscriptions, as a measure of the work.
     pub fn handle_record(&mut self, offset: Offset, message: &Arc<Message>, now_ms: u64) -> usize {
+        self.handle_filtered(offset, message, None, now_ms)
+    }
+
+    /// Like [`Self::handle_record`], but skips the offline sessions for which `acl` denies the message.
+    pub(crate) fn handle_filtered(
+        &mut self,
+        offset: Offset,
+        message: &Arc<Message>,
+        acl: Option<FilterSource<'_>>,
+        now_ms: u64,
+    ) -> usize {
         if offset < self.head {
             return 0;
         }
@@ -57,7 +69,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         matching.sort_unstable();
         for same in matching.chunk_by(|one, other| one.0 == other.0) {
-            self.offer_at_head(same, offset, message, now_ms);
+            if !acl.is_some_and(|acl| self.drop_denied(same, offset, message, acl)) {
+                self.offer_at_head(same, offset, message, now_ms);
+            }
         }
         self.end_full_block();
         let matches = matching.len();
@@ -66,6 +80,32 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             self.matching = matching;
         }
         matches
+    }
+
+    /// Returns whether the record is dropped for the queue of `matching`.
+    fn drop_denied(
+        &mut self,
+        matching: &[(QueueSlot, TopicFilter)],
+        offset: Offset,
+        message: &Message,
+        acl: FilterSource<'_>,
+    ) -> bool {
+        let Some(queue) = matching.first().and_then(|(slot, _)| self.queues.get_mut(*slot)) else {
+            return false;
+        };
+        if queue.progress.is_attached() || queue.id.kind != QueueKind::Session {
+            if let Some(denials) = &mut queue.denials {
+                denials.close();
+                queue.denials.take_if(|_| queue.progress.mode() != Mode::Behind);
+            }
+            return false;
+        }
+        let filters = matching.iter().map(|(_, filter)| filter);
+        // A previous owner may have delivered or counted the record.
+        offset >= queue.progress.new_from()
+            && queue.progress.counted().is_none_or(|backlog| backlog.counted_to <= offset)
+            && queue.subscriptions.wants(filters, &queue.id.name, offset, message)
+            && Denials::apply(&mut queue.denials, offset, message, || acl(&queue.id.name))
     }
 
     /// Offers a record to one queue, of which `matching` has the subscriptions that match.
@@ -158,6 +198,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
         let interest =
             interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
+        let interest = interest
+            .filter(|_| !queue.denials.as_ref().is_some_and(|denials| denials.contains(offset, message)));
         let bytes = message.queue_bytes();
         match (queue.progress.disposition(offset, message, interest.is_some(), &limits, now_ms), interest) {
             (Disposition::Due, Some(interest)) => {
