@@ -18,14 +18,16 @@ use tidemill_contract::streams::{Scheme, StreamArchive};
 type Built = Result<Box<dyn ObjectStore>, StoreError>;
 
 /// Blocks: it reads certificates and config files. `credentials` is the text of the credentials file.
-pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built {
+pub(super) fn build(
+    config: &StreamArchive,
+    credentials: Option<&str>,
+    environment: &[(String, String)],
+) -> Built {
     // The HTTP client panics without a provider. An error means that there is one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let location = config.location().ok_or_else(|| away("the URL scheme is not supported"))?;
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
-        .collect();
-    let recipe = Recipe { config, credentials, environment, authority: location.authority };
+    let recipe =
+        Recipe { config, credentials, environment: environment.to_vec(), authority: location.authority };
     match location.scheme {
         Scheme::S3 => recipe.build_s3(),
         Scheme::Google => recipe.build_google(),
@@ -35,6 +37,20 @@ pub(super) fn build(config: &StreamArchive, credentials: Option<&str>) -> Built 
         }
         Scheme::File => Err(away("a file:// archive does not use an object store client")),
     }
+}
+
+/// Blocks. The S3 client reads the token file of its role again for each renewal, and panics if the token is invalid.
+pub(super) fn check_role(
+    config: &StreamArchive,
+    credentials: Option<&str>,
+    environment: &[(String, String)],
+) -> Result<(), StoreError> {
+    if config.location().is_some_and(|location| matches!(location.scheme, Scheme::S3))
+        && let Ok(settings) = credentials::AWS.combine(environment.iter().cloned(), credentials)
+    {
+        aws_role::check(&settings).map_err(away)?;
+    }
+    Ok(())
 }
 
 struct Recipe<'a> {
@@ -242,7 +258,7 @@ mod tests {
         let expected = FileError::ServiceAccount.in_file_of(&config).to_string();
 
         for key in ["hush", r#""hush""#, r#"{"disable_oauth": "hush"}"#] {
-            let error = build(&config, Some(key)).unwrap_err();
+            let error = build(&config, Some(key), &[]).unwrap_err();
 
             assert_eq!(error.to_string(), expected);
         }

@@ -114,6 +114,13 @@ impl Remote {
 
     /// Reads the credentials file each time, which costs little beside a request.
     async fn connect(&self) -> Result<Arc<Client>, StoreError> {
+        let environment = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+            .collect();
+        self.connect_with(environment).await
+    }
+
+    async fn connect_with(&self, environment: Vec<(String, String)>) -> Result<Arc<Client>, StoreError> {
         let mut kept = within(SILENCE_MAX, Arc::clone(&self.client).lock_owned()).await?;
         let config = self.config.clone();
         let task = tokio::task::spawn_blocking(move || {
@@ -123,9 +130,10 @@ impl Remote {
                 && client.credentials == credentials
                 && !client.has_failed.load(Ordering::Relaxed)
             {
+                client::check_role(&config, credentials.as_deref(), &environment)?;
                 return Ok(Arc::clone(client));
             }
-            let store = client::build(&config, credentials.as_deref())?;
+            let store = client::build(&config, credentials.as_deref(), &environment)?;
             Ok(Arc::clone(kept.insert(Arc::new(Client { store, credentials, has_failed: false.into() }))))
         });
         within(SILENCE_MAX, task).await?.map_err(away)?
@@ -154,5 +162,30 @@ impl Client {
 impl fmt::Debug for Client {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creating a client sends no request.
+    #[tokio::test]
+    async fn a_role_token_that_becomes_invalid_is_an_error() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let environment = vec![
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI".to_owned(), url.clone()),
+            ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE".to_owned(), file.path().display().to_string()),
+        ];
+        let config =
+            StreamArchive { url: "s3://bucket".into(), endpoint: Some(url), ..StreamArchive::default() };
+        let remote = Remote::new(config, String::new());
+
+        for (token, is_valid) in [("first", true), ("second\n", false), ("third", true)] {
+            std::fs::write(&file, token).unwrap();
+            assert_eq!(remote.connect_with(environment.clone()).await.is_ok(), is_valid, "{token}");
+        }
     }
 }
