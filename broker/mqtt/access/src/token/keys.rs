@@ -123,10 +123,16 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
 /// encoded as base64 or hex. Anyone could sign tokens with such an HMAC secret.
 #[must_use]
 pub fn has_public_key(bytes: &[u8]) -> bool {
-    has_public_key_within(bytes, ENCODINGS_MAX)
+    has_public_key_or(bytes, |_| false)
 }
 
-fn has_public_key_within(bytes: &[u8], encodings: u8) -> bool {
+/// Like [`has_public_key`], but also true if `is_key` accepts the bytes or one of their decodings.
+#[must_use]
+pub fn has_public_key_or(bytes: &[u8], is_key: fn(&[u8]) -> bool) -> bool {
+    has_public_key_within(bytes, ENCODINGS_MAX, is_key)
+}
+
+fn has_public_key_within(bytes: &[u8], encodings: u8, is_key: fn(&[u8]) -> bool) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let is_base64 = |letter: char| letter.is_ascii_alphanumeric() || "+/-_".contains(letter);
     let words: Vec<_> = text.split(|letter| !is_base64(letter)).filter(|word| !word.is_empty()).collect();
@@ -136,13 +142,13 @@ fn has_public_key_within(bytes: &[u8], encodings: u8) -> bool {
         || SubjectPublicKeyInfo::from_der(bytes).is_ok()
         || X509Certificate::from_der(bytes).is_ok()
         || RSAPublicKey::from_der(bytes).is_ok_and(|(_, key)| key.modulus.len() >= 64);
-    if is_jwk || is_der || PUBLIC_KEY_MARKS.iter().any(|mark| text.contains(mark)) {
+    if is_jwk || is_der || is_key(bytes) || PUBLIC_KEY_MARKS.iter().any(|mark| text.contains(mark)) {
         return true;
     }
     // Encoded text is often wrapped into lines.
     let joined = words.concat();
     let mut decoded = words.iter().copied().chain([&*joined]).flat_map(decodings);
-    encodings > 0 && decoded.any(|bytes| has_public_key_within(&bytes, encodings - 1))
+    encodings > 0 && decoded.any(|bytes| has_public_key_within(&bytes, encodings - 1, is_key))
 }
 
 /// `word` as base64 and as hex, where it is valid.

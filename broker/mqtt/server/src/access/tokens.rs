@@ -3,6 +3,8 @@
 use super::issuer::Issuer;
 use super::{Credentials, Finding, Login, LoginError};
 use crate::reload::{Current, FileError, Reloads, read, read_secret};
+use ring::agreement::{ECDH_P256, ECDH_P384, EphemeralPrivateKey, UnparsedPublicKey, agree_ephemeral};
+use ring::rand::SystemRandom;
 use std::path::Path;
 use std::sync::Arc;
 use tidemill_access::client::Client;
@@ -94,7 +96,9 @@ fn public_keys(path: &Path) -> Result<Vec<Key>, FileError> {
 
 fn shared_secret(path: &Path, is_base64: bool) -> Result<Key, FileError> {
     let mut secret = read_secret(path, 1)?;
-    if keys::has_public_key(&secret) || keys::has_public_key(&read(path)?) {
+    if keys::has_public_key_or(&secret, is_curve_point)
+        || keys::has_public_key_or(&read(path)?, is_curve_point)
+    {
         return Err(FileError::new(
             path,
             "the file contains a public key or PEM data, so anyone could sign tokens; put public keys in \
@@ -112,4 +116,41 @@ fn shared_secret(path: &Path, is_base64: bool) -> Result<Key, FileError> {
         );
     }
     Ok(Key::secret(&secret))
+}
+
+/// Whether `bytes` are the two coordinates of a P-256 or P-384 public key, with or without the prefix 4. A key agreement
+/// verifies that the point is on the curve, so a random secret of the same length is accepted.
+fn is_curve_point(bytes: &[u8]) -> bool {
+    let (curve, coordinates) = match bytes.len() {
+        64 | 65 => (&ECDH_P256, &bytes[bytes.len() - 64..]),
+        96 | 97 => (&ECDH_P384, &bytes[bytes.len() - 96..]),
+        _ => return false,
+    };
+    let point = UnparsedPublicKey::new(curve, [&[4], coordinates].concat());
+    EphemeralPrivateKey::generate(curve, &SystemRandom::new())
+        .and_then(|key| agree_ephemeral(key, &point, |_| ()))
+        .is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raw_curve_point_is_rejected_as_a_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let is_accepted = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            shared_secret(file.path(), false).is_ok()
+        };
+        for curve in [&ECDH_P256, &ECDH_P384] {
+            let key = EphemeralPrivateKey::generate(curve, &SystemRandom::new()).unwrap();
+            let mut point = key.compute_public_key().unwrap().as_ref().to_vec();
+            let hex: String = point.iter().map(|byte| format!("{byte:02x}:")).collect();
+
+            assert_eq!([&point[..], &point[1..], hex.as_bytes()].map(is_accepted), [false; 3]);
+            point[9] ^= 1;
+            assert!(is_accepted(&point));
+        }
+    }
 }
