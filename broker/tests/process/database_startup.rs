@@ -52,6 +52,8 @@ async fn a_broker_serves_clean_sessions_while_its_database_is_unreachable() {
         client.subscribe(&[("t", QoS::AtMostOnce)]).await;
         client.publish("t", b"hello", None).await;
         assert_eq!(client.receive().await.message(), ("t".to_owned(), None, b"hello".to_vec()));
+        status_when(admin, |status| status["troubles"].to_string().contains("banned clients may connect"))
+            .await;
     });
     futures::future::join_all(runs).await;
 }

@@ -368,6 +368,14 @@ impl AccessControl {
         &self.bans
     }
 
+    /// Reports a health issue while the enforced bans come from neither the store nor a peer.
+    pub fn report_ban_health(&self) {
+        let is_unverified = self.bans.is_available() && self.bans.version().is_none();
+        let reason =
+            "not loaded from the store or a peer, so banned clients may connect; restore access to the store";
+        self.reloads.complain("bans", is_unverified.then(|| reason.to_owned()));
+    }
+
     /// Whether any client can have a username.
     #[must_use]
     pub fn has_users(&self) -> bool {

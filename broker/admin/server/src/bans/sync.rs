@@ -83,6 +83,7 @@ pub(crate) async fn maintain(state: &AdminState) {
     let enforcing = async {
         let mut changes = state.bans().subscribe();
         while changes.changed().await.is_ok() {
+            state.brokers().local().parts.gate.report_ban_health();
             close_banned(state).await;
         }
     };
