@@ -311,6 +311,7 @@ fn wire(
         state,
         hosts: Arc::new(node.directory().clone()),
         route_exchange: Arc::new(node.exchange().clone()),
+        flow: Arc::clone(data_path.router.flow()),
         dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
         surroundings: Arc::new(surroundings),
         validity: coordination.validity(),
@@ -322,6 +323,7 @@ fn wire(
     let owner = OwnerService::new(parts);
     let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(&mut tasks)));
     node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
+    node.share_pauses(data_path.router.flow());
     counts::register(registry, &node)?;
 
     let stop = data_path.lifecycle.reached(Phase::Stopping);

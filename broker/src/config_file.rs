@@ -399,7 +399,7 @@ mod tests {
 
         let config = load_text("limits: {mailboxMessages: 5}\n", &overrides).unwrap();
 
-        assert_eq!(config.limits.mailbox_messages, 7);
+        assert_eq!(config.limits.mailbox_messages, Some(7));
         let addresses: Vec<_> =
             config.listeners.0.iter().map(|listener| (&*listener.name, &*listener.address)).collect();
         assert_eq!(addresses, [("mqtt", "0.0.0.0:1900"), ("second", "localhost:1883")]);

@@ -269,6 +269,7 @@ async fn serve_until_signal(
     // Before anything starts, so that no signal is missed.
     let mut signals = Signals::listen()?;
     let mut hangups = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
+    tidemill_runtime::memory::set_startup_budget(config.limits.memory_bytes);
     let clock =
         (config.coordination == Coordination::Local).then(|| ExpiryClock::start(&config.data.directory));
     let mut running = tokio::select! {

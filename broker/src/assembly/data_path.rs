@@ -148,7 +148,9 @@ impl DataPath {
         self.router.configure_groups(config);
         self.bridges.configure(config);
         self.streams.prepare().await;
-        self.router.serve_retained(config.limits.retained_bytes, retained, Arc::clone(self.gate.bans())).await
+        // The default limit applies only to new messages. `Services` sets it.
+        let bytes_max = config.limits.retained_bytes.unwrap_or(u64::MAX);
+        self.router.serve_retained(bytes_max, retained, Arc::clone(self.gate.bans())).await
     }
 
     /// Connects router and registry to owner and peers. After this, clients may connect.

@@ -68,6 +68,7 @@ mod tests {
         let context = Arc::new(MailboxContext {
             limits: MailboxLimits { messages: 20, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         });
         let new = |_| Mailbox::new(Arc::clone(&context), Flush::Probe(Arc::default()));

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
-use tidemill_runtime::platform::{memory_limit_bytes, resident_bytes};
+use tidemill_runtime::platform::resident_bytes;
 use tidemill_server::connection::Services;
 use tokio::sync::watch;
 
@@ -22,7 +22,7 @@ pub(super) async fn watch(
         if configured.is_some() && resident_bytes().is_none() {
             tracing::warn!("limits.memoryBytes has no effect: this system does not report the memory usage");
         }
-        let mark = configured.or_else(|| Some(memory_limit_bytes()? / 10 * 9));
+        let mark = tidemill_runtime::memory::budget(configured);
         tokio::select! {
             () = compare(&services, &troubles, mark) => {}
             Ok(()) = config.changed() => {}
@@ -39,6 +39,7 @@ async fn compare(services: &Services, troubles: &HealthIssues, mark: Option<u64>
     let mut every = tidemill_runtime::tick::every(EVERY);
     loop {
         every.tick().await;
+        services.check_memory();
         let is_short = resident_bytes().is_some_and(|bytes| bytes > mark);
         services.short_of_memory.store(is_short, Ordering::Relaxed);
         if is_short {

@@ -371,7 +371,7 @@ async fn a_full_queue_drops_its_oldest_message() {
 }
 
 async fn other_limits_are_named() {
-    let yaml = "sessions: {maxDeliveries: 1, queue: {bytes: 500, policy: dropNewest}}\nlimits: {mailboxMessages: 1, inFlight: 1}";
+    let yaml = "sessions: {maxDeliveries: 1, queue: {bytes: 500, policy: dropNewest}}\nlimits: {mailboxMessages: 1, publisherDelayMs: 0, inFlight: 1}";
     let mut stage = Stage::start(yaml).await;
     stage.subscribe_and_leave(persistent("c"), "+").await;
     let _slow = stage.subscribe(connect(Version::V3_1_1, "slow"), "+").await;

@@ -38,7 +38,7 @@ async fn a_rejected_publish_is_reported_with_its_reason() {
 /// Only a standalone broker keeps the backlog of a shared subscription in memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_shared_subscription_reports_its_backlog_and_drops() {
-    let world = World::start_with("limits: {mailboxMessages: 1}").await;
+    let world = World::start_with("limits: {mailboxMessages: 1, publisherDelayMs: 0}").await;
     let slow = Connect { receive_maximum: NonZeroU16::new(1), ..connect(Version::V5, "slow") };
     let mut member = Client::connect_with(world.address(), slow).await.0;
     let entry = SubscribeEntry { filter: "$share/g/+".into(), options: options(QoS::AtLeastOnce) };

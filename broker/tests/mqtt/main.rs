@@ -20,6 +20,8 @@ mod admin_retained;
 mod admin_tls;
 mod admin_traces;
 mod cluster_mqtt;
+mod flow_control;
+mod packet_order;
 mod spec_bursts;
 mod spec_connect;
 mod spec_malformed;

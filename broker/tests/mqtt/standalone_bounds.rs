@@ -56,7 +56,7 @@ async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
 #[tokio::test]
 async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
     const BURST: u16 = 5_000;
-    let broker = Broker::start_with("limits: {mailboxMessages: 50}\n").await;
+    let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
     let mut plain = Client::connect(broker.address(), Version::V3_1_1, "plain").await;
     plain.subscribe(&[("t", QoS::AtMostOnce)]).await;
     let mut member = Client::connect(broker.address(), Version::V3_1_1, "member").await;
@@ -75,7 +75,7 @@ async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
 
 #[tokio::test]
 async fn a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on() {
-    let broker = Broker::start_with("limits: {mailboxMessages: 50}\n").await;
+    let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
     let mut stalled = connect(Version::V5, "stalled");
     stalled.receive_maximum = std::num::NonZeroU16::new(1);
     let (mut stalled, _) = Client::connect_with(broker.address(), stalled).await;

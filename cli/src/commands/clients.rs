@@ -166,6 +166,7 @@ fn print_client(out: &Output, client: Client) -> Result<()> {
         ("In flight", format!("{} of {}", summary.in_flight, client.receive_maximum).into()),
         ("Queued", format!("{} ({})", summary.queued, format::bytes(summary.queued_bytes)).into()),
         ("Socket full", summary.blocked.into()),
+        ("Throttled by", summary.throttled_by.into()),
         ("Backlog", summary.backlog.as_ref().map(backlog).into()),
         ("Subscriptions", summary.subscription_count.into()),
     ])?;

@@ -56,12 +56,12 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub in_flight: Option<u16>,
-    /// Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: 1,000.
+    /// Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_messages: Option<u32>,
     /// Maximum total size of the outgoing messages that a broker buffers for one connection, in bytes. Default: 32
-    /// MiB.
+    /// MiB, or an eighth of `memoryBytes` if that is less.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_bytes: Option<u32>,
@@ -70,10 +70,15 @@ pub struct Limits {
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub subscriptions: Option<u32>,
     /// Maximum memory for retained messages, in bytes. Every broker holds all retained messages of the cluster.
-    /// Default: 256 MiB.
+    /// Default: 256 MiB, or a quarter of `memoryBytes` if that is less.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub retained_bytes: Option<u64>,
+    /// Total time for which one slow subscriber can delay QoS 1 and QoS 2 publishers, in milliseconds. 0 disables the
+    /// delay. Default: 5,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 3_600_000))]
+    pub publisher_delay_ms: Option<u32>,
     /// Maximum number of connections that are not authenticated yet. Default: 20,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]

@@ -2,7 +2,7 @@
 //!
 //! Only what differs from the defaults is written: a newer operator that knows more keys writes the same file for the
 //! same spec, so that upgrading it restarts no broker, and an older broker never meets a key it does not know.
-//! `limits.maximumPacketBytes` and `limits.mailboxBytes` are written whenever the spec sets them, because their defaults
+//! The packet, mailbox and retained limits are written whenever the spec sets them, because their defaults
 //! differ between broker images.
 
 pub(crate) mod access;

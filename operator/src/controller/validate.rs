@@ -350,8 +350,8 @@ mod tests {
         alone.spec.limits = Some(limits.clone());
         shared.spec.limits = Some(limits);
 
-        assert_eq!(validate(&alone).unwrap().config.limits.retained_bytes, 1_000);
-        assert_eq!(validate(&shared).unwrap().config.limits.retained_bytes, 1_000);
+        assert_eq!(validate(&alone).unwrap().config.limits.retained_bytes, Some(1_000));
+        assert_eq!(validate(&shared).unwrap().config.limits.retained_bytes, Some(1_000));
     }
 
     #[test]

@@ -26,6 +26,7 @@ const connectionFacts = (client) => [
     Listener: client.listener,
     Protocol: `MQTT ${client.protocolVersion}`,
     Connected: ago(client.connectedTime),
+    'Throttled by': client.throttledBy,
     'Keep alive': client.keepAliveSecs ? duration(client.keepAliveSecs) : 'Disabled',
     'In flight': `${count(client.inFlight)} of ${count(client.receiveMaximum)}`,
     'Queued in memory': `${count(client.queued)} (${bytes(client.queuedBytes)})`,

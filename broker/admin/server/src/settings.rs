@@ -26,7 +26,11 @@ async fn show(State(state): State<Arc<AdminState>>) -> Json<Value> {
 fn without_secrets(config: &Config) -> Config {
     let mut config = config.clone();
     config.limits.maximum_packet_bytes = Some(config.maximum_packet_bytes());
-    config.limits.mailbox_bytes = Some(config.mailbox_bytes());
+    let budget = tidemill_runtime::memory::budget(config.limits.memory_bytes);
+    config.limits.mailbox_messages.get_or_insert(u32::MAX);
+    config.limits.mailbox_bytes = Some(config.limits.mailbox_bytes_within(budget));
+    config.limits.retained_bytes = Some(config.limits.retained_bytes_within(budget));
+    config.limits.publisher_delay_ms = Some(config.limits.publisher_delay_ms());
     let (mut values, mut urls) = (Vec::new(), Vec::new());
     for call in config.auth.http.iter_mut().flat_map(|http| http.login.iter_mut().chain(&mut http.rights)) {
         values.extend(call.headers.values_mut());

@@ -169,6 +169,10 @@ pub struct InRoute {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub group: Option<String>,
+    /// The maximum number of Kafka records per second, for all brokers together. The default is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub rate: Option<u32>,
     /// Stops reading. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,

@@ -10,6 +10,7 @@ pub mod cursor;
 pub mod drain;
 pub mod fence;
 pub mod filter;
+pub mod flow;
 pub mod format;
 pub mod lazy;
 pub mod member;

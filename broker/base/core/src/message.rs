@@ -72,7 +72,7 @@ impl Message {
     }
 
     /// Bytes that count against the limits of a mailbox or queue: [`Self::bytes`], and memory per user property, because the
-    /// client decides how many there are. The fixed size of a message is bounded by the limit on the number of messages.
+    /// client decides how many there are. It excludes the fixed size of a message.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         let properties = self.properties.as_ref().map_or(0, |properties| properties.held_bytes());

@@ -8,6 +8,7 @@ pub mod data_directory;
 pub mod format;
 pub mod health;
 pub mod lifecycle;
+pub mod memory;
 pub mod platform;
 pub mod random;
 pub mod sockets;

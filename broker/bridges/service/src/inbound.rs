@@ -11,6 +11,7 @@ mod group;
 mod inspection;
 mod positions;
 mod progress;
+mod rate;
 mod reader;
 mod readers;
 mod reading;

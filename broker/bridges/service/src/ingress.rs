@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 /// A task is failing if its inbound messages make no progress for this time.
 pub(crate) const STALL: Duration = Duration::from_secs(10);
 pub(crate) const STALL_REASON: &str =
-    "inbound messages are waiting for the log, a stream, a peer or another bridge";
+    "inbound messages are waiting for the log, a stream, a peer, a subscriber or another bridge";
 
 /// Messages of one ingress keep their order.
 pub(crate) struct Ingress {

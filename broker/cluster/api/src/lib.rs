@@ -1,5 +1,6 @@
 //! Membership, ownership and the links between brokers, as the rest of the broker sees them.
 
+pub mod flow;
 mod owner;
 mod requests;
 

@@ -10,7 +10,7 @@ use super::peer::handshake::LinkTerms;
 use super::peer::lane::Crowding;
 use super::peer::link::Link;
 use super::peer::mesh::{Mesh, MeshConfig};
-use super::peer::protocol::{APPEND_HINTS, HOLD};
+use super::peer::protocol::{APPEND_HINTS, FLOW_CONTROL, HOLD};
 use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use tidemill_cluster_api::flow::FlowControl;
 use tidemill_cluster_api::{Coordination, DurableGate, LocalParts};
 use tidemill_core::member::MemberId;
 use tokio::net::TcpListener;
@@ -61,6 +62,7 @@ pub struct ClusterNode {
     reaches_log: AtomicBool,
     client_load: Mutex<ClientLoad>,
     local: OnceLock<LocalParts>,
+    flow: OnceLock<Arc<FlowControl>>,
     hint_handler: OnceLock<Box<dyn Fn(AppendHint) + Send + Sync>>,
 }
 
@@ -92,6 +94,7 @@ impl ClusterNode {
             reaches_log: AtomicBool::new(false),
             client_load: Mutex::default(),
             local: OnceLock::new(),
+            flow: OnceLock::new(),
             hint_handler: OnceLock::new(),
         })
     }
@@ -171,6 +174,17 @@ impl ClusterNode {
     /// Sets the handler for the hints of peers, once. It runs in the reader of a link and must not block.
     pub fn on_append_hint(&self, handler: impl Fn(AppendHint) + Send + Sync + 'static) {
         let _ = self.hint_handler.set(Box::new(handler));
+    }
+
+    /// Exchanges the pauses of `flow` with the peers. Call it once.
+    pub fn share_pauses(&self, flow: &Arc<FlowControl>) {
+        let links = Arc::clone(&self.links);
+        flow.connect(move |pause| {
+            for link in links.all().iter().filter(|link| link.protocol().has(FLOW_CONTROL)) {
+                let _ = link.send(Body::Pause(pause.into()), Crowding::Shed);
+            }
+        });
+        let _ = self.flow.set(Arc::clone(flow));
     }
 
     /// Sets this broker's own parts. Must come before [`Self::run`] and before the owner announces routes.
@@ -296,6 +310,11 @@ impl LinkHandler for ClusterNode {
             Body::AppendHint(hint) => {
                 if let Some(handler) = self.hint_handler.get() {
                     handler(hint);
+                }
+            }
+            Body::Pause(pause) => {
+                if let Some(flow) = self.flow.get() {
+                    flow.apply(Some(&link.peer().id), pause.try_into()?);
                 }
             }
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),

@@ -18,6 +18,7 @@ pub mod link;
 pub mod membership;
 pub mod method;
 pub mod part;
+pub mod pause;
 pub mod request;
 pub mod routes;
 pub mod stream;
@@ -112,6 +113,7 @@ impl Body {
             | Self::Tell(_)
             | Self::Membership(_)
             | Self::AppendHint(_)
+            | Self::Pause(_)
             | Self::Inquiry(_)
             | Self::Report(_)
             | Self::StreamCall(_)

@@ -6,6 +6,7 @@ mod catch_up;
 mod commit;
 mod dead_letter;
 mod effects;
+mod flow;
 mod head;
 mod inbox;
 mod job;
@@ -48,12 +49,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_cluster_api::flow::Pacer;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerRequest};
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::owner::attach::OldConnection;
 use tidemill_core::owner::effect::Ticket;
 use tidemill_core::owner::{Owner, OwnerCounts, OwnerLimits};
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
+use tidemill_core::queue::partition::QueueSlot;
 use tidemill_core::time::Now;
 use tidemill_runtime::health::Affected;
 use tidemill_store::state::KEY_BYTES_MAX;
@@ -98,6 +101,7 @@ pub(super) fn prepare(
         group,
         started,
         runs: BTreeMap::new(),
+        pacers: BTreeMap::new(),
         is_damaged: false,
         rollback: Rollback::default(),
         answers: HashMap::new(),
@@ -137,6 +141,7 @@ pub(super) struct Group {
     started: Instant,
     /// What is read of each partition; empty until the state is loaded.
     runs: BTreeMap<Partition, PartitionRun>,
+    pacers: BTreeMap<(Partition, QueueSlot), Pacer>,
     /// The state cannot be read.
     is_damaged: bool,
     rollback: Rollback,
@@ -199,6 +204,7 @@ impl Group {
         self.end_reattachment();
         self.process_heads();
         self.catch_up();
+        self.pace_publishers();
         self.publish_dead_letters();
         self.owner.hand_over();
         self.carry_out();

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_cluster_api::flow::FlowControl;
 use tidemill_cluster_api::{DeadLetters, HostSide};
 use tidemill_cluster_api::{RequestError, RouteExchange, Validity};
 use tidemill_core::attach::QueueId;
@@ -140,6 +141,7 @@ pub struct OwnerParts {
     pub retained: Option<Arc<dyn CompactedLog>>,
     pub state: Arc<dyn State>,
     pub hosts: Arc<dyn HostSide>,
+    pub flow: Arc<FlowControl>,
     pub dead_letters: Arc<dyn DeadLetters>,
     /// Gets each group that is open, for the streams that are at home in it.
     pub homes: mpsc::Sender<Home>,

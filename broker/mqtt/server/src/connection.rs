@@ -3,6 +3,7 @@
 
 mod arrival;
 mod authorization;
+mod backlogs;
 mod burst;
 mod closing;
 mod drain;
@@ -14,8 +15,10 @@ mod foreign_topics;
 mod handshake;
 mod input;
 mod limiter;
+mod order;
 mod pace;
 mod packets;
+mod read_ahead;
 mod retained;
 mod services;
 mod settings;
@@ -58,7 +61,7 @@ use subscriptions::SubscriptionWork;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
 use tidemill_core::lazy::{Empty, Lazy};
-use tidemill_core::packet::{Answer, PublishPacket, ReasonCode, reason_string};
+use tidemill_core::packet::{Answer, Packet, PacketId, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
 use tidemill_core::session::pace::Pace;
@@ -104,10 +107,18 @@ enum Phase<H, C> {
 /// The state that most connections never need.
 #[derive(Default)]
 struct Rare {
-    /// A PUBLISH that must wait: for an acknowledgement, the log, its rate or its right. Nothing is read meanwhile.
-    held: Option<Box<PublishPacket>>,
+    /// A PUBLISH, SUBSCRIBE or UNSUBSCRIBE that must wait. The connection is paused meanwhile.
+    held: Option<Box<Packet>>,
     /// Completes when it can be tried again.
     relief: Option<BoxFuture<'static, ()>>,
+    /// The monotonic time from which the paused connection reads ahead.
+    read_ahead_from_us: u64,
+    ahead: Option<Box<read_ahead::ReadAhead>>,
+    /// Reading ahead has reached the end of the socket.
+    has_input_ended: bool,
+    report_delay_from_us: u64,
+    /// The ID and the number of entries of each SUBSCRIBE that was merged into the current one.
+    merged: Vec<(PacketId, usize)>,
     /// The request to the authorization service about a dead letter.
     origin_answer: Option<authorization::OriginAnswer>,
     /// Present while a large packet is incomplete.
@@ -124,6 +135,11 @@ impl Empty for Rare {
     const EMPTY: &'static Self = &Self {
         held: None,
         relief: None,
+        read_ahead_from_us: 0,
+        ahead: None,
+        has_input_ended: false,
+        report_delay_from_us: 0,
+        merged: Vec::new(),
         origin_answer: None,
         unfinished: None,
         draining: None,
@@ -220,9 +236,17 @@ impl Connection {
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.
     async fn finish(mut self: Box<Self>, reason: CloseReason) {
         self.mailbox.close(reason);
+        let reason = self.handle_last_packets(reason);
         self.record_close(reason);
         self.drop_unfinished();
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
+        if self.expiry_secs() > 0 && !matches!(reason, CloseReason::Broker(_)) {
+            let stored = poll_fn(|context| {
+                self.poll_work(context);
+                if self.work.is_under_way() { Poll::Pending } else { Poll::Ready(()) }
+            });
+            let _ = tokio::time::timeout(SETTLE_WAIT / 2, stored).await;
+        }
         // The next connection must not get again what this one has acknowledged.
         let expiry_secs = self.expiry_secs();
         self.feeds.end(reason, expiry_secs);
@@ -249,7 +273,8 @@ impl Connection {
     /// The reason string of DISCONNECT, if it is more specific than that of the reason code.
     fn close_words(&self, reason: CloseReason) -> Option<ByteString> {
         let words = self.rare.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
-        words.cloned().or_else(|| Some(self.login_end()?.to_string().into()))
+        let shed = self.mailbox.is_shed().then(|| backlogs::SHED.into());
+        shed.or(words.cloned()).or_else(|| Some(self.login_end()?.to_string().into()))
     }
 
     fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
@@ -349,11 +374,13 @@ impl Connection {
             if state.is_crowded {
                 return Poll::Pending;
             }
-            if self.is_paused(context) {
+            let turn = if self.is_paused(context) {
                 self.mailbox.handle_paused();
-                return Poll::Pending;
-            }
-            match self.poll_turn(context) {
+                self.poll_read_ahead(context)
+            } else {
+                self.poll_turn(context)
+            };
+            match turn {
                 Poll::Ready(ControlFlow::Continue(())) => {}
                 Poll::Ready(ControlFlow::Break(reason)) => return Poll::Ready(reason),
                 Poll::Pending => return Poll::Pending,
@@ -363,11 +390,8 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Whether nothing may be read at the moment. Whatever ends the pause wakes the task.
+    /// Whether the held packet must wait further. Whatever ends the pause wakes the task.
     fn is_paused(&mut self, context: &mut Context<'_>) -> bool {
-        if self.work.is_full() {
-            return true;
-        }
         if self.rare.held.is_none() {
             return false;
         }
@@ -376,11 +400,9 @@ impl Connection {
                 return true;
             }
             self.rare.to_mut().relief = None;
-            if self.mailbox.closing().is_some() {
-                return true;
-            }
         }
-        self.rare.held.as_ref().is_some_and(|held| held.packet_id.is_some()) && self.mailbox.is_window_full()
+        self.mailbox.closing().is_some()
+            || self.rare.held.as_ref().is_some_and(|held| self.is_too_early(held))
     }
 
     /// One turn: handles buffered packets, or reads once if there are none, then writes to every mailbox that got
@@ -390,6 +412,8 @@ impl Connection {
             if self.has_more { self.heard_us } else { self.heard_us.max(stall::last_running_us()) };
         let (mut buffer, count) = if self.has_more {
             (self.input.take_rest(), 0)
+        } else if self.rare.has_input_ended {
+            return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));
         } else {
             match self.input.poll_read(context) {
                 Poll::Ready(Ok(read)) => read,
@@ -414,6 +438,15 @@ impl Connection {
         if !self.has_more && self.input.is_drained() {
             self.heard_us = heard_us;
         }
+        self.finish_turn(batch, outcome)
+    }
+
+    #[inline(always)]
+    fn finish_turn(
+        &mut self,
+        mut batch: WriteBatch,
+        outcome: ControlFlow<CloseReason>,
+    ) -> Poll<ControlFlow<CloseReason>> {
         self.report_acked();
         // Messages that wait for a new member of a shared subscription follow its SUBACK.
         if !self.work.is_under_way() {
@@ -428,27 +461,50 @@ impl Connection {
     }
 
     fn handle_input(&mut self, buffer: &mut BytesMut, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
+        if let Some(mut ahead) = self.rare.get_mut().and_then(|rare| rare.ahead.take()) {
+            self.handle_packets(&mut ahead.skipped, batch)?;
+            if self.rare.held.is_some() {
+                self.rare.to_mut().ahead = Some(ahead);
+                return ControlFlow::Continue(());
+            }
+        }
+        self.handle_packets(buffer, batch)
+    }
+
+    /// Handles the held packet and those in `buffer`, until one must wait.
+    fn handle_packets(&mut self, buffer: &mut BytesMut, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
         if let Some(held) = self.rare.get_mut().and_then(|rare| rare.held.take()) {
-            self.handle_publish(*held, buffer, batch)?;
+            self.handle_packet(*held, buffer, batch)?;
         }
         self.has_more = true;
-        while self.rare.held.is_none() && !self.work.is_full() {
-            match self.codec.decode(buffer) {
-                Ok(Some(packet)) => {
-                    batch.count_packets(1);
-                    self.handle_packet(packet, buffer, batch)?;
-                }
-                Ok(None) => {
-                    self.has_more = false;
-                    break;
-                }
-                Err(error) => {
-                    self.rare.to_mut().words = Some(Box::new(error.to_string().into()));
-                    return ControlFlow::Break(CloseReason::Broker(error.reason()));
-                }
+        while self.rare.held.is_none() {
+            if !self.handle_next(buffer, batch)? {
+                self.has_more = false;
+                break;
             }
         }
         ControlFlow::Continue(())
+    }
+
+    /// Handles the first packet in `buffer`. Continues with false if it is incomplete.
+    #[inline(always)]
+    fn handle_next(
+        &mut self,
+        buffer: &mut BytesMut,
+        batch: &mut WriteBatch,
+    ) -> ControlFlow<CloseReason, bool> {
+        match self.codec.decode(buffer) {
+            Ok(Some(packet)) => {
+                batch.count_packets(1);
+                self.handle_packet(packet, buffer, batch)?;
+                ControlFlow::Continue(true)
+            }
+            Ok(None) => ControlFlow::Continue(false),
+            Err(error) => {
+                self.rare.to_mut().words = Some(Box::new(error.to_string().into()));
+                ControlFlow::Break(CloseReason::Broker(error.reason()))
+            }
+        }
     }
 }
 

@@ -11,6 +11,7 @@ mod buffer;
 mod close;
 mod deliver;
 mod drain;
+mod flow;
 mod flush;
 mod limits;
 mod load;
@@ -25,6 +26,7 @@ mod write_batch;
 
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
+pub use flow::BacklogControl;
 pub use flush::{Flush, Probe};
 pub use limits::LiveMailboxLimits;
 pub use load::MailboxBacklog;
@@ -56,7 +58,7 @@ use tidemill_core::session::timers::KeepAlive;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MailboxLimits {
-    /// Messages that may wait for one connection.
+    /// Messages that may wait for one connection. With `usize::MAX`, their fixed size counts against `bytes` instead.
     pub messages: usize,
     /// Bytes that may wait for one connection.
     pub bytes: usize,
@@ -67,6 +69,8 @@ pub struct MailboxContext {
     pub limits: LiveMailboxLimits,
     /// Metrics for drops, latencies and written packets.
     pub metrics: Metrics,
+    /// `None` if backlogs neither delay publishers nor count against the memory budget.
+    pub control: Option<Arc<dyn BacklogControl>>,
     /// Whether this broker may acknowledge publishes. Called just before each acknowledgement.
     pub may_acknowledge: Box<dyn Fn() -> bool + Send + Sync>,
 }
@@ -105,6 +109,7 @@ struct Inner {
     /// Present while deliveries wait for the authorization service.
     undecided: Option<Box<undecided::Undecided>>,
     records: Option<Box<records::Records>>,
+    flow: Option<Box<flow::Flow>>,
     buffer: OutBuffer,
     /// `None` after the connection has ended or its socket has failed.
     flush: Option<Flush>,
@@ -177,6 +182,7 @@ impl Mailbox {
             guard: None,
             undecided: None,
             records: None,
+            flow: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self { id, context, load: AtomicUsize::new(0), inner: Mutex::new(inner) })
@@ -279,6 +285,7 @@ impl Mailbox {
     pub fn close(&self, reason: CloseReason) {
         let mut inner = self.inner.lock();
         inner.closing.get_or_insert(reason);
+        self.pace(&mut inner);
         wake(inner);
     }
 
@@ -306,7 +313,8 @@ impl Mailbox {
             inner.closing = reason.map(CloseReason::Broker);
         }
         let is_open = inner.closing.is_none();
-        if has_news || !is_open {
+        // A paused connection checks whether to read ahead.
+        if has_news || !is_open || inner.keep_alive.is_paused() {
             wake(inner);
         }
         is_open
@@ -323,6 +331,7 @@ impl Mailbox {
         if !inner.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
             inner.waker = Some(context.waker().clone());
         }
+        self.pace(&mut inner);
         MailboxState {
             must_flush: std::mem::take(&mut inner.is_left_to_task),
             closing: inner.closing,
@@ -343,6 +352,11 @@ impl Mailbox {
     #[must_use]
     pub fn is_window_full(&self) -> bool {
         self.inner.lock().window.is_full()
+    }
+
+    /// Whether a publish of the client is not acknowledged yet.
+    pub(crate) fn has_open_publishes(&self) -> bool {
+        !self.inner.lock().window.is_empty()
     }
 
     /// The offsets of the session's queue that are in flight, and those that are done. One whose PUBREL waits for the owner is
@@ -373,6 +387,7 @@ impl Mailbox {
         inner.guard = None;
         inner.undecided = None;
         inner.records = None;
+        inner.flow = None;
         inner.buffer = OutBuffer::default();
         inner.closing.get_or_insert(CloseReason::ConnectionLost);
     }

@@ -37,6 +37,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tables::Tables;
+use tidemill_cluster_api::flow::FlowControl;
 use tidemill_cluster_api::{Forwarder, RouteExchange};
 use tidemill_core::member::Member;
 use tidemill_core::partition::{Partition, Partitioning};
@@ -49,6 +50,7 @@ pub struct Router {
     log: Arc<dyn Log>,
     metrics: Metrics,
     tables: Tables,
+    flow: Arc<FlowControl>,
     /// Partitions whose durable routes are not known, as bits. They get every publish above QoS 0.
     unknown_partitions: AtomicU64,
     peer_entries: Mutex<PeerEntries>,
@@ -90,6 +92,7 @@ impl Router {
             log,
             metrics,
             tables: Tables::new(),
+            flow: Arc::default(),
             unknown_partitions: AtomicU64::new(unknown),
             peer_entries: Mutex::default(),
             shared: Groups::default(),
@@ -125,6 +128,12 @@ impl Router {
     #[must_use]
     pub fn log(&self) -> &Arc<dyn Log> {
         &self.log
+    }
+
+    /// The pauses that publishers wait for.
+    #[must_use]
+    pub fn flow(&self) -> &Arc<FlowControl> {
+        &self.flow
     }
 
     /// The metrics that this router updates.

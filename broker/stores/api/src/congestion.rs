@@ -56,7 +56,7 @@ impl Default for Congestion {
 
 impl Congestion {
     pub fn new() -> Self {
-        Self::with_marks(RECORDS_HIGH, BYTES_HIGH)
+        Self::with_marks(RECORDS_HIGH, tidemill_runtime::memory::scaled(BYTES_HIGH))
     }
 
     /// Congested above `records_high` appends or `bytes_high` bytes.

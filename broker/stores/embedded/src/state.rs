@@ -37,7 +37,7 @@ use tidemill_store::state::{
 use tokio::sync::oneshot;
 
 const KEYSPACE: &str = "state";
-const CACHE_BYTES: u64 = 16 << 20;
+const CACHE_BYTES: usize = 16 << 20;
 /// Of fjall's journals together, about: what is read again at every start.
 const JOURNALS_BYTES: u64 = 128 << 20;
 /// Free bytes below which nothing is committed, so that fjall never meets a full disk: it could not go on after one.
@@ -72,7 +72,7 @@ impl StateStore {
         super::foreign::move_out_of_state(&directory)?;
         let database = Database::builder(&directory)
             .worker_threads(1)
-            .cache_size(CACHE_BYTES)
+            .cache_size(tidemill_runtime::memory::scaled(CACHE_BYTES) as u64)
             .manual_journal_persist(true)
             .max_journaling_size(JOURNALS_BYTES)
             .open()

@@ -38,7 +38,7 @@ pub(super) enum TailRead {
 
 impl Tail {
     pub(super) fn new(bounds: Bounds, partitions: usize) -> Self {
-        let bytes_max = RECENT_BYTES_MAX.min(RECENT_BYTES_ALL / partitions);
+        let bytes_max = RECENT_BYTES_MAX.min(tidemill_runtime::memory::scaled(RECENT_BYTES_ALL) / partitions);
         let recent = Recent { bounds, records: VecDeque::new(), bytes: 0, bytes_max };
         Self { recent: Mutex::new(recent), end: watch::Sender::new(bounds.end) }
     }

@@ -34,6 +34,7 @@ impl Subscriber {
         let context = MailboxContext {
             limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: router.metrics().clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         };
         let mailbox = Mailbox::new(Arc::new(context), Flush::PlainTcp(Arc::clone(&writer)));

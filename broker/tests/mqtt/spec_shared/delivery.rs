@@ -165,7 +165,7 @@ async fn a_member_that_is_busy_with_another_group_is_skipped() {
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_the_others() {
-    let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+    let broker = World::start_with("limits: {mailboxMessages: 2, publisherDelayMs: 0, inFlight: 1}\n").await;
     let mut slow = member(&broker, Version::V3_1_1, "slow", "$share/g/t").await;
     let mut quick = member(&broker, Version::V3_1_1, "quick", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -180,7 +180,8 @@ async fn a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_
 #[tokio::test]
 async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and_qos_0_is_dropped() {
     for version in VERSIONS {
-        let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+        let broker =
+            World::start_with("limits: {mailboxMessages: 2, publisherDelayMs: 0, inFlight: 1}\n").await;
         let narrow_one = narrow(connect(version, "one"), 1);
         let mut one = member_with(&broker, narrow_one, "$share/g/t", QoS::AtLeastOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -198,7 +199,7 @@ async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
 #[tokio::test]
 async fn what_waits_for_members_is_bounded_and_the_oldest_give_way() {
-    let broker = World::start_with("limits: {mailboxMessages: 2, inFlight: 1}\n").await;
+    let broker = World::start_with("limits: {mailboxMessages: 2, publisherDelayMs: 0, inFlight: 1}\n").await;
     let mut one = member(&broker, Version::V3_1_1, "one", "$share/g/t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 

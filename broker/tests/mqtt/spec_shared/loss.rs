@@ -98,7 +98,7 @@ async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
 #[tokio::test]
 async fn what_other_members_have_no_room_for_waits_until_they_have() {
     let broker = World::start_with(
-        "limits: {mailboxMessages: 3, inFlight: 1}\nsharedSubscriptions: {strategy: sticky}\n",
+        "limits: {mailboxMessages: 3, publisherDelayMs: 0, inFlight: 1}\nsharedSubscriptions: {strategy: sticky}\n",
     )
     .await;
     let mut lost = member(&broker, Version::V3_1_1, "a", "$share/g/t").await;

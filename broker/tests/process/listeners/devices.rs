@@ -43,7 +43,7 @@ async fn a_bridge_gets_in_is_not_sent_its_own_messages_and_leaves_its_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_busy_3_1_1_subscriber_keeps_its_connection_and_what_fits() {
+async fn a_busy_3_1_1_subscriber_keeps_its_connection_and_its_messages() {
     let site = Folder::with(&[]).serve("").await;
     let (mut busy, mut writer) =
         (site.enter(connect(Version::V3_1_1, "busy")).await, site.enter(user("w")).await);
@@ -53,11 +53,9 @@ async fn a_busy_3_1_1_subscriber_keeps_its_connection_and_what_fits() {
         writer.put(&number.to_string()).await;
     }
 
-    for number in 0..1_100 {
+    for number in 0..1_150 {
         assert_eq!(busy.next_topic().await, number.to_string());
     }
-    site.until_counted("messages_dropped_total{reason=\"mailbox_full\"}", 50).await;
-    site.line_with("client too slow").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -113,13 +113,12 @@ async fn a_fast_publisher_is_delayed_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_broker_above_its_watermark_slows_publishers_and_serves_again_when_the_memory_is_free() {
-    let site =
-        limited("memoryBytes: 100000000, mailboxBytes: 500000000, maximumPacketBytes: 200000000").await;
-    let (mut hoarder, mut writer) = (site.enter(user("hoarder")).await, site.enter(user("writer")).await);
-    let mut other = site.enter(user("other")).await;
-    hoarder.ask_for("t").await;
+    let site = limited("memoryBytes: 100000000, maximumPacketBytes: 200000000").await;
+    let (mut hoarder, mut other) = (site.enter(user("hoarder")).await, site.enter(user("other")).await);
 
-    writer.publish("t", &vec![1; 110_000_000], None).await;
+    // The start of a PUBLISH of 128 MiB. Unlike a mailbox, the only incomplete packet is not freed.
+    hoarder.send_raw(&[0x30, 0x80, 0x80, 0x80, 0x40]).await;
+    hoarder.send_raw(&vec![1; 110_000_000]).await;
 
     site.until_shown("/v1/status", "limits.memoryBytes").await;
     for _ in 0..300 {
@@ -129,4 +128,23 @@ async fn a_broker_above_its_watermark_slows_publishers_and_serves_again_when_the
     drop(hoarder);
     site.until_counted("troubles{affected=\"memory\"}", 0).await;
     assert_eq!(site.answer(user("late")).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn near_its_memory_limit_a_broker_closes_the_largest_mailbox() {
+    let site = limited("memoryBytes: 200000000, mailboxBytes: 500000000").await;
+    let (mut large, mut small) = (site.enter(user("large")).await, site.enter(user("small")).await);
+    let mut writer = site.enter(user("writer")).await;
+    large.ask_for("large").await;
+    small.ask_for("small").await;
+
+    for (topic, count) in [("small", 10), ("large", 250)] {
+        for _ in 0..count {
+            writer.publish(topic, &vec![1; 1_000_000], None).await;
+        }
+    }
+
+    site.line_with("this client had the largest mailbox").await;
+    assert_eq!(site.answer(user("late")).await, 0);
+    assert_eq!(small.ping().await.len(), 10);
 }

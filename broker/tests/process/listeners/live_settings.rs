@@ -133,7 +133,7 @@ async fn new_connections_get_new_terms_and_open_connections_keep_theirs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_larger_mailbox_applies_to_open_connections() {
-    let site = start("limits: {inFlight: 1, mailboxMessages: 2, mailboxBytes: 1}").await;
+    let site = start("limits: {inFlight: 1, mailboxMessages: 2, publisherDelayMs: 0, mailboxBytes: 1}").await;
     let mut slow = subscriber(&site, connect(Version::V3_1_1, "slow"), "t/#").await;
 
     change(&site, "").await;

@@ -42,7 +42,7 @@ impl Scene {
         let mut section = kafka.config(name).unwrap();
         section.bootstrap_servers = kafka.bootstrap_servers_of(listener);
         let mut config = Config { kafka: Some(section), ..Config::default() };
-        config.limits.retained_bytes = 2 << 30;
+        config.limits.retained_bytes = Some(2 << 30);
         config.mqtt.sys_interval_secs = 0;
         let folder = tempfile::tempdir().unwrap();
         let broker = Broker::start(folder.path(), config, &[]).await.unwrap();

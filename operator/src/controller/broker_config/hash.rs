@@ -66,6 +66,7 @@ pub(super) fn config_hash(config: &Config) -> String {
 
 fn version_1_hash(config: &Config) -> String {
     let mut config = config.clone();
+    config.limits.omit_previous_defaults();
     for limit in [&mut config.limits.maximum_packet_bytes, &mut config.limits.mailbox_bytes] {
         limit.take_if(|bytes| *bytes == LIMIT_OMITTED_BY_VERSION_1);
     }
@@ -101,14 +102,19 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_upgrade_writes_an_explicit_limit_of_1_mib_and_restarts_no_broker() {
-        for key in ["maximumPacketBytes", "mailboxBytes"] {
-            let spec = json!({"limits": {key: 1 << 20}});
+    fn an_operator_upgrade_writes_an_explicit_previous_default_and_restarts_no_broker() {
+        for (key, value) in [
+            ("maximumPacketBytes", 1 << 20),
+            ("mailboxBytes", 1 << 20),
+            ("mailboxMessages", 1_000),
+            ("retainedBytes", 256 << 20),
+        ] {
+            let spec = json!({"limits": {key: value}});
 
             let (first, file) = reconcile(&spec, Some(&released()));
             let (second, _) = reconcile(&spec, Some(&first));
 
-            assert!(file.contains(&format!("{key}: 1048576")), "{file}");
+            assert!(file.contains(&format!("{key}: {value}")), "{file}");
             assert_eq!([&first.spec, &second.spec], [&released().spec; 2]);
         }
     }

@@ -56,6 +56,9 @@ pub struct ClientSummary {
     pub queued_bytes: u64,
     /// Whether the send buffer of the socket is full.
     pub blocked: bool,
+    /// The limit or subscriber that delayed the client's publishes within the last minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttled_by: Option<String>,
     /// The durable backlog. Absent for a clean session, and while the session owner is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog: Option<SessionLag>,

@@ -176,6 +176,7 @@ fn build_summary(client: &Registered) -> ClientSummary {
         user: request.user.as_ref().map(ToString::to_string),
         address: client.origin.address.to_string(),
         port: client.origin.port,
+        throttled_by: client.mailbox.throttled_by(tidemill_runtime::clock::unix_ms()),
         listener: client.origin.entrance.name.to_string(),
         protocol_version: version_name(request.version).to_owned(),
         broker: request.host.id.to_string(),

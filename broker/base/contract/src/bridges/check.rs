@@ -98,6 +98,7 @@ impl Config {
                 route.group.as_deref().is_none_or(is_kafka_topic),
                 "must have 1 to 249 letters, digits, '.', '_' or '-'",
             )?;
+            require("rate", route.rate != Some(0), "must be at least 1")?;
             require(
                 "expiry",
                 route.expiry.is_none_or(|expiry| expiry >= ConfigDuration::from_secs(1)),
@@ -189,22 +190,31 @@ fn check_mqtt_bridge(bridge: &Bridge) -> Result<(), ConfigError> {
     check_each("out", &bridge.out, |OutRoute { key, headers, tombstones, .. }| {
         reject(&[("key", key.is_some()), ("headers", !headers.is_empty()), ("tombstones", *tombstones)])
     })?;
-    check_each("in", &bridge.inbound, |InRoute { from, filter, retain, start, expiry, group, .. }| {
-        reject(&[
-            ("from", from.is_some()),
-            ("retain", *retain),
-            ("start", start.is_some()),
-            ("expiry", expiry.is_some()),
-            ("group", group.is_some()),
-        ])?;
-        let filter = filter
-            .as_ref()
-            .ok_or(ConfigError::Missing { key: "filter", reason: "it selects the remote topics" })?;
-        if is_capturable(filter.strip_prefix("$SYS/").unwrap_or(filter)) {
-            return Ok(());
-        }
-        Err(invalid("filter", filter, "a topic filter of up to 256 bytes outside $share, $queue and $stream"))
-    })
+    check_each(
+        "in",
+        &bridge.inbound,
+        |InRoute { from, filter, retain, start, expiry, group, rate, .. }| {
+            reject(&[
+                ("from", from.is_some()),
+                ("retain", *retain),
+                ("start", start.is_some()),
+                ("expiry", expiry.is_some()),
+                ("group", group.is_some()),
+                ("rate", rate.is_some()),
+            ])?;
+            let filter = filter
+                .as_ref()
+                .ok_or(ConfigError::Missing { key: "filter", reason: "it selects the remote topics" })?;
+            if is_capturable(filter.strip_prefix("$SYS/").unwrap_or(filter)) {
+                return Ok(());
+            }
+            Err(invalid(
+                "filter",
+                filter,
+                "a topic filter of up to 256 bytes outside $share, $queue and $stream",
+            ))
+        },
+    )
 }
 
 fn check_each<T>(

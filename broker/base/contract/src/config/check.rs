@@ -172,10 +172,10 @@ impl Config {
         self.limits.maximum_packet_bytes.unwrap_or(if self.has_shared_store() { 1 << 20 } else { 16 << 20 })
     }
 
-    /// `limits.mailboxBytes` or its default, which has room for a 16 MiB message and for the messages around it.
+    /// `limits.mailboxBytes` or its default, without regard to the limit of a container.
     #[must_use]
     pub fn mailbox_bytes(&self) -> u32 {
-        self.limits.mailbox_bytes.unwrap_or(32 << 20)
+        self.limits.mailbox_bytes_within(self.limits.memory_bytes)
     }
 
     fn check_partitioning(&self) -> Result<(), ConfigError> {
@@ -224,8 +224,8 @@ impl Config {
         }
         for (key, value) in [
             ("limits.connections", limits.connections),
-            ("limits.mailboxMessages", limits.mailbox_messages),
-            ("limits.mailboxBytes", self.mailbox_bytes()),
+            ("limits.mailboxMessages", limits.mailbox_messages.unwrap_or(1)),
+            ("limits.mailboxBytes", limits.mailbox_bytes.unwrap_or(1)),
             ("limits.subscriptions", limits.subscriptions),
             ("limits.pendingConnections", limits.pending_connections),
             ("limits.connectionsPerSecond", limits.connections_per_second.unwrap_or(1)),
@@ -241,7 +241,8 @@ impl Config {
             1 << 20..=u64::MAX,
             "at least 1048576",
         )?;
-        range("limits.retainedBytes", limits.retained_bytes, 1..=u64::MAX, "at least 1")
+        range("limits.publisherDelayMs", limits.publisher_delay_ms().into(), 0..=3_600_000, "0 to 3600000")?;
+        range("limits.retainedBytes", limits.retained_bytes.unwrap_or(1), 1..=u64::MAX, "at least 1")
     }
 
     fn check_mqtt(&self) -> Result<(), ConfigError> {

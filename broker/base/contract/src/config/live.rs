@@ -33,7 +33,9 @@ impl Config {
     #[must_use]
     pub fn live_hash(&self) -> u64 {
         let default = Self::default();
-        let (default, own) = (values(&default), values(&default.with_live_settings_of(self)));
+        let mut own = default.with_live_settings_of(self);
+        own.limits.omit_previous_defaults();
+        let (default, own) = (values(&default), values(&own));
         let changed = own.iter().filter(|(key, value)| default.get(*key) != Some(value));
         xxh3_64(changed.map(|(key, value)| format!("{key}={value}\n")).collect::<String>().as_bytes())
     }
@@ -108,7 +110,8 @@ mod tests {
     /// Brokers and operators of different releases compare these hashes.
     #[test]
     fn the_hash_covers_exactly_the_live_settings_that_differ_from_the_default() {
-        let unchanged = config("{threads: 2, limits: {inFlight: 100, maximumPacketBytes: 4096}}");
+        let unchanged =
+            config("{threads: 2, limits: {inFlight: 100, maximumPacketBytes: 4096, mailboxMessages: 1000}}");
         let changed =
             config("{limits: {inFlight: 7}, sharedSubscriptions: {groups: [{strategy: sticky, name: a}]}}");
 

@@ -264,15 +264,20 @@ pub struct Limits {
     pub receive_maximum: u16,
     /// Maximum number of QoS 1 and 2 messages in flight to a 3.x client. A 5.0 client sends its own Receive Maximum.
     pub in_flight: u16,
-    /// Maximum number of messages in memory that wait for one connection.
-    pub mailbox_messages: u32,
-    /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB.
+    /// Maximum number of messages in memory that wait for one connection. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mailbox_messages: Option<u32>,
+    /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB, or less with little memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mailbox_bytes: Option<u32>,
     /// Maximum number of subscriptions of one session.
     pub subscriptions: u32,
-    /// Maximum memory for retained messages, in bytes.
-    pub retained_bytes: u64,
+    /// Maximum memory for retained messages, in bytes. Default: 256 MiB, or less with little memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retained_bytes: Option<u64>,
+    /// Total time for which a slow subscriber can delay publishers, in milliseconds. Default: 5,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publisher_delay_ms: Option<u32>,
     /// Maximum number of connections that have not logged in yet.
     pub pending_connections: u32,
     /// Maximum number of levels of a topic or filter.
@@ -292,6 +297,33 @@ pub struct Limits {
     pub memory_bytes: Option<u64>,
 }
 
+impl Limits {
+    /// `mailboxBytes`, or its default for a memory budget. 32 MiB have room for a 16 MiB message and its neighbors.
+    #[must_use]
+    pub fn mailbox_bytes_within(&self, budget: Option<u64>) -> u32 {
+        let share = u32::try_from(budget.unwrap_or(u64::MAX) / 8).unwrap_or(u32::MAX);
+        self.mailbox_bytes.unwrap_or(share.min(32 << 20))
+    }
+
+    /// `retainedBytes`, or its default for a memory budget.
+    #[must_use]
+    pub fn retained_bytes_within(&self, budget: Option<u64>) -> u64 {
+        self.retained_bytes.unwrap_or((budget.unwrap_or(u64::MAX) / 4).min(256 << 20))
+    }
+
+    /// `publisherDelayMs` or its default.
+    #[must_use]
+    pub fn publisher_delay_ms(&self) -> u32 {
+        self.publisher_delay_ms.unwrap_or(5_000)
+    }
+
+    /// Removes the values that equal the defaults of 0.2.0. That release omits them from its hashes.
+    pub fn omit_previous_defaults(&mut self) {
+        self.mailbox_messages.take_if(|messages| *messages == 1_000);
+        self.retained_bytes.take_if(|bytes| *bytes == 256 << 20);
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
@@ -299,10 +331,11 @@ impl Default for Limits {
             connections: 1_000_000,
             receive_maximum: 1_000,
             in_flight: 100,
-            mailbox_messages: 1_000,
+            mailbox_messages: None,
             mailbox_bytes: None,
             subscriptions: 10_000,
-            retained_bytes: 256 << 20,
+            retained_bytes: None,
+            publisher_delay_ms: None,
             pending_connections: 20_000,
             topic_levels: 128,
             connections_per_second: None,

@@ -5,6 +5,7 @@ pub mod dead_letters;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub mod inspect;
+mod levels;
 #[cfg(test)]
 mod limit_tests;
 pub mod lost;
@@ -59,6 +60,8 @@ struct Queue {
     is_at_limit: bool,
     /// False if the receiver is known to use MQTT 3.x.
     is_v5: bool,
+    /// Flow control observes its backlog.
+    is_observed: bool,
 }
 
 impl Queue {
@@ -75,6 +78,7 @@ impl Queue {
             is_near_limit: false,
             is_at_limit: false,
             is_v5: true,
+            is_observed: false,
         }
     }
 }
@@ -126,6 +130,7 @@ pub struct PartitionQueues<S> {
     counted: BTreeSet<QueueSlot>,
     ending: BTreeSet<QueueSlot>,
     lagging: BTreeSet<QueueSlot>,
+    changed_levels: BTreeSet<QueueSlot>,
     hand_outs: VecDeque<HandOut>,
     dead_letters: VecDeque<DeadLetter>,
     /// Messages that are kept outside the log; see [`parked`].
@@ -165,6 +170,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             counted: BTreeSet::new(),
             ending: BTreeSet::new(),
             lagging: BTreeSet::new(),
+            changed_levels: BTreeSet::new(),
             hand_outs: VecDeque::new(),
             dead_letters: VecDeque::new(),
             parked: BTreeMap::new(),
@@ -298,6 +304,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Removes a queue. Returns the filters to which no other queue of the partition subscribes.
     pub fn remove(&mut self, slot: QueueSlot) -> Vec<TopicFilter> {
+        self.note_level(slot);
         let Some(queue) = self.queues.remove(slot) else { return Vec::new() };
         self.by_id.remove(&queue.id);
         self.dirty.remove(&slot);

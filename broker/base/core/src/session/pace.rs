@@ -13,12 +13,17 @@ impl Pace {
         per_second.map_or(0, |rate| (amount as u64).saturating_mul(SECOND_NS).div_ceil(rate.max(1).into()))
     }
 
+    /// Counts an amount without checking the limit.
+    pub fn charge(&mut self, cost_ns: u64, now_us: u64) {
+        self.0 = self.0.max(now_us * 1_000).saturating_add(cost_ns);
+    }
+
     /// Lets something pass, however large, or returns how many microseconds it has to wait.
     pub fn pass(&mut self, cost_ns: u64, now_us: u64) -> Option<u64> {
         let now_ns = now_us * 1_000;
         let ahead_ns = self.0.checked_sub(now_ns + SECOND_NS);
         if ahead_ns.is_none() {
-            self.0 = self.0.max(now_ns).saturating_add(cost_ns);
+            self.charge(cost_ns, now_us);
         }
         ahead_ns.map(|ahead_ns| ahead_ns / 1_000 + 1)
     }

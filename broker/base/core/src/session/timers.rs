@@ -35,6 +35,11 @@ impl KeepAlive {
         self.is_paused = true;
     }
 
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
     /// Whether the client was silent for too long.
     #[must_use]
     pub fn is_expired(&self, now_ms: u64) -> bool {

@@ -1,6 +1,8 @@
 //! Buffers the messages of a shared subscription until a member can receive them.
 
+use crate::flow::Level;
 use crate::message::Message;
+use crate::queue::backlog::Tally;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -63,6 +65,12 @@ impl Backlog {
             self.waiting = VecDeque::new();
         }
         Some(first)
+    }
+
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let tally = |messages: usize, bytes: usize| Tally { messages: messages as u64, bytes: bytes as u64 };
+        Level { backlog: tally(self.len(), self.bytes), limits: tally(self.messages_max, self.bytes_max) }
     }
 
     /// How many wait.

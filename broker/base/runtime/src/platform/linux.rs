@@ -10,17 +10,25 @@ use std::path::PathBuf;
 /// A monotonic clock that continues while the machine sleeps.
 pub const BOOT_CLOCK: ClockId = ClockId::Boottime;
 
-/// The memory limit of a container in cgroup v2 and v1.
-const LIMIT_FILES: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+/// The controller in `/proc/self/cgroup`, the mount point and the memory limit file, for cgroup v2 and v1.
+const LIMIT_FILES: [(&str, &str, &str); 2] = [
+    ("::/", "/sys/fs/cgroup", "memory.max"),
+    (":memory:/", "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+];
 /// cgroup v1 reports a larger number if there is no limit.
 const LIMIT_BYTES_MAX: u64 = 1 << 50;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// The memory limit of the container, if it has one.
+/// The lowest memory limit of this process's cgroup and its ancestors.
 #[must_use]
 pub fn memory_limit_bytes() -> Option<u64> {
-    let limit = LIMIT_FILES.iter().find_map(|file| read_to_string(file).ok())?;
-    limit.trim().parse().ok().filter(|bytes| *bytes < LIMIT_BYTES_MAX)
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let files = LIMIT_FILES.iter().flat_map(|(controller, mount, file)| {
+        let own = groups.lines().find_map(|line| line.split_once(controller)).map_or("", |(_, path)| path);
+        std::path::Path::new(own).ancestors().map(move |group| PathBuf::from(mount).join(group).join(file))
+    });
+    let limits = files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok());
+    limits.filter(|bytes: &u64| *bytes < LIMIT_BYTES_MAX).min()
 }
 
 /// The resident memory of this process, without the file pages that the kernel can reclaim.

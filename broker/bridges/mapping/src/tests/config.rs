@@ -69,7 +69,7 @@ fn an_invalid_setting_is_rejected_with_its_key() {
     assert_each(
         &format!("{MQTT}, in: [{{filter: $SYS/a, topic: t, @}}]"),
         "in[0].",
-        &["from: t", "retain: true", "start: latest", "expiry: 1h", "group: g", "qos: 2"],
+        &["from: t", "retain: true", "start: latest", "expiry: 1h", "group: g", "rate: 1", "qos: 2"],
     );
     assert_each(
         &format!("kafka: {{}}, {OUT}, @"),

@@ -1,6 +1,7 @@
 //! Publishes the records of one Kafka partition in order, and tracks its position.
 
 use super::group::Group;
+use super::rate::Rate;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
 use crate::pending::{BridgeContext, Completion};
@@ -206,13 +207,20 @@ impl Reader {
     }
 
     /// Publishes waiting records. `context` is woken when more can be done, unless the budget of `turn` is used up.
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, context: &mut Context<'_>) {
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, rate: &mut Rate, context: &mut Context<'_>) {
         loop {
             self.collect(turn.now, context);
             self.back_pressure.take_if(|relief| relief.poll_unpin(context).is_ready());
             let is_full =
                 self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= turn.in_flight_bytes_max;
             if is_full || self.back_pressure.is_some() || turn.budget == 0 || self.group.has_ended() {
+                return;
+            }
+            if rate.is_reached(context) {
+                // Waiting for the rate is not a stall.
+                if self.in_flight.is_empty() {
+                    self.progressed_at = turn.now;
+                }
                 return;
             }
             let Some((extent, waiting)) = self.waiting.pop_front() else {
@@ -224,6 +232,10 @@ impl Reader {
                     self.waiting_bytes -= extent.bytes;
                     self.in_flight_bytes += extent.bytes;
                     self.in_flight.push_back((extent, completion));
+                    // The end of the turn gives the next record to another partition.
+                    if rate.count(turn.batch.now_us()) {
+                        turn.budget = 0;
+                    }
                 }
                 Err(relief) => {
                     self.waiting.push_front((extent, waiting));

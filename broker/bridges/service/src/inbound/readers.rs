@@ -1,5 +1,6 @@
 //! Distributes the fetched records of a topic to its readers, within a shared memory limit.
 
+use super::rate::Rate;
 use super::reader::{Fetch, Reader, Turn};
 use super::route::Route;
 use crate::ingress::Ingress;
@@ -27,6 +28,7 @@ pub(super) struct Readers {
     busy: VecDeque<u16>,
     /// Whether the memory limit was reached since the last lag measurement.
     pub(super) was_full: bool,
+    pub(super) rate: Rate,
 }
 
 /// Why a turn must be followed by another one.
@@ -75,7 +77,7 @@ impl Readers {
             let Some(reader) = self.all.get_mut(&partition) else { continue };
             let condition = |reader: &Reader, now| (reader.fetch, reader.may_start(now), reader.is_closed());
             let before = condition(reader, turn.now);
-            reader.advance(&mut turn, context);
+            reader.advance(&mut turn, &mut self.rate, context);
             if condition(reader, turn.now) != before {
                 end = Some(TurnEnd::ReaderChanged);
             }

@@ -112,6 +112,9 @@ impl Reading<'_> {
             }
             has_readers || !(slot.group.has_ended() || (is_leaving && slot.is_stored()))
         });
+        let rate = self.definition.as_ref().and_then(|definition| definition.route().definition.rate);
+        let partitions = layout.map_or(1, |layout| layout.partitions.into());
+        state.readers.rate.configure(rate, state.readers.all.len(), partitions);
         state.readers.suspend_blocked();
         if state.readers.all.values().any(|reader| reader.fetch == Fetch::OutOfRange) {
             self.route.inspect_now.notify_one();

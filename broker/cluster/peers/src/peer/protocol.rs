@@ -6,7 +6,7 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
 const CAPABILITIES: &[&str] =
-    &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE, DIAGNOSTICS, DIRECT_PATH];
+    &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE, DIAGNOSTICS, DIRECT_PATH, FLOW_CONTROL];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
@@ -28,6 +28,9 @@ pub const DIAGNOSTICS: &str = "diagnostics";
 
 /// The broker sends and accepts [`Appended`](crate::wire::link::Appended) frames.
 pub const DIRECT_PATH: &str = "direct-path";
+
+/// The broker delays its publishers for [`Pause`](crate::wire::pause::Pause) frames.
+pub const FLOW_CONTROL: &str = "flow-control";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

@@ -11,7 +11,7 @@ pub struct Frame {
     /// Counts the frames on the data lane of this link, from 1. It is 0 on the control lane.
     #[prost(uint64, tag = "2")]
     pub data_sequence: u64,
-    #[prost(oneof = "frame::Body", tags = "8, 9, 10, 11, 12, 16, 17, 18, 40, 42, 43, 45, 48, 52, 53, 60, 61, 62, 68, 69, 33, 34, 50, 51, 64, 65, 66, 67")]
+    #[prost(oneof = "frame::Body", tags = "8, 9, 10, 11, 12, 16, 17, 18, 40, 42, 43, 45, 48, 52, 53, 60, 61, 62, 63, 68, 69, 33, 34, 50, 51, 64, 65, 66, 67")]
     pub body: ::core::option::Option<frame::Body>,
 }
 /// Nested message and enum types in `Frame`.
@@ -63,6 +63,9 @@ pub mod frame {
         /// Data lane. Needs the capability "direct-path".
         #[prost(message, tag = "62")]
         Appended(super::Appended),
+        /// Needs the capability "flow-control".
+        #[prost(message, tag = "63")]
+        Pause(super::Pause),
         #[prost(message, tag = "68")]
         Request(super::Request),
         /// See Response.data_lane.
@@ -87,6 +90,20 @@ pub mod frame {
         #[prost(message, tag = "67")]
         StreamAnswer(super::Piece),
     }
+}
+/// The receiver delays QoS 1 and QoS 2 publishes that match a filter.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pause {
+    /// The frame replaces the sender's pause with this ID.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// 0 ends the pause.
+    #[prost(uint32, tag = "2")]
+    pub time_ms: u32,
+    #[prost(string, tag = "3")]
+    pub subscriber: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The sender has appended to a log in a database. Readers also poll, so the frame may be lost.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

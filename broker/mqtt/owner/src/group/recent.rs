@@ -30,7 +30,7 @@ impl Recent {
     pub(super) fn push(&mut self, offset: Offset, message: Arc<Message>) {
         self.bytes += message.queue_bytes();
         self.messages.push_back((offset, message));
-        while self.messages.len() > MESSAGES_MAX || self.bytes > BYTES_MAX {
+        while self.messages.len() > MESSAGES_MAX || self.bytes > tidemill_runtime::memory::scaled(BYTES_MAX) {
             let Some((offset, message)) = self.messages.pop_front() else { return };
             self.bytes -= message.queue_bytes();
             self.from = offset + 1;

@@ -30,12 +30,16 @@ impl Connection {
             }
             CloseReason::Broker(code) => (Initiator::Broker(code), reason_string(Answer::Disconnect, code)),
         };
+        let mut words = self.close_words(reason).or(usual).unwrap_or_default();
+        if let Some(cause) = self.mailbox.throttled_by(unix_ms()) {
+            words = format!("{words}; its publishes were throttled by {cause}").into();
+        }
         self.record(Event::Closed {
             connection: self.registered.number(),
             address: self.registered.origin.address,
             is_persistent: self.expiry_secs() > 0,
             by,
-            reason: &self.close_words(reason).or(usual).unwrap_or_default(),
+            reason: &words,
         });
     }
 

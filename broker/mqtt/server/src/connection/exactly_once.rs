@@ -114,6 +114,15 @@ impl ExactlyOnceWork {
         Self(Some(Box::new(Work { stored, inherited: incoming.clone(), ..Work::default() })))
     }
 
+    /// Whether a publish waits until its packet ID is stored.
+    #[inline]
+    pub(super) fn has_unrouted(&self) -> bool {
+        self.0.as_ref().is_some_and(|work| {
+            !work.waiting.publishes.is_empty()
+                || work.under_way.as_ref().is_some_and(|(_, steps)| !steps.publishes.is_empty())
+        })
+    }
+
     fn is_idle(&self) -> bool {
         let is_idle = |work: &Work| work.under_way.is_none() && work.waiting.publishes.is_empty();
         self.0.as_ref().is_none_or(|work| is_idle(work))

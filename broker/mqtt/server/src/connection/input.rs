@@ -79,6 +79,10 @@ impl Input {
         self.rest.is_some()
     }
 
+    pub(super) fn rest(&self) -> &[u8] {
+        self.rest.as_deref().map_or(&[], |rest| rest)
+    }
+
     pub(super) fn rest_bytes(&self) -> usize {
         self.rest.as_ref().map_or(0, |rest| rest.len())
     }

@@ -1,5 +1,6 @@
 //! Handles the packets of a connected client.
 
+use super::read_ahead::SHORT_WAIT_US;
 use super::{Connection, stall};
 use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
 use crate::metrics::{DropReason, shortened};
@@ -22,6 +23,7 @@ const RECORD_FIELDS_BYTES: usize = 1_024;
 
 impl Connection {
     /// Can also take the following packets of a burst from `input`.
+    #[inline(always)]
     pub(super) fn handle_packet(
         &mut self,
         packet: Packet,
@@ -32,7 +34,7 @@ impl Connection {
             Packet::Publish(publish) => self.handle_publish(publish, input, batch),
             Packet::Ack(ack) => self.handle_ack(&ack, input, batch),
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
-                self.begin_work(packet, batch);
+                self.handle_change(packet, batch);
                 ControlFlow::Continue(())
             }
             Packet::PingReq => {
@@ -61,8 +63,8 @@ impl Connection {
         if self.skips_while_draining(&publish) {
             return ControlFlow::Continue(());
         }
-        if self.must_wait(&publish) || self.must_hold_back(&publish, batch.now_us()) {
-            self.rare.to_mut().held = Some(Box::new(publish));
+        if let Some(delay_us) = self.must_wait(&publish, batch.now_us()) {
+            self.hold_packet(Packet::Publish(publish), batch, delay_us);
             return ControlFlow::Continue(());
         }
         batch.count_received(publish.qos, publish.payload.len());
@@ -180,25 +182,27 @@ impl Connection {
         record_bytes as u64 > u64::from(self.services.packet_bytes_max) + u64::from(RECORD_OVERHEAD_BYTES)
     }
 
-    /// Whether a PUBLISH must wait. Publishes above the receive maximum wait for an acknowledgment. Those
-    /// that need a congested log, store, stream or peer wait for it; a retained message at any QoS.
-    fn must_wait(&mut self, publish: &PublishPacket) -> bool {
-        let topic = || self.inbound.resolve_topic(publish).ok();
-        if let Some(relief) = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache)
-        {
-            self.rare.to_mut().relief = Some(relief);
-            return true;
+    /// If a PUBLISH must wait, returns the time after which the connection reads ahead. It can wait for earlier packets, a
+    /// congested destination, the Receive Maximum, its authorization or its rate.
+    #[inline]
+    fn must_wait(&mut self, publish: &PublishPacket, now_us: u64) -> Option<u64> {
+        if self.is_publish_too_early(publish) {
+            return Some(SHORT_WAIT_US);
         }
-        publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full()
-    }
-
-    /// Whether it waits for its right or for its rate. Asked last, because it counts against the rate if not.
-    fn must_hold_back(&mut self, publish: &PublishPacket, now_us: u64) -> bool {
-        let Some(relief) = self.rights_relief(publish).or_else(|| self.pace_relief(publish, now_us)) else {
-            return false;
+        let topic = || self.inbound.resolve_topic(publish).ok();
+        let relief = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache);
+        let (relief, delay_us) = if let Some(relief) = relief {
+            (relief, if self.report_pause(publish, now_us) { 0 } else { SHORT_WAIT_US })
+        } else if publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full() {
+            return Some(SHORT_WAIT_US);
+        } else if let Some(relief) = self.rights_relief(publish) {
+            (relief, SHORT_WAIT_US)
+        } else {
+            // This is last, because a PUBLISH that passes counts against the rate.
+            (self.pace_relief(publish, now_us)?, 0)
         };
         self.rare.to_mut().relief = Some(relief);
-        true
+        Some(delay_us)
     }
 
     fn handle_ack(

@@ -1,9 +1,11 @@
 //! What all connections of a broker share.
 
 use super::Settings;
+use super::backlogs::Backlogs;
+use super::read_ahead;
 use super::unfinished::UnfinishedPackets;
 use crate::access::AccessControl;
-use crate::mailbox::{MailboxContext, MailboxLimits};
+use crate::mailbox::{BacklogControl, MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::router::Router;
@@ -19,6 +21,8 @@ use tidemill_core::member::Member;
 use tidemill_core::session::streams::stream_of;
 use tidemill_core::topic::levels;
 use tidemill_runtime::lifecycle::{Lifecycle, Phase};
+use tidemill_runtime::memory::{budget, scaled};
+use tokio::sync::Semaphore;
 
 /// What all connections of a broker use.
 #[derive(Debug)]
@@ -31,6 +35,9 @@ pub struct Services {
     /// `limits.maximumPacketBytes` or its default.
     pub packet_bytes_max: u32,
     pub(super) unfinished: Arc<UnfinishedPackets>,
+    /// The bytes that paused connections may read ahead.
+    pub(super) read_ahead: Arc<Semaphore>,
+    backlogs: Arc<Backlogs>,
     pub validity: Arc<Validity>,
     pub router: Arc<Router>,
     pub registry: Arc<Registry>,
@@ -86,24 +93,47 @@ impl Services {
         let metrics = router.metrics().clone();
         let membership = Arc::clone(&validity);
         let may_acknowledge = Box::new(move || membership.is_valid());
-        Arc::new(Self {
+        let backlogs = Backlogs::new(&registry, router.flow());
+        let control = Some(Arc::clone(&backlogs) as _);
+        let services = Arc::new(Self {
             own,
 
             settings: RwLock::new(Settings::new(config)),
             topic_levels: config.limits.topic_levels.into(),
             packet_bytes_max: config.maximum_packet_bytes(),
             unfinished: UnfinishedPackets::new(config),
+            read_ahead: Arc::new(Semaphore::new(scaled(read_ahead::TOTAL_BYTES_MAX))),
+            backlogs,
             validity,
             router,
             registry,
             owner: OwnerHandle(owner),
             streams,
-            mailboxes: Arc::new(MailboxContext { limits, metrics: metrics.clone(), may_acknowledge }),
+            mailboxes: Arc::new(MailboxContext {
+                limits,
+                metrics: metrics.clone(),
+                control,
+                may_acknowledge,
+            }),
             metrics,
             lifecycle,
             short_of_memory: AtomicBool::new(false),
             gate,
-        })
+        });
+        services.configure_backlogs(config);
+        services
+    }
+
+    fn configure_backlogs(&self, config: &Config) {
+        let budget = budget(config.limits.memory_bytes);
+        self.backlogs.set_budget(budget);
+        self.router.set_retained_bytes(config.limits.retained_bytes_within(budget));
+        self.router.flow().set_delay_ms(config.limits.publisher_delay_ms());
+    }
+
+    /// Frees the largest mailboxes if the process is near its memory budget.
+    pub fn check_memory(&self) {
+        self.backlogs.check_memory(&self.mailboxes.limits);
     }
 
     /// The newest live settings. This takes a lock, so a connection keeps the result.
@@ -118,7 +148,7 @@ impl Services {
         self.unfinished.configure(config);
         self.mailboxes.limits.set(MailboxLimits::of(config));
         self.router.configure_groups(config);
-        self.router.set_retained_bytes(config.limits.retained_bytes);
+        self.configure_backlogs(config);
         let previous = std::mem::replace(&mut *self.settings.write(), Settings::new(config));
         previous.is_outdated.store(true, Ordering::Release);
         // Other connections notice the change before they handle their next packet.

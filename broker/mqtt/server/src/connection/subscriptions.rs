@@ -1,7 +1,8 @@
-//! SUBSCRIBE and UNSUBSCRIBE: one after the other, in the background of the connection, so that the client's other
-//! packets do not wait until all brokers know the new routes.
+//! SUBSCRIBE and UNSUBSCRIBE: one after the other, in the background of the connection, so that deliveries and
+//! acknowledgments continue until all brokers know the new routes.
 
 mod live;
+mod merge;
 mod planned;
 
 use super::Connection;
@@ -25,7 +26,7 @@ use tidemill_core::packet::{Answer, Packet, QoS, ReasonCode, SubAck, Subscribe, 
 use tidemill_core::topic::SubscriptionTarget;
 use tokio::time::timeout;
 
-/// SUBSCRIBE and UNSUBSCRIBE packets that wait for the one before them; at the bound the socket is not read.
+/// SUBSCRIBE and UNSUBSCRIBE packets that wait for the one before them. At the limit, the connection is paused.
 const WAITING_MAX: usize = 16;
 
 /// What is under way, and what waits for it.
@@ -137,7 +138,8 @@ impl Connection {
                     ready!(self.feeds.poll_ended(context));
                 }
                 let behind = ready!(gate.as_mut().poll(context));
-                self.mailbox.send(answer, batch);
+                self.send_answer(answer, batch);
+                self.mailbox.update_paced_filters();
                 self.feeds.start_opened();
                 self.feeds.register(&self.registered);
                 retained.drain(..).for_each(|request| self.retained.begin(request));
@@ -156,7 +158,14 @@ impl Connection {
     fn advance(&mut self, mut work: Box<Work>, next: Option<Stage>, batch: &mut WriteBatch) {
         let mut next = next;
         while next.is_none() {
-            let Some(packet) = work.waiting.pop_front() else { return };
+            // A packet that has failed gets no answer.
+            if let Some(rare) = self.rare.get_mut() {
+                rare.merged.clear();
+            }
+            let Some(mut packet) = work.waiting.pop_front() else { return };
+            if let Packet::Subscribe(first) = &mut packet {
+                self.merge_subscribes(first, &mut work.waiting);
+            }
             next = self.stage_of(packet, batch);
         }
         if let Some(stage) = next {
@@ -230,7 +239,7 @@ impl Connection {
         let accepted = planned.newest();
         if accepted.is_empty() {
             let answer = self.build_suback(&planned, planned.reasons([]));
-            self.mailbox.send(&Packet::SubAck(answer), batch);
+            self.send_answer(&Packet::SubAck(answer), batch);
             self.confirm_joins();
             return None;
         }
@@ -353,6 +362,7 @@ impl Connection {
             return Some(Stage::AccessControl(futures::future::ready(None).boxed(), answer, Vec::new()));
         }
         self.mailbox.send(&answer, batch);
+        self.mailbox.update_paced_filters();
         None
     }
 

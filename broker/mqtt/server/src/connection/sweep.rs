@@ -40,6 +40,7 @@ fn give_memory_back() {
 pub(super) async fn time_sweeps(services: &Services, rounds: &watch::Sender<()>) {
     time_rounds(&services.validity, || {
         services.router.sweep_retained(unix_ms());
+        services.router.flow().sweep();
         rounds.send_replace(());
     })
     .await;

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A connection may keep this much without being counted, so ordinary packets take no lock.
 const FREE_BYTES: usize = 64 << 10;
-/// The limit if `limits.memoryBytes` is not set.
+/// The limit without a memory budget.
 const TOTAL_BYTES: u64 = 256 << 20;
 /// The same two numbers for CONNECT. They are separate, so that unauthenticated clients cannot close other connections.
 const CONNECT_FREE_BYTES: usize = 16 << 10;
@@ -75,7 +75,8 @@ impl UnfinishedPackets {
 }
 
 fn bytes_max(config: &Config) -> usize {
-    let share = config.limits.memory_bytes.map_or(TOTAL_BYTES, |bytes| bytes / 4);
+    let share =
+        tidemill_runtime::memory::budget(config.limits.memory_bytes).map_or(TOTAL_BYTES, |bytes| bytes / 4);
     usize::try_from(share.max(2 * u64::from(config.maximum_packet_bytes()))).unwrap_or(usize::MAX)
 }
 

@@ -16,8 +16,8 @@ const SLICES_MAX: usize = 64;
 const SPARE_BUFFERS_MAX: usize = 64;
 /// Larger buffers are freed instead of returned to the pool.
 const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
-/// Unwritten bytes, without shared payloads, above which nothing is read from the client.
-const CROWDED_BYTES: usize = 1 << 20;
+/// Unwritten packets other than PUBLISH above which nothing is read from the client.
+const CROWDED_RESPONSES: usize = 1 << 18;
 const FRESH_BUFFER_BYTES: usize = 2 * 1024;
 
 thread_local! {
@@ -161,8 +161,8 @@ pub(super) struct OutBuffer {
     front: Option<Box<Chunk>>,
     back: Option<Box<Chunk>>,
     /// Size of the chunk that a writer has taken.
-    taken_bytes: usize,
-    taken_messages: usize,
+    taken_bytes: u32,
+    taken_messages: u32,
 }
 
 impl OutBuffer {
@@ -177,20 +177,19 @@ impl OutBuffer {
 
     /// Number of bytes that are not written, including those that a writer has taken.
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.sum(Chunk::len) + self.taken_bytes
+        self.sum(Chunk::len) + self.taken_bytes as usize
     }
 
-    /// Whether the client must read before the broker answers more of its packets. Shared payloads only count against
-    /// `bytes_max`, so that the PINGREQ of a client that is downloading a large message is read.
+    /// Whether the client must read before the broker answers more of its packets. Messages only count against
+    /// `bytes_max`, so that the PINGREQ of a client with a backlog is read.
     pub(super) fn is_crowded(&self, bytes_max: usize) -> bool {
-        let shared_bytes = self.sum(|chunk| chunk.shared_bytes);
         self.unsent_bytes() >= bytes_max
-            || self.unsent_bytes() - shared_bytes - self.taken_bytes >= CROWDED_BYTES
+            || self.sum(|chunk| chunk.packets.saturating_sub(chunk.messages) as usize) >= CROWDED_RESPONSES
     }
 
     /// Number of messages that are not written, including those that a writer has taken.
     pub(super) fn unsent_messages(&self) -> usize {
-        self.sum(Chunk::messages) + self.taken_messages
+        self.sum(Chunk::messages) + self.taken_messages as usize
     }
 
     /// Takes the next chunk to write. There must be only one writer at a time, and it must call [`Self::give_back`].
@@ -200,7 +199,8 @@ impl OutBuffer {
             chunk.recycle();
             return None;
         }
-        (self.taken_bytes, self.taken_messages) = (chunk.len(), chunk.messages());
+        (self.taken_bytes, self.taken_messages) =
+            (chunk.len().try_into().unwrap_or(u32::MAX), chunk.messages);
         Some(chunk)
     }
 

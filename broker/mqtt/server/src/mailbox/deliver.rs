@@ -2,9 +2,9 @@
 
 use super::acks::encode_ack;
 use super::publish::write_with_alias;
-use super::{CloseReason, Inner, Mailbox, MailboxContext, MailboxLimits, WriteBatch};
+use super::{CloseReason, Inner, Mailbox, MailboxContext, WriteBatch};
 use crate::access::Decision;
-use crate::metrics::{DropReason, shortened};
+use crate::metrics::DropReason;
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 use tidemill_codec::{EncodeError, PublishParts};
@@ -60,8 +60,8 @@ impl MailboxContext {
 }
 
 impl Mailbox {
-    /// Delivers one message from memory. If the mailbox is full, it is dropped and counted; at QoS 1 and 2 a 5.0 client, which
-    /// can be told, is disconnected with 0x97.
+    /// Delivers one message from memory. If the mailbox is full, it is dropped and counted. At QoS 1 and 2, the client is also
+    /// disconnected, so that it can detect the loss.
     pub fn deliver(self: &Arc<Self>, delivery: LiveDelivery<'_>, batch: &mut WriteBatch) {
         self.deliver_with_key(delivery, &self.context.key_of(delivery.message), batch);
     }
@@ -90,9 +90,17 @@ impl Mailbox {
         {
             let sending = Sending { qos: QoS::AtMostOnce, packet_id: None, dup: false };
             write_publish(&mut inner, &self.context, Outgoing::live(&delivery, key, sending), batch);
-            return self.mark_dirty(&mut inner, batch);
+            self.mark_dirty(&mut inner, batch);
+            if !inner.is_blocked {
+                return;
+            }
+        } else {
+            self.take(&mut inner, delivery, key, Taken::New(Source::Live), batch);
+            if !inner.is_blocked && inner.outbound.pending_count() == 0 {
+                return;
+            }
         }
-        self.take(&mut inner, delivery, key, Taken::New(Source::Live), batch);
+        self.handle_growth(inner, qos, message.payload.len());
     }
 
     /// The client may have missed a message. [`Self::deliver`] drops all later ones, so the client never sees a gap within
@@ -274,37 +282,12 @@ impl Mailbox {
 
     #[cold]
     fn handle_full(&self, mut inner: MutexGuard<'_, Inner>, message: &Arc<Message>, qos: QoS) {
-        if qos == QoS::AtMostOnce || !inner.encoder.version().is_v5() {
-            inner.report_drop(&self.context.metrics, message, qos, DropReason::MailboxFull);
-            if qos != QoS::AtMostOnce
-                && let Some(left_out) = self.context.metrics.access().take_line("mailbox")
-            {
-                tracing::info!(
-                    client_id = shortened(&inner.client_id),
-                    left_out,
-                    "client too slow; message dropped"
-                );
-            }
-            return;
+        if qos == QoS::AtMostOnce {
+            return inner.report_drop(&self.context.metrics, message, qos, DropReason::MailboxFull);
         }
         inner.report_drop(&self.context.metrics, message, qos, DropReason::SlowClientClosed);
         inner.closing = Some(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED));
         super::wake(inner);
-    }
-}
-
-impl MailboxLimits {
-    /// Whether there is no room for another message of `bytes`.
-    #[inline]
-    pub(super) fn are_reached(self, inner: &Inner, bytes: usize) -> bool {
-        let mut waiting = inner.buffer.unsent_bytes() + inner.outbound.pending_bytes();
-        let mut messages = inner.buffer.unsent_messages() + inner.outbound.pending_count();
-        if let Some(undecided) = &inner.undecided {
-            waiting += undecided.bytes;
-            messages += undecided.deliveries.len();
-        }
-        // An empty mailbox accepts a message of any size.
-        messages >= self.messages || (waiting > 0 && waiting + bytes > self.bytes)
     }
 }
 

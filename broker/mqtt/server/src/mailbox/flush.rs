@@ -218,6 +218,7 @@ mod tests {
         let context = Arc::new(MailboxContext {
             limits: MailboxLimits { messages: 20, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         });
         let mailbox = Mailbox::new(context, Flush::Probe(Arc::default()));
@@ -243,6 +244,7 @@ mod tests {
         let context = Arc::new(MailboxContext {
             limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         });
         let mailbox = Mailbox::new(context, Flush::PlainTcp(Arc::new(writer)));
@@ -271,6 +273,7 @@ mod tests {
         let context = Arc::new(MailboxContext {
             limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
             metrics: metrics.clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         });
         let mailbox = Mailbox::new(context, Flush::PlainTcp(Arc::clone(&writer)));

@@ -63,6 +63,9 @@ impl Mailbox {
         }
         let key = self.context.key_of(delivery.message);
         self.take(&mut inner, delivery, &key, Taken::New(Source::Shared(share)), batch);
+        if inner.is_blocked && delivery.message.qos == QoS::AtMostOnce {
+            self.handle_growth(inner, QoS::AtMostOnce, delivery.message.payload.len());
+        }
         Offer::Taken
     }
 

@@ -1,7 +1,7 @@
 //! Deliveries of streams. They wait in the stream, never here.
 
 use super::deliver::{Outgoing, encode_allowed};
-use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
+use super::{Inner, LiveDelivery, Mailbox, WriteBatch};
 use std::sync::Arc;
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::packet::{PacketId, QoS};
@@ -25,7 +25,7 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         match (self.can_send_now(&mut inner, qos, 0), qos) {
             (false, _) => 0,
-            (true, QoS::AtMostOnce) => self.context.limits.get().messages.div_ceil(2),
+            (true, QoS::AtMostOnce) => self.context.limits.get().for_replay().messages,
             (true, QoS::AtLeastOnce | QoS::ExactlyOnce) => inner.outbound.room(),
         }
     }
@@ -55,14 +55,12 @@ impl Mailbox {
         sending.packet_id.filter(|id| inner.outbound.is_in_use(*id)).map_or(Pushed::Done, Pushed::InFlight)
     }
 
-    /// Whether a message that can wait elsewhere fits the receive maximum and half of the mailbox.
+    /// Whether a message that can wait elsewhere fits the receive maximum and its part of the mailbox.
     pub(super) fn can_send_now(&self, inner: &mut Inner, qos: QoS, bytes: usize) -> bool {
         if !inner.takes_deliveries() {
             return false;
         }
-        let limits = self.context.limits.get();
-        let half = MailboxLimits { messages: limits.messages.div_ceil(2), bytes: limits.bytes / 2 };
-        if half.are_reached(inner, bytes) {
+        if self.context.limits.get().for_replay().are_reached(inner, bytes) {
             inner.is_room_awaited = true;
             return false;
         }

@@ -32,14 +32,15 @@ impl Router {
 }
 
 impl LocalRoute<'_> {
-    /// Publishes another message with the same topic and QoS. Does nothing and returns false if the routes have changed.
+    /// Publishes another message with the same topic and QoS. Does nothing and returns false if the routes have changed or
+    /// the topic can be paused.
     #[inline]
     pub(crate) fn publish(&self, message: &Arc<Message>, batch: &mut WriteBatch) -> bool {
         let Self { router, matches } = *self;
         // The order of these reads is that of `Router::route`.
-        let needs_log =
-            message.qos != QoS::AtMostOnce && router.unknown_partitions.load(Ordering::Acquire) != 0;
-        if needs_log || !router.tables.is_current(matches.version) {
+        let needs_checks = message.qos != QoS::AtMostOnce
+            && (router.unknown_partitions.load(Ordering::Acquire) != 0 || router.flow.is_active());
+        if needs_checks || !router.tables.is_current(matches.version) {
             return false;
         }
         router.deliver_local(message, &router.record_publish(message, matches, 0), matches, batch);

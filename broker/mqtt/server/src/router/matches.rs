@@ -286,6 +286,7 @@ mod tests {
         let context = Arc::new(MailboxContext {
             limits: MailboxLimits { messages: 1, bytes: 1 }.into(),
             metrics: Metrics::new().unwrap(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         });
         let new = |_| Mailbox::new(Arc::clone(&context), Flush::Probe(Arc::new(Probe::default())));

@@ -30,6 +30,7 @@ impl RouterProbe {
         let context = MailboxContext {
             limits: MailboxLimits { messages: 16, bytes: 4_096 }.into(),
             metrics: router.metrics().clone(),
+            control: None,
             may_acknowledge: Box::new(|| true),
         };
         let mailbox = Mailbox::new(Arc::new(context), Flush::Probe(Arc::clone(&arrivals)));

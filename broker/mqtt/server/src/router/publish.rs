@@ -129,6 +129,11 @@ impl Router {
         if relief.is_some() || qos == QoS::AtMostOnce {
             return relief;
         }
+        if self.flow.is_active()
+            && let Some(relief) = topic().and_then(|topic| self.flow.relief(&topic))
+        {
+            return Some(relief);
+        }
         if self.log.is_congested() && topic().is_some_and(|topic| self.needs_log(&topic, cache)) {
             return Some(self.log.relieved());
         }

@@ -93,7 +93,15 @@ impl Router {
         }
         let (strategy, limits) = (strategy_of(&index.settings.strategies, target), index.settings.limits);
         let group = index.add(|id| {
-            ShareGroup::new(id, target.clone(), strategy, limits, &self.metrics, &self.shared.backlogs)
+            ShareGroup::new(
+                id,
+                target.clone(),
+                strategy,
+                limits,
+                &self.metrics,
+                &self.shared.backlogs,
+                &self.flow,
+            )
         });
         group.has_queue.store(index.with_queue.contains(target), Ordering::Release);
         self.tables.insert(target.filter(), Entry::Shared(Arc::clone(&group)));

@@ -51,7 +51,7 @@ impl Cache {
         while let Some((&inside, _)) = kept.runs.range(key..(partition, run.offsets.end)).next() {
             gone.push(kept.remove(inside));
         }
-        while kept.bytes + bytes > BYTES_MAX
+        while kept.bytes + bytes > tidemill_runtime::memory::scaled(BYTES_MAX)
             && let Some((_, oldest)) = kept.by_use.pop_first()
         {
             gone.push(kept.remove(oldest));

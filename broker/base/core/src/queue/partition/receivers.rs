@@ -57,6 +57,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             && let Some(receiver) = queue.progress.receivers().slot_of(client_id)
         {
             queue.progress.detach(receiver);
+            self.note_level(slot);
             self.hand_out_parked(slot, now_ms);
         }
         self.note_lag(slot);

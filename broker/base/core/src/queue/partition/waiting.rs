@@ -111,6 +111,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Notes when a queue passes 4/5 of a limit, and when it has drained to 3/5.
     pub(super) fn note_near_limit(&mut self, slot: QueueSlot) {
+        self.note_level(slot);
         let limits = self.limits;
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let waiting = queue.progress.waiting();

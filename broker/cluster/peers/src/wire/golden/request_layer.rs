@@ -163,6 +163,12 @@ fn the_frames_of_protocol_4_match_their_recording() {
     frames.push(Body::AppendHint(AppendHint { log: 7, partitions: (1 << 63) | 5 }));
     let records = vec!["a".into(), "b".into()];
     frames.push(Body::Appended(link::Appended { partition: 3, first_offset: 7, append_time_ms: 9, records }));
+    frames.push(Body::Pause(crate::wire::pause::Pause {
+        id: 3,
+        time_ms: 7,
+        subscriber: "a".into(),
+        filters: vec!["b".into()],
+    }));
 
     assert_recorded(frames, include_str!("protocol_4.txt"));
 }

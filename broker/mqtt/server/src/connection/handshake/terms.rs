@@ -70,7 +70,7 @@ pub(super) fn lifetime(settings: &Settings, connect: &Connect) -> SessionLifetim
     if expiry_secs == 0 { SessionLifetime::Clean } else { SessionLifetime::Persistent { expiry_secs } }
 }
 
-/// The window for unacknowledged deliveries: the client's receive maximum, but not more than a mailbox may hold.
+/// The window for unacknowledged deliveries: the client's receive maximum, but at most `limits.mailboxMessages` or 1,000.
 pub(super) fn window(settings: &Settings, connect: &Connect) -> NonZeroU16 {
     let accepted = match connect.version {
         Version::V5 => connect.receive_maximum.unwrap_or(NonZeroU16::MAX),
@@ -78,7 +78,7 @@ pub(super) fn window(settings: &Settings, connect: &Connect) -> NonZeroU16 {
             NonZeroU16::new(settings.limits.in_flight).unwrap_or(NonZeroU16::MIN)
         }
     };
-    let most = u16::try_from(settings.limits.mailbox_messages).unwrap_or(u16::MAX);
+    let most = u16::try_from(settings.limits.mailbox_messages.unwrap_or(1_000)).unwrap_or(u16::MAX);
     NonZeroU16::new(accepted.get().min(most)).unwrap_or(NonZeroU16::MIN)
 }
 

@@ -19,7 +19,12 @@ impl Client {
     fn new(version: Version) -> Self {
         let metrics = Metrics::new().unwrap();
         let limits = MailboxLimits { messages: 1, bytes: 1_000 }.into();
-        let context = MailboxContext { limits, metrics: metrics.clone(), may_acknowledge: Box::new(|| true) };
+        let context = MailboxContext {
+            limits,
+            metrics: metrics.clone(),
+            control: None,
+            may_acknowledge: Box::new(|| true),
+        };
         let mailbox = Mailbox::new(Arc::new(context), Flush::Probe(Arc::default()));
         mailbox.open(OpenedClient {
             client_id: "app".into(),

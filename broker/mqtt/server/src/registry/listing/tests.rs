@@ -19,7 +19,8 @@ fn registry_with(clients: u32) -> Arc<Registry> {
         (Member { id: MemberId::new("a"), incarnation: Incarnation(1) }, Metrics::new().unwrap());
     let registry = Arc::new(Registry::new(own.clone(), Partitioning::new(4, 4).unwrap(), metrics.clone()));
     let limits = MailboxLimits { messages: 1, bytes: 1 }.into();
-    let context = Arc::new(MailboxContext { limits, metrics, may_acknowledge: Box::new(|| true) });
+    let context =
+        Arc::new(MailboxContext { limits, metrics, control: None, may_acknowledge: Box::new(|| true) });
     let listener = Arc::new(ListenerInfo {
         name: "mqtt".into(),
         admits_anonymous: true,

@@ -71,7 +71,8 @@ impl PendingPublishes {
     /// If the queue is full, returns a future that completes when half of it is routed.
     pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
         let waiting = self.waiting.lock();
-        let is_full = waiting.all.len() >= MESSAGES_MAX || waiting.bytes >= BYTES_MAX;
+        let is_full =
+            waiting.all.len() >= MESSAGES_MAX || waiting.bytes >= tidemill_runtime::memory::scaled(BYTES_MAX);
         is_full.then(|| self.wait_until_routed(waiting.last_sequence - waiting.all.len() as u64 / 2))
     }
 

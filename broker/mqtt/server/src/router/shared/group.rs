@@ -14,6 +14,8 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use tidemill_cluster_api::flow::{FlowControl, Pacer};
+use tidemill_core::flow::Allowance;
 use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, SubscriptionOptions};
@@ -36,6 +38,7 @@ pub(in crate::router) struct ShareGroup {
     metrics: Metrics,
     /// Number of groups of the broker with a backlog.
     backlogs: Arc<AtomicUsize>,
+    flow: Arc<FlowControl>,
     state: Mutex<State>,
 }
 
@@ -47,6 +50,7 @@ struct State {
     away: BTreeMap<ByteString, QoS>,
     /// Messages that no member could take. They are older than any new publish, so they are delivered first.
     backlog: Backlog,
+    pacer: Option<Pacer>,
     /// The place of the member that was selected last. It is the least likely to be stalled.
     last_place: usize,
     /// State of a xorshift generator; never 0.
@@ -92,12 +96,14 @@ impl ShareGroup {
         limits: MailboxLimits,
         metrics: &Metrics,
         backlogs: &Arc<AtomicUsize>,
+        flow: &Arc<FlowControl>,
     ) -> Self {
         let state = State {
             connected: Members::new(strategy),
             brokers: Brokers::new(strategy),
             away: BTreeMap::new(),
             backlog: Backlog::new(limits.messages, limits.bytes),
+            pacer: None,
             last_place: 0,
             random: RandomState::new().hash_one(id) | 1,
         };
@@ -111,6 +117,7 @@ impl ShareGroup {
             target,
             metrics,
             backlogs,
+            flow: Arc::clone(flow),
             state: Mutex::new(state),
         }
     }
@@ -273,7 +280,7 @@ impl ShareGroup {
         self.change(|state| state.drain(self.id, batch));
     }
 
-    /// Changes the state, and updates the number of groups with a backlog.
+    /// Changes the state, and updates flow control and the number of groups with a backlog.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let had_backlog = !state.backlog.is_empty();
@@ -283,6 +290,11 @@ impl ShareGroup {
             (true, false) => drop(self.backlogs.fetch_sub(1, Ordering::Relaxed)),
             (false, false) | (true, true) => {}
         }
+        let (level, is_connected) = (state.backlog.level(), !state.connected.is_empty());
+        if is_connected && level.is_high() {
+            state.pacer.get_or_insert_with(|| Pacer::new(&self.flow, &self.name, Allowance::above(level)));
+        }
+        state.pacer.take_if(|pacer| !(is_connected && pacer.observe(level, [self.target.filter()])));
         result
     }
 }

@@ -47,7 +47,10 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn of(config: &Config) -> Self {
-        Self { strategies: config.shared_subscriptions.clone(), limits: MailboxLimits::of(config) }
+        Self {
+            strategies: config.shared_subscriptions.clone(),
+            limits: MailboxLimits::of(config).with_message_limit(),
+        }
     }
 }
 

@@ -1,0 +1,114 @@
+//! Reads past a packet that must wait, to handle the PINGREQs and the acknowledgments of deliveries behind it.
+//!
+//! A throttled client thus stays connected, and two clients that pause each other can empty their mailboxes. All other packets
+//! keep their order. PUBREL is one of them, because it must not overtake a repeated PUBLISH.
+
+use super::Connection;
+use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
+use bytes::{Buf, BytesMut};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tidemill_codec::Codec;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The skipped packets of one connection. At the limit, its socket is not read.
+const CONNECTION_BYTES_MAX: usize = 1 << 20;
+/// The same for all connections.
+pub(super) const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// A wait for the store is normally short, so reading ahead starts only after this time.
+pub(super) const SHORT_WAIT_US: u64 = 1_000_000;
+/// The first bytes of PUBACK, PUBREC, PUBCOMP and PINGREQ.
+const OVERTAKING: [u8; 4] = [0x40, 0x50, 0x70, 0xC0];
+const DISCONNECT: u8 = 0xE0;
+
+/// The input between the waiting packet and the rest of the socket.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    /// Whole packets, in order.
+    pub(super) skipped: BytesMut,
+    /// At least the size of `skipped`.
+    permit: Option<OwnedSemaphorePermit>,
+    /// DISCONNECT or the end of the socket was reached.
+    is_complete: bool,
+}
+
+impl Connection {
+    /// One turn of a paused connection. It is pending if no more can be read.
+    pub(super) fn poll_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<CloseReason>> {
+        if monotonic_us() < self.rare.read_ahead_from_us {
+            return Poll::Pending;
+        }
+        let mut ahead = self.rare.to_mut().ahead.take().unwrap_or_default();
+        let outcome = self.read_ahead(&mut ahead, context);
+        self.rare.to_mut().ahead = Some(ahead);
+        outcome
+    }
+
+    fn read_ahead(
+        &mut self,
+        ahead: &mut ReadAhead,
+        context: &mut Context<'_>,
+    ) -> Poll<ControlFlow<CloseReason>> {
+        let next = Codec::packet_bytes(self.input.rest());
+        // A fixed header has at most 5 bytes. The decoder reports a malformed one after the pause.
+        let has_room = next.map_or(self.input.rest_bytes() < 5, |bytes| self.reserve(ahead, bytes));
+        if ahead.is_complete || !has_room {
+            return Poll::Pending;
+        }
+        let (mut buffer, count) = if next.is_some_and(|bytes| bytes <= self.input.rest_bytes()) {
+            (self.input.take_rest(), 0)
+        } else if let Ok(read) = ready!(self.input.poll_read(context)) {
+            read
+        } else {
+            (ahead.is_complete, self.rare.to_mut().has_input_ended) = (true, true);
+            return Poll::Pending;
+        };
+        let mut batch = WriteBatch::begin(&self.services.metrics);
+        batch.count_read(count);
+        let outcome = self.skip_packets(ahead, &mut buffer, &mut batch);
+        self.input.put_back(buffer);
+        self.count_unfinished();
+        self.finish_turn(batch, outcome)
+    }
+
+    fn skip_packets(
+        &mut self,
+        ahead: &mut ReadAhead,
+        buffer: &mut BytesMut,
+        batch: &mut WriteBatch,
+    ) -> ControlFlow<CloseReason> {
+        while let Some(bytes) = Codec::packet_bytes(buffer).filter(|bytes| *bytes <= buffer.len())
+            && !ahead.is_complete
+        {
+            if OVERTAKING.contains(&buffer[0]) {
+                self.handle_next(buffer, batch)?;
+            } else if self.reserve(ahead, bytes) {
+                ahead.is_complete = buffer[0] == DISCONNECT;
+                ahead.skipped.extend_from_slice(&buffer[..bytes]);
+                buffer.advance(bytes);
+            } else {
+                break;
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Whether a packet of `bytes` fits both limits.
+    fn reserve(&self, ahead: &mut ReadAhead, bytes: usize) -> bool {
+        let needed = ahead.skipped.len() + bytes;
+        let reserved = ahead.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        if needed <= reserved || needed > CONNECTION_BYTES_MAX {
+            return needed <= reserved;
+        }
+        let missing = u32::try_from(needed.next_power_of_two() - reserved).unwrap_or(u32::MAX);
+        let Ok(mut permit) = Arc::clone(&self.services.read_ahead).try_acquire_many_owned(missing) else {
+            return false;
+        };
+        if let Some(earlier) = ahead.permit.take() {
+            permit.merge(earlier);
+        }
+        ahead.permit = Some(permit);
+        true
+    }
+}

@@ -1,0 +1,129 @@
+//! Subscribers pace their publishers for a limited time.
+
+use crate::client::{Client, connect, publish};
+use crate::worlds::{World, in_both_worlds, until};
+use tidemill_core::packet::{Connect, Packet, QoS, Version};
+
+in_both_worlds!(
+    a_burst_above_the_limits_waits_for_each_kind_of_subscriber,
+    a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
+    an_offline_session_delays_no_publisher,
+    two_clients_that_pause_each_other_do_not_deadlock,
+    a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit,
+);
+
+const BURST: u16 = 1_500;
+
+/// The Receive Maximum keeps the messages between brokers within the small limits.
+async fn world(delay_ms: u32) -> World {
+    let limits = format!("mailboxMessages: 1000, receiveMaximum: 20, publisherDelayMs: {delay_ms}");
+    World::start_with(&format!("limits: {{{limits}}}\nsessions: {{queue: {{messages: 1000}}}}")).await
+}
+
+async fn subscriber(world: &World, client_id: &str, filter: &str, clean_start: bool) -> Client {
+    let connect = Connect { clean_start, ..connect(Version::V3_1_1, client_id) };
+    let (mut client, _) = Client::connect_with(world.address(), connect).await;
+    client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
+    client.ping().await;
+    client
+}
+
+async fn send_burst(publisher: &mut Client, prefix: &str) {
+    let numbered = |id| Packet::Publish(publish(&format!("{prefix}/{id}"), b"", Some(id)));
+    publisher.send_together((1..=BURST).map(numbered)).await;
+}
+
+/// Skips PUBACKs.
+async fn receive_burst(subscriber: &mut Client, prefix: &str) {
+    for number in 1..=BURST {
+        let mut packet = subscriber.receive().await;
+        while packet.first_byte == 0x40 {
+            packet = subscriber.receive().await;
+        }
+        let (topic, id, _) = packet.message();
+        assert_eq!(topic, format!("{prefix}/{number}"));
+        subscriber.puback(id.unwrap()).await;
+    }
+}
+
+async fn receive_pubacks(publisher: &mut Client) {
+    for id in 1..=BURST {
+        assert_eq!(publisher.receive().await.body, id.to_be_bytes());
+    }
+}
+
+async fn until_throttled(world: &World, client_id: &str, cause: &str) {
+    let path = format!("/v1/clients/{client_id}");
+    world
+        .get_until(&path, |client| client["throttledBy"].as_str().is_some_and(|text| text.contains(cause)))
+        .await;
+}
+
+async fn a_burst_above_the_limits_waits_for_each_kind_of_subscriber() {
+    for (filter, is_clean) in [("t/#", true), ("t/#", false), ("$share/reader/t/#", true)] {
+        let world = world(600_000).await;
+        let mut reader = subscriber(&world, "reader", filter, is_clean).await;
+        let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+        let mut other = Client::connect(world.address(), Version::V3_1_1, "other").await;
+
+        send_burst(&mut publisher, "t").await;
+
+        until_throttled(&world, "publisher", "reader").await;
+        other.publish("u", b"", Some(1)).await;
+        assert_eq!(other.receive().await.first_byte, 0x40, "other topics continue");
+        receive_burst(&mut reader, "t").await;
+        receive_pubacks(&mut publisher).await;
+    }
+}
+
+async fn a_stalled_subscriber_delays_publishers_once_and_is_disconnected() {
+    let world = world(200).await;
+    let mut stalled = subscriber(&world, "stalled", "t/#", true).await;
+    let _persistent = subscriber(&world, "persistent", "t/#", false).await;
+    let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+
+    send_burst(&mut publisher, "t").await;
+
+    receive_pubacks(&mut publisher).await;
+    while stalled.receive_or_end().await.is_some() {}
+    assert_eq!(world.counted("tidemill_messages_dropped_total{reason=\"slow_client_closed\"}"), 1);
+    until(|| world.all().iter().all(|broker| !broker.data_path().router.flow().is_active())).await;
+}
+
+async fn an_offline_session_delays_no_publisher() {
+    let world = world(600_000).await;
+    let reader = subscriber(&world, "reader", "t/#", false).await;
+    let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+    let mut other = Client::connect(world.address(), Version::V3_1_1, "other").await;
+    send_burst(&mut publisher, "t").await;
+    until_throttled(&world, "publisher", "reader").await;
+    other.publish("t/0", b"", None).await;
+    other.publish("u", b"", Some(1)).await;
+    assert_eq!(other.receive().await.first_byte, 0x40, "QoS 0 does not wait");
+
+    drop(reader);
+
+    receive_pubacks(&mut publisher).await;
+}
+
+async fn two_clients_that_pause_each_other_do_not_deadlock() {
+    let world = world(600_000).await;
+    let mut one = subscriber(&world, "one", "a/#", true).await;
+    let mut two = subscriber(&world, "two", "b/#", true).await;
+
+    tokio::join!(send_burst(&mut one, "b"), send_burst(&mut two, "a"));
+
+    until_throttled(&world, "one", "two").await;
+    until_throttled(&world, "two", "one").await;
+    tokio::join!(receive_burst(&mut one, "a"), receive_burst(&mut two, "b"));
+}
+
+async fn a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit() {
+    let world = World::start_with("limits: {publishesPerSecond: 1}").await;
+    let mut client = Client::connect(world.address(), Version::V3_1_1, "fast").await;
+
+    client.send_together((0..3_000).map(|_| Packet::Publish(publish("t", b"x", None)))).await;
+
+    assert_eq!(client.ping_once().await, []);
+    until_throttled(&world, "fast", "limits.publishesPerSecond").await;
+}
