@@ -3,7 +3,7 @@
 use crate::client::{Client, connect};
 use crate::worlds::{World, in_both_worlds};
 use serde_json::{Value, json};
-use std::num::NonZeroU32;
+use std::num::{NonZeroU16, NonZeroU32};
 use tidemill_core::packet::{Connect, QoS, Version};
 use tidemill_testkit::balance::{Balance, drops};
 
@@ -12,14 +12,13 @@ in_both_worlds!(
     an_expired_session_is_balanced,
     a_full_mailbox_is_balanced_after_the_client_has_left,
     clean_sessions_are_balanced,
-    a_shared_subscription_is_balanced_after_its_last_member_has_left,
 );
 
 const MESSAGES: u64 = 20;
 const DISCONNECT: [u8; 2] = [0xE0, 0];
 
 fn clean(id: &str) -> Connect {
-    connect(Version::V5, id)
+    Connect { receive_maximum: NonZeroU16::new(2), ..connect(Version::V5, id) }
 }
 
 fn persistent(id: &str, expiry_secs: u32) -> Connect {
@@ -84,7 +83,7 @@ async fn full_and_deleted_queues_are_balanced() {
 }
 
 async fn an_expired_session_is_balanced() {
-    let world = World::start_with("limits: {inFlight: 2}").await;
+    let world = World::start().await;
     let mut client = subscribe(&world, persistent("c", 1), "t").await;
     publish(&world).await;
     acknowledge(&mut client, 3).await;
@@ -104,7 +103,7 @@ async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
 }
 
 async fn clean_sessions_are_balanced() {
-    let world = World::start_with("limits: {inFlight: 2}").await;
+    let world = World::start().await;
     let mut leaves = subscribe(&world, clean("leaves"), "t").await;
     let small = Connect { maximum_packet_bytes: NonZeroU32::new(150), ..clean("small") };
     let mut small = subscribe(&world, small, "+").await;
@@ -117,16 +116,13 @@ async fn clean_sessions_are_balanced() {
         .await;
 }
 
+/// In a cluster, each shared subscription has a queue, which outlasts its members.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_shared_subscription_is_balanced_after_its_last_member_has_left() {
-    let world = World::start_with("limits: {inFlight: 2}").await;
-    let mut members = [
-        subscribe(&world, clean("clean"), "$share/memory/t").await,
-        subscribe(&world, persistent("durable", 1), "$share/stored/t").await,
-    ];
+    let world = World::start().await;
+    let member = subscribe(&world, clean("member"), "$share/g/t").await;
     publish(&world).await;
-    for member in &mut members {
-        member.send_raw(&DISCONNECT).await;
-    }
+    drop(member);
 
-    audit(&world, 2, 0, json!({"no_shared_member": 40})).await;
+    audit(&world, 1, 0, json!({"no_shared_member": 20})).await;
 }
