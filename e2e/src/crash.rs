@@ -98,6 +98,7 @@ async fn audit(
 
     let Verdict { acknowledged, due, arrived, repeated, violations, violations_more } = world.verdict();
     println!("{acknowledged} acknowledged, {due} due, {arrived} arrived, {repeated} of them again");
+    println!("the subscribers withheld {} PUBACKs", *world.withheld.lock());
     if !violations.is_empty() {
         println!("the last errors of the clients: {:#?}", world.last_errors());
         let lines: Vec<_> = violations.iter().map(|violation| format!("{violation:?}")).collect();

@@ -52,6 +52,11 @@ impl Receiver {
         self.outstanding.len()
     }
 
+    /// Forgets the unsent acknowledgments of a closed connection, and returns the number of PUBACKs among them.
+    pub(super) fn take_withheld(&mut self) -> usize {
+        self.owed.drain(..).filter(|owed| matches!(owed, Owed::Puback(_))).count()
+    }
+
     pub(super) fn handle_publish(&mut self, arrival: &Arrival, stream: Stream, sequence: u64) -> Received {
         let packet_id = arrival.packet_id;
         if arrival.qos == 0 {

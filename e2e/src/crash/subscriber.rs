@@ -47,6 +47,7 @@ pub(super) async fn run(world: Arc<World>, number: u32) {
             subscriber.world.record_error(&subscriber.name, &error);
             tokio::time::sleep(RECONNECT_PAUSE).await;
         }
+        *subscriber.world.withheld.lock() += subscriber.receiver.take_withheld();
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) auditor: Mutex<Auditor>,
     pub(super) acknowledgments: Mutex<Acknowledgments>,
+    /// The PUBACKs that subscribers had not sent when their connection closed. Each one requires a redelivery.
+    pub(super) withheld: Mutex<usize>,
     pub(super) counts: watch::Sender<Counts>,
     pub(super) phase: watch::Sender<Phase>,
     /// For each publisher, the last round in which all its messages were acknowledged.
@@ -96,6 +98,7 @@ impl World {
             plan,
             auditor: Mutex::default(),
             acknowledgments: Mutex::default(),
+            withheld: Mutex::default(),
             counts: watch::Sender::default(),
             phase: watch::Sender::new(Phase { round: 0, stage: Stage::Storm, frozen: None }),
             finished: Mutex::default(),
